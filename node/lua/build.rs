@@ -1,10 +1,10 @@
-//! Compiles Lua 5.1.5 with `c/patches.h` in front of each file, and then `c/sandbox.c`.
+//! Compiles Lua 5.1.5 with `c/patches.h` prepended to each file, then compiles `c/sandbox.c`.
 
 use std::env;
 
-/// These flags give signed overflow, `char` and rounding the same meaning on all processors.
-/// Lua's `unpack` is only safe with `-fwrapv`. With C23 or `_GNU_SOURCE`, the `strtoul` of a newer glibc
-/// would accept `0b1`.
+/// These flags make signed overflow, `char` and rounding behave the same on all architectures.
+/// Lua's `unpack` is only safe with `-fwrapv`. With C23 or `_GNU_SOURCE`, `strtoul` in newer glibc
+/// versions would accept `0b1`.
 const FLAGS: &str = "-std=gnu11 -U_GNU_SOURCE -fwrapv -fno-strict-aliasing -fsigned-char \
                      -fno-fast-math -ffp-contract=off";
 
@@ -12,7 +12,7 @@ fn main() {
     println!("cargo:rerun-if-changed=c");
     let inherited = env::var("CFLAGS").unwrap_or_default();
 
-    // Debug builds optimise too, so that the frames on the stack are equally small.
+    // Optimize in debug builds too, so that stack frames are as small as in release builds.
     set_flags(&format!("{inherited} {FLAGS} -include c/patches.h"));
     let lua = lua_src::Build::new().debug(false).opt_level("2").build(lua_src::Lua51);
     lua.print_cargo_metadata();

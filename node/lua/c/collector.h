@@ -1,14 +1,14 @@
-/* A part of patches.h: when Lua's garbage collector runs.
+/* Part of patches.h: controls when Lua's garbage collector runs.
  *
- * It runs only between two instructions of a script, and in `collectgarbage`. So it never runs inside
- * the compiler (CVE-2025-49844), and no other function loses an object unless it calls a function of the
- * script. Each collection is complete, so writes to tables need no barriers. A collection runs no code
- * of the script: only userdata have finalizers, and a script cannot get any. */
+ * It runs only between two script instructions and in `collectgarbage`. It therefore never runs inside
+ * the compiler (CVE-2025-49844), and no other function can have an object collected unless it calls back into
+ * the script. Every collection is a full one, so table writes need no barriers. A collection runs no script
+ * code: only userdata have finalizers, and a script cannot obtain any. */
 
 #undef luaC_checkGC
 #define luaC_checkGC(L) {}
 
-/* `collectgarbage('setpause', 0)` asks for a collection after each allocation. Tests use it. */
+/* `collectgarbage('setpause', 0)` requests a collection after every allocation. Tests use it. */
 static inline int sandbox_needs_collection(lua_State *L) {
     return sandbox.is_collection_due || G(L)->gcpause == 0;
 }
@@ -17,7 +17,7 @@ static inline int sandbox_needs_collection(lua_State *L) {
 __typeof__(luaM_realloc_) sandbox_realloc;
 __typeof__(lua_gc) sandbox_gc;
 
-/* All allocations pass here. Lua looks for a hook before each instruction, and we use that check. */
+/* All allocations go through here. Lua checks for a hook before each instruction, so a hook triggers the collection. */
 static inline void *sandbox_realloclmem_c(lua_State *L, void *old, size_t old_bytes, size_t new_bytes) {
     if (new_bytes == old_bytes) return old;
     void *object = sandbox_allocate(NULL, old, old_bytes, new_bytes);
@@ -30,7 +30,7 @@ static inline void *sandbox_realloclmem_c(lua_State *L, void *old, size_t old_by
 }
 #define luaM_realloc_ SANDBOX_JOIN(sandbox_realloc, lmem_c)
 
-/* The extra steps for reading an object at a random place. A large heap does not fit into the caches. */
+/* Extra steps charged for a random object access, because a large heap does not fit in the CPU caches. */
 static inline int64_t sandbox_miss_steps(lua_State *L) {
     size_t megabytes = G(L)->totalbytes >> 20;
     return megabytes < 16 ? 2 * megabytes : 32;
@@ -39,17 +39,17 @@ static inline int64_t sandbox_miss_steps(lua_State *L) {
 static inline void sandbox_collect(lua_State *L) {
     global_State *all = G(L);
     sandbox_spend(sandbox.object_count * (2 + sandbox_miss_steps(L) / 4));
-    /* The collector visits the strings in the order of their hashes. */
+    /* The collector visits strings in hash order. */
     sandbox_spend(all->strt.nuse * (4 + sandbox_miss_steps(L)));
     /* This buffer is as long as the longest result of `..` so far. */
     luaZ_freebuffer(L, &all->buff);
-    /* In its initial state, Lua would begin with a sweep that cannot free anything. */
+    /* In its initial state, Lua would start with a sweep that cannot free anything. */
     all->gcstate = GCSfinalize;
     luaC_fullgc(L);
     sandbox_plan_collection();
 }
 
-/* The original would change the top of the frame, and hide old values in it from the collector. */
+/* The original would change the frame's top, hiding old values in the frame from the collector. */
 static inline void sandbox_hookldo_c(lua_State *L, int event, int line) {
     if (sandbox_needs_collection(L)) sandbox_collect(L);
     L->hookmask = 0;
@@ -63,7 +63,7 @@ static inline int sandbox_gclapi_c(lua_State *L, int option, int value) {
         return 0;
     }
     if (option != LUA_GCSTEP) return sandbox_gc(L, option, value);
-    /* Scripts expect that a step is cheap. So steps only add up until they are worth a collection. */
+    /* Scripts expect a GC step to be cheap, so steps only accumulate debt until it justifies a full collection. */
     G(L)->gcdept += 1024 * (1 + (lu_mem)(unsigned)value);
     if (G(L)->gcdept < G(L)->totalbytes) return 0;
     sandbox_collect(L);

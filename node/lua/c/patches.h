@@ -1,5 +1,5 @@
-/* The compiler reads this file before each source file of Lua. It includes Lua's headers and then
- * replaces some of their macros. So we change Lua without keeping a copy of it. */
+/* The compiler includes this file before each Lua source file. It includes Lua's headers and then
+ * overrides some of their macros, which lets us patch Lua without vendoring it. */
 
 #if __has_include("lstate.h") /* The `cc` crate also compiles probes with our flags. */
 
@@ -47,12 +47,12 @@ _Static_assert(offsetof(lua_State, top) == 16 && offsetof(lua_State, base) == 24
 _Static_assert(LUA_MINSTACK == 20, "see FREE_SLOTS in ffi.rs");
 
 /* `#define luaH_set SANDBOX_JOIN(sandbox_set, ltable_c)` replaces a function. Only ltable.c defines
- * `ltable_c`, as an empty macro. So that file defines the original under the name `sandbox_set`, and all
- * other files call our `sandbox_setltable_c`. */
+ * `ltable_c`, as an empty macro. That file therefore defines the original under the name `sandbox_set`, and
+ * all other files call our `sandbox_setltable_c`. */
 #define SANDBOX_PASTE(a, b) a##b
 #define SANDBOX_JOIN(a, b) SANDBOX_PASTE(a, b)
 
-/* For a function that Rust calls too. Each file gets a copy, and the linker keeps one. */
+/* Marks a function that Rust also calls. Each file gets a copy, and the linker keeps one. */
 #define SANDBOX_SHARED __attribute__((weak, visibility("hidden")))
 
 /* 1. Memory. */
@@ -60,13 +60,13 @@ _Static_assert(LUA_MINSTACK == 20, "see FREE_SLOTS in ffi.rs");
 #include "collector.h"
 #include "texts.h"
 
-/* 2. Equal results in all processes and on all processors. */
+/* 2. Identical results in every process and on every architecture. */
 
 /* The hash of a table or function is its offset in the block. `cjson.null` is the null pointer. */
 #undef IntPoint
 #define IntPoint(p) ((p) ? (unsigned int)((const char *)(p) - sandbox.block) : 0u)
 
-/* C does not define the conversion of a number that does not fit. These are the results of x86. */
+/* Converting an out-of-range number is undefined in C. These functions return what x86 does. */
 static inline int sandbox_to_int(double n) {
     return n > -2147483649.0 && n < 2147483648.0 ? (int)n : INT_MIN;
 }
@@ -78,12 +78,12 @@ static inline long sandbox_to_long(double n) {
 #undef lua_number2integer
 #define lua_number2integer(i, n) ((i) = sandbox_to_long(n))
 
-/* `string.format` casts to `(unsigned LUA_INTFRM_T)`. This makes two casts of it, because the
- * direct cast of a negative number is not defined. */
+/* `string.format` casts to `(unsigned LUA_INTFRM_T)`. This definition splits that into two casts, because
+ * casting a negative number directly is undefined. */
 #undef LUA_INTFRM_T
 #define LUA_INTFRM_T long)(long
 
-/* Processors disagree about the sign of NaN, so Lua only stores one NaN. */
+/* The sign of NaN differs between architectures, so Lua stores only one canonical NaN. */
 static inline void sandbox_set_number(TValue *slot, double n) {
     slot->value.n = n == n ? n : -__builtin_nan("");
     slot->tt = LUA_TNUMBER;
@@ -94,9 +94,9 @@ static inline void sandbox_set_number(TValue *slot, double n) {
 #undef luai_numpow
 #define luai_numpow(a, b) (sandbox_spend(20), sandbox_pow(a, b))
 
-/* C does not define the order in which arguments are computed, and it differs between x86 and ARM. This
- * matters in the functions of `math` with two arguments, which math.rs replaces. It also matters in one
- * error of the parser, which names two tokens. So the name of a token is not allocated. */
+/* C leaves argument evaluation order unspecified, and it differs between x86 and ARM. This affects the
+ * two-argument `math` functions, which math.rs replaces. It also affects one parser error that names two
+ * tokens, so token names are produced without allocating. */
 __typeof__(luaX_token2str) sandbox_token;
 #define sandbox_tokenllex_c(lexer, token) \
     ((token) < FIRST_RESERVED ? (const char[]){token, 0} : sandbox_token(lexer, token))
@@ -122,7 +122,7 @@ static inline TValue *sandbox_setnumltable_c(lua_State *L, Table *table, int key
 #define luaH_set SANDBOX_JOIN(sandbox_set, ltable_c)
 #define luaH_setnum SANDBOX_JOIN(sandbox_setnum, ltable_c)
 
-/* 4. All work costs steps. First the functions of the C library that get input of any length. */
+/* 4. All work costs steps. First, the C library functions whose input can be arbitrarily long. */
 
 static inline void *sandbox_memcpy(void *to, const void *from, size_t bytes) {
     return memcpy(to, from, sandbox_spend_bytes(bytes));
@@ -142,14 +142,14 @@ static inline const char *sandbox_strchr(const char *text, int byte) {
     sandbox_strlen(text);
     return strchr(text, byte);
 }
-/* Compares bytes, whatever the locale is. */
+/* Compares bytes, regardless of the locale. */
 static inline int sandbox_strcoll(const char *a, const char *b) {
     size_t equal = 0;
     while (a[equal] != 0 && a[equal] == b[equal]) equal++;
     sandbox_spend(1 + equal / 8);
     return (unsigned char)a[equal] - (unsigned char)b[equal];
 }
-/* For slow functions that may read all of a text. */
+/* For slow functions that may read an entire string. */
 static inline const char *sandbox_scanned(const char *text) {
     sandbox_spend(10 + strlen(text));
     return text;
@@ -184,8 +184,8 @@ static inline int sandbox_printed(int bytes) {
 #undef lua_number2str
 #define lua_number2str(text, number) sandbox_printed(sandbox_print_number(text, number, 14))
 
-/* A call without an image loads its bytecode, so this must be fast. The bytecode always comes from our
- * own compiler, in one piece. So it needs no checks, and no refill of the input. */
+/* A call that has no cached heap image loads its bytecode, so this must be fast. The bytecode always comes from
+ * our own compiler in a single buffer, so it needs no validation and the input never needs a refill. */
 #define LUAC_TRUST_BINARIES
 static inline size_t sandbox_readlzio_c(ZIO *input, void *to, size_t bytes) {
     if (bytes > input->n) abort();
@@ -196,14 +196,14 @@ static inline size_t sandbox_readlzio_c(ZIO *input, void *to, size_t bytes) {
 }
 #define luaZ_read SANDBOX_JOIN(sandbox_read, lzio_c)
 
-/* The libraries reach values through Lua's API. Most of its functions begin with `lua_lock`. */
+/* The libraries access values through Lua's API, where most functions start with `lua_lock`. */
 #undef lua_lock
 #define lua_lock(L) sandbox_spend(1)
 #undef luai_threadyield
 #define luai_threadyield(L) {}
 
-/* Each round of each loop in Lua's source costs one step. This covers the instructions of a script,
- * but also the parser, patterns, sorting, and collisions in hash tables. */
+/* Every iteration of every loop in Lua's source costs one step. This covers not only script instructions,
+ * but also the parser, pattern matching, sorting, and hash table collisions. */
 #define for(...) for (__VA_ARGS__) if (sandbox_spend(1), 0) {} else
 #define while(...) while (sandbox_spend(1), (__VA_ARGS__))
 #define goto if (sandbox_spend(1), 0) {} else goto

@@ -13,7 +13,7 @@ struct sandbox_limits *sandbox_limits(void) {
     return &sandbox;
 }
 
-/* Calls `body`, and returns why it has ended. */
+/* Calls `body`, and returns the reason it stopped. */
 int sandbox_enter(void (*body)(void *), void *data) {
     jmp_buf here;
     way_out = &here;
@@ -28,7 +28,7 @@ void sandbox_stop(int reason) {
     _longjmp(*way_out, 1);
 }
 
-/* For an error handler: returns the name of the source that has failed, or NULL. Sets `line`. */
+/* For an error handler: returns the name of the source that raised the error, or NULL. Sets `line`. */
 const char *sandbox_error_position(lua_State *L, int *line) {
     lua_Debug frame;
     if (!lua_getstack(L, 1, &frame)) return NULL;

@@ -10,9 +10,9 @@
 /* `Limits` in ffi.rs has the same layout. */
 struct sandbox_limits {
     int64_t steps_left;
-    /* The script stops below this number. It is 0 until another thread cancels the script. */
+    /* The script stops when `steps_left` drops below this value, which is 0 until another thread cancels the script. */
     const int64_t *steps_min;
-    /* All memory of Lua comes from this block. */
+    /* All of Lua's memory is allocated from this block. */
     char *block;
     /* The tables in the first bytes of the block are the libraries. They are read-only. */
     size_t sealed_bytes;
@@ -27,7 +27,7 @@ enum { SANDBOX_BYTES_PER_STEP = 64 };
 
 extern __thread struct sandbox_limits sandbox __attribute__((tls_model("initial-exec")));
 
-/* Jumps back to `sandbox_enter`, past every `pcall`. The state of Lua is unusable afterwards. */
+/* Jumps back to `sandbox_enter`, past every `pcall`. The Lua state is unusable afterwards. */
 void sandbox_stop(int reason) __attribute__((noreturn, cold));
 
 /* Defined in machine.rs. */

@@ -1,15 +1,15 @@
-/* A part of patches.h: how strings are hashed and built. */
+/* Part of patches.h: how strings are hashed and built. */
 
 /* The originals of the functions that this file replaces. */
 __typeof__(luaL_addlstring) sandbox_append;
 __typeof__(luaL_pushresult) sandbox_finish;
 
-/* Up to this length, a string has the same hash as in Redis. So `pairs` has the same order. */
+/* Up to this length, a string has the same hash as in Redis, so `pairs` iterates in the same order. */
 enum { SANDBOX_SHORT_STRING_BYTES = 128 };
 
 _Static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__, "hashes must be equal on all nodes");
 
-/* Adds 16 bytes to a hash. */
+/* Mixes 16 bytes into a hash. */
 static inline uint64_t sandbox_mix(uint64_t hash, const char *bytes) {
     uint64_t words[2];
     memcpy(words, bytes, sizeof words);
@@ -17,7 +17,7 @@ static inline uint64_t sandbox_mix(uint64_t hash, const char *bytes) {
     return (uint64_t)product ^ (uint64_t)(product >> 64);
 }
 
-/* Lua itself hashes at most 32 bytes. So similar long strings would all collide. */
+/* Lua itself hashes at most 32 bytes, so similar long strings would all collide. */
 static inline unsigned sandbox_hash(const char *bytes, size_t length) {
     if (length <= SANDBOX_SHORT_STRING_BYTES) {
         sandbox_spend(length / 4);
@@ -32,7 +32,7 @@ static inline unsigned sandbox_hash(const char *bytes, size_t length) {
     return hash ^ (hash >> 32);
 }
 
-/* Returns the only string with these bytes. Creates it if it does not exist. */
+/* Returns the interned string with these bytes, creating it if necessary. */
 SANDBOX_SHARED TString *sandbox_intern(lua_State *L, const char *bytes, size_t length) {
     stringtable *strings = &G(L)->strt;
     unsigned hash = sandbox_hash(bytes, length);
@@ -60,14 +60,14 @@ SANDBOX_SHARED TString *sandbox_intern(lua_State *L, const char *bytes, size_t l
 #define sandbox_stringlstring_c sandbox_intern
 #define luaS_newlstr SANDBOX_JOIN(sandbox_string, lstring_c)
 
-/* Grows the table of strings now, if `count` more strings would make it grow. */
+/* Grows the string table in advance if `count` more strings would make it grow. */
 SANDBOX_SHARED void sandbox_expect_strings(lua_State *L, unsigned count) {
     stringtable *strings = &G(L)->strt;
     while (strings->nuse + count > (unsigned)strings->size) luaS_resize(L, 2 * strings->size);
 }
 
-/* Scratch memory is a userdata that scripts cannot reach. So the collector frees it after an error too.
- * This function removes it from the collector's list, in which the newest userdata is the first. */
+/* Scratch memory is a userdata that scripts cannot reach, so the collector frees it even after an error.
+ * This function removes it from the collector's list, which holds the newest userdata first. */
 static inline void sandbox_unlink_scratch(lua_State *L, Udata *scratch) {
     GCObject **link = &G(L)->mainthread->next;
     while (*link != obj2gco(scratch)) {
@@ -91,11 +91,11 @@ SANDBOX_SHARED Udata *sandbox_reserve(lua_State *L, Udata *old, size_t bytes) {
     return scratch;
 }
 
-/* `string.rep`, `table.concat` and others build their results in a `luaL_Buffer`. The original joins
- * ever longer strings, and this garbage would fill the heap before the next instruction.
+/* `string.rep`, `table.concat` and others build their results in a `luaL_Buffer`. The original concatenates
+ * ever longer strings, and the resulting garbage would fill the heap before the next instruction.
  *
- * Here a full buffer is appended to scratch memory, which is on top of Lua's stack. The field `lvl` holds
- * the number of these bytes. */
+ * Instead, a full buffer is appended to scratch memory on top of the Lua stack. The `lvl` field holds the
+ * number of bytes stored there. */
 static inline void sandbox_spill(luaL_Buffer *buffer, const char *bytes, size_t length) {
     if (length == 0) return;
     lua_State *L = buffer->L;

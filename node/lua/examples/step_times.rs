@@ -1,5 +1,5 @@
-//! Prints the processor time of a step for each kind of work in `step_times.txt`. The prices of
-//! steps are right if these times are similar. An argument selects the names that contain it.
+//! Prints the CPU time per step for each kind of work in `step_times.txt`. Step costs are well
+//! calibrated if these times are similar. An optional argument filters by name.
 //!
 //! `cargo run --release -p lua --example step_times`
 
@@ -11,7 +11,7 @@ const STEPS: u64 = 10_000_000;
 const LOCK_SCRIPT: &str =
     "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end return 0";
 
-/// Answers without work. The command `time` starts the measurement.
+/// A host that returns canned replies. The `time` command starts the measurement.
 struct Stopwatch {
     list: Vec<u8>,
     start_ns: f64,
@@ -69,7 +69,7 @@ fn main() {
             continue;
         }
         let setup_steps = compile(setup).run(&input(u64::MAX), &mut host).steps;
-        // Work in a large heap needs more steps, so that it includes collections.
+        // Large-heap cases get more steps, so that they include garbage collections.
         let steps = if name.starts_with("large") { 10 * STEPS } else { STEPS };
         let script = compile(&format!("{setup} redis.call('time') for i = 1, 1e15 do {work} end"));
         let outcome = script.run(&input(setup_steps + steps), &mut host);
@@ -86,5 +86,5 @@ fn main() {
         }
         shortest_ns = shortest_ns.min((processor_ns() - start_ns) / 500.0);
     }
-    println!("{shortest_ns:6.0} ns  for the whole script that releases a lock");
+    println!("{shortest_ns:6.0} ns  for a complete lock release script");
 }

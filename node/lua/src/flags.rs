@@ -4,12 +4,12 @@
 const NAMES: [&str; 5] =
     ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
-/// A set of flags, with one bit for each.
+/// A bit set of flags.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Flags(pub u8);
 
 impl Flags {
-    /// Returns `None` if no flag has this name.
+    /// Adds the flag `name`. Returns `None` if there is no such flag.
     pub fn with(self, name: &[u8]) -> Option<Flags> {
         let bit = NAMES.iter().position(|known| known.as_bytes() == name)?;
         Some(Flags(self.0 | 1 << bit))

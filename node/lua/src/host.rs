@@ -1,27 +1,29 @@
-//! What a script needs from the program around it.
+//! The interface between a script and the host that embeds it.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The version of RESP.
+/// The RESP version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
     Resp2,
     Resp3,
 }
 
-/// The limit that has ended a script. The caller should undo the writes of the script.
+/// The limit that aborted a script. The caller should roll back the script's writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stop {
     OutOfSteps,
     OutOfMemory,
 }
 
-/// A flag by which another thread ends a script, as if it had used up its steps. All clones share the flag.
+/// A flag that lets another thread abort a script as if it had run out of steps. All clones share
+/// the flag.
 #[derive(Clone, Debug, Default)]
 pub struct Cancel {
-    /// The script stops with fewer steps than this. So one comparison checks the budget and the flag.
+    /// The script stops once it has fewer steps left than this, so a single comparison checks both
+    /// the budget and the flag.
     steps_min: Arc<AtomicI64>,
 }
 
@@ -43,23 +45,26 @@ impl Cancel {
     }
 }
 
-/// The result of a command that a script has called.
+/// The result of a command called by a script.
 pub struct Answer<'a> {
-    /// One complete reply in RESP.
+    /// One complete RESP reply.
     pub reply: &'a [u8],
-    /// The work of the command. It must be equal on all nodes.
+    /// The cost of the command. Must be identical on all nodes.
     pub steps: u64,
 }
 
-/// Executes the commands of a script. It must not compile or run another script meanwhile.
+/// Executes a script's commands. An implementation must not compile or run another script while
+/// doing so.
 pub trait Host {
-    /// Executes `redis.call`. `command` is not empty. An `Err` ends the script.
+    /// Executes `redis.call`. `command` is not empty. An `Err` aborts the script.
     fn call(&mut self, command: &[&[u8]], protocol: Protocol) -> Result<Answer<'_>, Stop>;
 
-    /// Answers `redis.acl_check_cmd`. Returns `None` for an unknown command, and the steps of the check.
+    /// Implements `redis.acl_check_cmd`. Returns whether the command is allowed (`None` if it is
+    /// unknown), and the cost of the check in steps.
     fn allows(&mut self, command: &[&[u8]]) -> Result<(Option<bool>, u64), Stop>;
 
-    /// Must return `None` if all nodes run the script.
+    /// Returns the flag that cancels the script. Must return `None` if the script runs on all
+    /// nodes.
     fn cancel_flag(&self) -> Option<Cancel> {
         None
     }

@@ -1,13 +1,15 @@
-//! The cache of images of one thread. It affects nothing but the time.
+//! A per-thread cache of script images (memory snapshots taken after loading). It only affects
+//! speed.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::vm::Image;
 
-/// The memory of the images of one thread. The 63 scripts of BullMQ take 3 MiB, and at most 100 KiB each.
+/// Memory limit for one thread's images. BullMQ's 63 scripts take 3 MiB in total and at most 100
+/// KiB each.
 pub const IMAGES_BYTES_MAX: usize = 4 << 20;
-/// About the memory of an entry without the content of its image.
+/// Approximate overhead of an entry, excluding the image contents.
 const ENTRY_BYTES: usize = 2 << 10;
 
 /// Identifies a compiled script in this process.
@@ -29,7 +31,8 @@ pub(crate) struct Images {
 }
 
 impl Images {
-    /// A full cache is emptied, because a new image costs little more than one call without it.
+    /// Returns the script's image, capturing it on a miss. A full cache is simply cleared, because
+    /// capturing an image costs little more than one call without it.
     pub(crate) fn get_or_capture(
         &mut self,
         id: ScriptId,
@@ -61,7 +64,7 @@ mod tests {
         for count in 1..200 {
             let capture = || machine.capture(budget, &|lua| Some(lua.string(&[0; 20 << 10])));
             let image = images.get_or_capture(ScriptId::unique(), capture).unwrap();
-            assert!(image.bytes() >= 50 << 10, "less than an average script of BullMQ");
+            assert!(image.bytes() >= 50 << 10, "smaller than an average BullMQ script");
             assert!(count > 63 || images.entries.len() == count);
             let bytes: usize = images.entries.values().flatten().map(Image::bytes).sum();
             assert!(bytes <= IMAGES_BYTES_MAX);

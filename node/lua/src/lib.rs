@@ -1,27 +1,31 @@
-//! Runs the Lua scripts and functions of Redis clients. This crate knows nothing of the store.
+//! A deterministic sandbox for the Lua scripts and functions of Redis clients. This crate does not
+//! depend on the store.
 //!
-//! Every node runs every script. So a script must not crash the process, must end, and must give
-//! the same result everywhere. Four rules provide that:
+//! Every node runs every script, so a script must not crash the process, must terminate, and must
+//! produce the same result everywhere. Four rules guarantee this:
 //!
-//! 1. **One block of memory.** Each thread has a block from which Lua allocates. Before each script,
-//!    the block is restored to its first state, or to the *image* of this script: the state just after
-//!    it was loaded. An image depends only on the text. So a script sees nothing of earlier calls.
-//! 2. **Allocator and garbage collector are deterministic.** They depend only on the script and on
-//!    [`Budget::memory_bytes`]. The collector runs between two instructions (`c/collector.h`).
-//! 3. **All work costs steps.** `c/patches.h` makes each loop in Lua's C source count its rounds.
-//!    A step takes about as long as a simple instruction. `examples/step_times.rs` measures that.
-//! 4. **The end of the budget jumps out of Lua**, past every `pcall`. Nothing needs to be cleaned
-//!    up, because of rule 1.
+//! 1. **One memory block.** Each thread has one block from which Lua allocates. Before each script
+//!    runs, the block is restored to its initial state or to the script's *image*, the state just
+//!    after the script was loaded. An image depends only on the source, so a script cannot observe
+//!    earlier calls.
+//! 2. **The allocator and garbage collector are deterministic.** They depend only on the script and
+//!    on [`Budget::memory_bytes`]. The collector runs between instructions (`c/collector.h`).
+//! 3. **All work costs steps.** `c/patches.h` makes every loop in Lua's C source count its
+//!    iterations. A step takes about as long as a simple instruction, which
+//!    `examples/step_times.rs` measures.
+//! 4. **Exhausting the budget jumps out of Lua**, bypassing every `pcall`. Because of rule 1,
+//!    nothing needs to be cleaned up.
 //!
-//! The depth of all recursion is limited by counters. A script needs less than 1 MiB of stack.
+//! All recursion is bounded by depth counters. A script needs less than 1 MiB of stack.
 //!
-//! Lua's errors and rule 4 jump over Rust's stack frames. So **a function that has a `Lua` must not
-//! own a value with a destructor**, such as a `Vec` or `String`. It uses a `Buffer` instead.
+//! Lua errors and rule 4 jump over Rust stack frames without unwinding them. Therefore **a function
+//! that holds a `Lua` must not own a value with a destructor**, such as a `Vec` or `String`. Use a
+//! `Buffer` instead.
 //!
-//! The collector does not see the variables of Rust. So **a function that calls a function of the
-//! script must not keep a `Buffer` across that call, nor a value that Lua cannot reach**.
+//! The collector cannot see Rust variables. Therefore **a function that calls into the script must
+//! not hold a `Buffer`, or any value unreachable from Lua, across that call**.
 //!
-//! Only the module `vm` has unsafe code.
+//! Only the `vm` module contains unsafe code.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_types))]
 #![deny(unsafe_code)]

@@ -1,4 +1,4 @@
-//! The global variables of a script.
+//! The global environment of a script.
 
 mod base;
 mod bit;
@@ -20,14 +20,14 @@ pub(crate) use register::{Registered, begin_registration, end_registration};
 
 use crate::vm::{Lua, Native, Table, Value};
 
-/// Turns the standard libraries of Lua into those of Redis.
+/// Adapts Lua's standard libraries to match those of Redis.
 pub(crate) fn install(lua: Lua) {
     let globals = lua.globals();
-    // `newproxy` would give finalizers to scripts.
+    // `newproxy` would let scripts create finalizers.
     for name in ["dofile", "loadfile", "print", "newproxy"] {
         lua.set_field(globals, name, Value::Nil);
     }
-    // The names exist from the start, so that setting them does not make the table grow.
+    // Create these entries up front, so that setting them later does not grow the table.
     for name in ["KEYS", "ARGV"] {
         lua.set_field(globals, name, Value::Boolean(false));
     }
@@ -49,7 +49,7 @@ pub(crate) fn install(lua: Lua) {
         lua.set_field(redis, name, Value::Number(number.into()));
     }
     lua.set_field(redis, "REDIS_VERSION", lua.string(b"8.0.2"));
-    // Scripts for Valkey use this name.
+    // Valkey scripts use this name.
     lua.set_field(globals, "server", Value::Table(redis));
 
     let guard = lua.table(0);

@@ -1,24 +1,24 @@
-//! Converts between RESP and the values of Lua, as Redis does.
+//! Converts between RESP and Lua values, as Redis does.
 
 use std::io::Write;
 
 use crate::host::Protocol;
 use crate::vm::{Buffer, Lua, Table, Value};
 
-/// The deepest nesting of a reply. A table can contain itself.
+/// Maximum nesting depth of a reply. Needed because a table can contain itself.
 const DEPTH_MAX: usize = 200;
 
-/// Converts a number as x86 does: a number that does not fit becomes the smallest integer.
+/// Converts a float to an integer as x86 does: an out-of-range value becomes `i64::MIN`.
 pub(crate) fn truncate(number: f64) -> i64 {
     if number < -(i64::MIN as f64) { number as i64 } else { i64::MIN }
 }
 
-/// Redis ends messages at the first zero byte.
+/// Truncates `text` at the first NUL byte, as Redis does with messages.
 pub(crate) fn before_zero(text: &[u8]) -> &[u8] {
     text.split(|&byte| byte == 0).next().unwrap_or_default()
 }
 
-/// Returns `{err = message}`. A message of one word gets the code `ERR`.
+/// Returns `{err = message}`. A single-word message gets the error code `ERR`.
 pub(crate) fn error_table<'a>(lua: Lua<'a>, message: &[u8]) -> Value<'a> {
     lua.spend(message.len());
     let message = before_zero(message);
@@ -36,7 +36,7 @@ pub(crate) fn error_table<'a>(lua: Lua<'a>, message: &[u8]) -> Value<'a> {
     lua.tagged("err", lua.string(text.as_slice()))
 }
 
-/// Converts the reply of a command. Returns `None` if it is not valid RESP.
+/// Converts a command's reply to a Lua value. Returns `None` if it is not valid RESP.
 pub(crate) fn decode<'a>(lua: Lua<'a>, input: &mut &[u8], depth: usize) -> Option<Value<'a>> {
     lua.spend(10);
     let (kind, line) = take_line(input).filter(|_| depth <= DEPTH_MAX)?;
@@ -116,7 +116,7 @@ fn take_bulk<'i>(input: &mut &'i [u8], length: usize) -> Option<&'i [u8]> {
     Some(bulk)
 }
 
-/// Converts the result of a script to RESP3. This raises no Lua error.
+/// Converts a script's result to RESP3. Never raises a Lua error.
 pub(crate) fn encode<'a>(lua: Lua<'a>, value: Value<'a>) -> &'a [u8] {
     let mut encoder = Encoder { lua, output: lua.buffer() };
     encoder.value(value, 0);
@@ -129,8 +129,8 @@ pub(crate) fn encode_error<'a>(lua: Lua<'a>, message: &[u8]) -> &'a [u8] {
     encoder.output.finish()
 }
 
-/// Converts the output of [`encode`] to RESP2. This happens after the script, so that its steps and
-/// its memory do not depend on the protocol of the client.
+/// Converts the output of [`encode`] to RESP2. This runs after the script, so that the script's
+/// steps and memory use do not depend on the client's protocol.
 pub(crate) fn to_resp2(mut input: &[u8]) -> Option<Vec<u8>> {
     let mut output = Vec::with_capacity(input.len());
     while !input.is_empty() {
@@ -242,7 +242,7 @@ impl<'a> Encoder<'a> {
         self.output.extend(b"\r\n");
     }
 
-    /// Line ends in `text` become spaces.
+    /// Writes a single-line reply. Line breaks in `text` become spaces.
     fn line(&mut self, kind: u8, text: &[u8]) {
         self.output.push(kind);
         for &byte in text {

@@ -1,4 +1,4 @@
-//! Compiles and runs scripts, and libraries of functions.
+//! Compiles and runs scripts and function libraries.
 
 use std::cell::RefCell;
 
@@ -9,18 +9,18 @@ use crate::library::Registered;
 use crate::vm::{Budget, Bytecode, Image, Lua, Machine, Session, Value};
 use crate::{library, replies};
 
-/// The budget of the compiler. It is enough for a text of some megabytes.
+/// The compiler's step budget, enough for a few megabytes of source.
 const COMPILE_STEPS_MAX: u64 = 100_000_000;
-/// A shorter text gets a smaller budget, because the compiler needs quadratic time for some texts.
+/// Shorter sources get a smaller budget, because some inputs take quadratic time to compile.
 const COMPILE_STEPS_PER_BYTE: u64 = 200;
 const COMPILE_STEPS_MIN: u64 = 200_000;
 const COMPILE_MEMORY_BYTES: usize = 16 << 20;
-/// The budget for making an image. It is small, because no call pays for it. A script that needs more is
-/// loaded in each call. So a change of these numbers changes results.
+/// The budget for capturing an image. It is small because no call is charged for it. A script that
+/// needs more is loaded on every call, so changing these numbers changes script results.
 const IMAGE_STEPS_MIN: u64 = 10_000;
 const IMAGE_STEPS_PER_BYTE: u64 = 8;
 const IMAGE_MEMORY_BYTES: usize = 768 << 10;
-/// About the memory of a [`Function`] without its texts.
+/// Approximate size of a [`Function`], excluding its strings.
 const FUNCTION_BYTES: usize = 56;
 
 thread_local! {
@@ -30,13 +30,14 @@ thread_local! {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// The text of `EVAL`.
+    /// A script passed to `EVAL`.
     Script,
-    /// The text of `FUNCTION LOAD`. Its body registers functions.
+    /// A library passed to `FUNCTION LOAD`. Its body registers functions.
     Library,
 }
 
-/// A compiled script or library. It depends only on the text, so a cache cannot change any result.
+/// A compiled script or library. It depends only on the source, so caching it cannot change any
+/// result.
 pub struct Script {
     id: ScriptId,
     kind: Kind,
@@ -52,32 +53,32 @@ pub struct Function {
     pub flags: Flags,
 }
 
-/// Why the body of a library has not run to its end.
+/// Why a library's body did not run to completion.
 #[derive(Debug, PartialEq, Eq)]
 pub enum LoadError {
-    /// The message begins with an error code.
+    /// The body raised an error. The message starts with an error code.
     Failed(Vec<u8>),
     Stopped(Stop),
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum CompileError {
-    /// The message of Lua.
+    /// Contains Lua's error message.
     Syntax(Vec<u8>),
     TooLarge,
 }
 
-/// All that the result of a script depends on, besides the answers of the host.
+/// Everything that a script's result depends on, apart from the host's replies.
 pub struct Input<'a> {
-    /// The name of the script in error messages. Redis uses the SHA-1 of the text.
-    /// For a library, this is the name of the function to call.
+    /// The script's name in error messages. Redis uses the SHA-1 of the source. For a library, this
+    /// is the name of the function to call.
     pub name: &'a str,
     pub keys: &'a [&'a [u8]],
     pub arguments: &'a [&'a [u8]],
-    /// Whether the call begins with the image of the script, instead of loading it. This changes the
-    /// steps, and the addresses of objects.
+    /// Whether the call starts from the script's image instead of loading the script. This affects
+    /// the step count and object addresses.
     pub uses_image: bool,
-    /// The protocol of the client that gets the reply. It does not affect the steps.
+    /// The protocol of the client that receives the reply. It does not affect the step count.
     pub protocol: Protocol,
     /// The seed of `math.random`.
     pub seed: u64,
@@ -86,9 +87,9 @@ pub struct Input<'a> {
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct Outcome {
-    /// The reply in RESP. An ordinary error of the script is a reply too.
+    /// The RESP reply. Ordinary script errors are also returned as replies.
     pub reply: Result<Vec<u8>, Stop>,
-    /// The part of the budget that the script has used.
+    /// The number of steps that the script used.
     pub steps: u64,
 }
 
@@ -119,17 +120,18 @@ impl Script {
         }
     }
 
-    /// The memory that this script takes in a cache.
+    /// The memory that this script occupies in a cache.
     pub fn bytes(&self) -> usize {
         self.bytecode.len()
     }
 
-    /// The steps that the compiler has needed.
+    /// The number of steps that compilation took.
     pub fn compile_steps(&self) -> u64 {
         self.compile_steps
     }
 
-    /// Runs the body of a library with a budget. Returns its functions, and the used steps.
+    /// Runs a library's body within `budget`. Returns the functions it registers and the steps
+    /// used.
     pub fn functions(&self, budget: Budget) -> (Result<Vec<Function>, LoadError>, u64) {
         let mut functions = Vec::new();
         let mut message = None;
@@ -185,15 +187,15 @@ impl Script {
                 }),
             })
         });
-        // Integers and single strings are equal in both protocols.
+        // Integers, bulk strings and simple strings are encoded the same way in both protocols.
         if input.protocol == Protocol::Resp2 && !matches!(reply.first(), Some(b':' | b'$' | b'+')) {
             reply = replies::to_resp2(&reply).expect("the encoder writes valid RESP3");
         }
         Outcome { reply: stop.map_or(Ok(reply), Err), steps }
     }
 
-    /// Returns the image with which a call begins. The result does not depend on the cache, because an
-    /// image is made with its own budget.
+    /// Returns the image that a call starts from. The result does not depend on the cache, because
+    /// images are captured with their own budget.
     fn image<'i>(&self, images: &'i mut Images, input: &Input) -> Option<&'i Image> {
         if !input.uses_image {
             return None;
@@ -206,8 +208,8 @@ impl Script {
         image.filter(|image| image.fits(input.budget))
     }
 
-    /// Only `try_call` and `load_bytecode` may run code that raises a Lua error, because Lua ends
-    /// the process if nothing catches an error.
+    /// Only `try_call` and `load_bytecode` may run code that raises a Lua error, because Lua exits
+    /// the process on an uncaught error.
     fn execute<'a>(&self, lua: Lua<'a>, loaded: Option<Value<'a>>, input: &Input) -> &'a [u8] {
         match self.call(lua, loaded, input) {
             Ok(value) => replies::encode(lua, value),
@@ -215,7 +217,7 @@ impl Script {
         }
     }
 
-    /// `loaded` is the result of [`Script::load`], if the call has begun with an image.
+    /// `loaded` is the result of [`Script::load`] if the call started from an image.
     fn call<'a>(
         &self,
         lua: Lua<'a>,
@@ -240,7 +242,7 @@ impl Script {
         lua.try_call(function.callback, &arguments, describe_error)
     }
 
-    /// Returns the function of a script, or the table with the functions of a library.
+    /// Returns a script's function, or a table of a library's functions.
     fn load<'a>(&self, lua: Lua<'a>) -> Result<Value<'a>, Value<'a>> {
         match self.kind {
             Kind::Script => lua.load_bytecode(&self.bytecode),
@@ -266,7 +268,7 @@ fn array<'a>(lua: Lua<'a>, items: &[&[u8]]) -> Value<'a> {
     Value::Table(table)
 }
 
-/// The error handler. Returns a table with the message, and with the position if there is one.
+/// The error handler. Returns a table with the message and, if known, the source position.
 fn describe_error(lua: Lua) -> usize {
     let mut message = lua.buffer();
     match lua.argument(1) {

@@ -1,6 +1,8 @@
-//! A command as one block of bytes, and a cursor over its arguments. The log stores the same bytes:
-//! each word has its length as a little-endian u32, and then its bytes. So a command with a million
-//! arguments needs no list of them.
+//! A command stored as one contiguous byte string, and a cursor over its arguments.
+//!
+//! Each *word* (the name or an argument) is encoded as a little-endian u32 length followed by its
+//! bytes. The log stores the same encoding. Even a command with a million arguments therefore needs
+//! no per-argument list.
 
 use bytes::{Buf, BufMut};
 use smallvec::SmallVec;
@@ -8,7 +10,7 @@ use smallvec::SmallVec;
 use super::Reply;
 use super::number::integer;
 
-/// The name of a command and its arguments.
+/// A command name and its arguments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Command<'a> {
     encoded: &'a [u8],
@@ -22,8 +24,8 @@ pub struct CommandBuf {
     word_count: usize,
 }
 
-/// A cursor over the arguments of a command. As an iterator, it yields the remaining ones. Its
-/// errors are those of Redis.
+/// A cursor over a command's arguments. As an iterator, it yields the remaining ones. Its error
+/// replies match those of Redis.
 #[derive(Clone, Debug)]
 pub struct Args<'a> {
     name: &'a [u8],
@@ -32,7 +34,7 @@ pub struct Args<'a> {
 
 #[inline]
 pub fn put_word(out: &mut Vec<u8>, word: &[u8]) {
-    out.put_u32_le(word.len().try_into().expect("the parser refuses an argument of 4 GiB"));
+    out.put_u32_le(word.len().try_into().expect("the parser rejects arguments of 4 GiB or more"));
     out.extend_from_slice(word);
 }
 
@@ -43,7 +45,7 @@ fn take_word<'a>(encoded: &mut &'a [u8]) -> Option<&'a [u8]> {
 }
 
 impl<'a> Command<'a> {
-    /// Reads the words that [`put_word`] has written. Ends before an incomplete word.
+    /// Decodes words written by [`put_word`]. A trailing incomplete word is ignored.
     pub fn decode(encoded: &'a [u8]) -> Command<'a> {
         let mut rest = encoded;
         Command { encoded, word_count: std::iter::from_fn(|| take_word(&mut rest)).count() }
@@ -68,13 +70,13 @@ impl<'a> Command<'a> {
         take_word(&mut { self.encoded }).unwrap_or_default()
     }
 
-    /// Returns a cursor that begins at the name.
+    /// Returns a cursor positioned at the command name.
     #[inline]
     pub fn words(self) -> Args<'a> {
         Args { name: self.name(), rest: self }
     }
 
-    /// Returns a cursor behind the first `count` words.
+    /// Returns a cursor positioned after the first `count` words.
     pub fn words_after(self, count: usize) -> Args<'a> {
         let mut args = self.words();
         args.take_command(count.min(self.word_count));
@@ -101,10 +103,10 @@ impl CommandBuf {
         self.word_count += 1;
     }
 
-    /// Adds a word whose bytes follow with [`CommandBuf::continue_word`].
+    /// Starts a word of `length` bytes, which are then appended with [`CommandBuf::continue_word`].
     pub(super) fn begin_word(&mut self, length: usize) {
         self.encoded
-            .put_u32_le(length.try_into().expect("the parser refuses an argument of 4 GiB"));
+            .put_u32_le(length.try_into().expect("the parser rejects arguments of 4 GiB or more"));
         self.word_count += 1;
     }
 
@@ -112,7 +114,7 @@ impl CommandBuf {
         self.encoded.extend_from_slice(bytes);
     }
 
-    /// Makes room for this many more encoded bytes.
+    /// Reserves capacity for this many more encoded bytes.
     pub fn reserve(&mut self, bytes: usize) {
         self.encoded.reserve(bytes);
     }
@@ -132,7 +134,7 @@ impl CommandBuf {
 }
 
 impl<'a> Args<'a> {
-    /// The name of the command, as the client has written it.
+    /// The command name, as the client sent it.
     pub fn command_name(&self) -> &'a [u8] {
         self.name
     }
@@ -164,13 +166,13 @@ impl<'a> Args<'a> {
         integer(self.word()?)
     }
 
-    /// Returns the next argument in lower case, for a `match` with the names of options. Cuts a long
-    /// argument after 16 bytes, so all names must be shorter.
+    /// Returns the next argument in lowercase, for matching against option names. The result is
+    /// truncated to 16 bytes, so all option names must be shorter than that.
     pub fn keyword(&mut self) -> Option<SmallVec<[u8; 16]>> {
         Some(self.next()?.iter().take(16).map(u8::to_ascii_lowercase).collect())
     }
 
-    /// Skips the next argument if it is the option `name`. Returns whether it was.
+    /// Consumes the next argument and returns true if it is the option `name`.
     pub fn flag(&mut self, name: &str) -> bool {
         let is_next = self.peek().is_some_and(|word| word.eq_ignore_ascii_case(name.as_bytes()));
         if is_next {
@@ -179,7 +181,7 @@ impl<'a> Args<'a> {
         is_next
     }
 
-    /// Returns a syntax error if an argument is left.
+    /// Returns a syntax error if any arguments remain.
     pub fn end(&self) -> Result<(), Reply> {
         if self.is_empty() { Ok(()) } else { Err(Reply::SYNTAX_ERROR) }
     }
@@ -191,7 +193,7 @@ impl<'a> Args<'a> {
         self.len().is_multiple_of(N).then(|| std::iter::from_fn(move || self.words().ok()))
     }
 
-    /// Returns the remaining arguments as a command of its own.
+    /// Returns the remaining arguments as a separate command.
     pub fn rest(&self) -> Command<'a> {
         self.rest
     }

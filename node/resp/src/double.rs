@@ -6,13 +6,13 @@ use std::fmt;
 
 use self::digits::Decimal;
 
-/// Shows a float with few digits, such as `0.1`. Parsing the text gives the same float again.
+/// Formats a float compactly, such as `0.1`. The output parses back to the same float.
 #[derive(Clone, Copy)]
 pub struct DoubleText(pub f64);
 
 impl fmt::Display for DoubleText {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        /// Integers up to this size are shown with all their digits.
+        /// Integers up to this magnitude are printed with all their digits.
         const INTEGER_MAX: f64 = (1u64 << 62) as f64;
         if self.0.is_nan() {
             return out.write_str("nan");
@@ -34,7 +34,7 @@ impl fmt::Display for DoubleText {
 fn write_decimal(decimal: Decimal, out: &mut fmt::Formatter<'_>) -> fmt::Result {
     let mut buffer = itoa::Buffer::new();
     let digits = buffer.format(decimal.digits);
-    // The powers of ten for which the last digit and the first digit stand.
+    // The decimal exponents of the last and the first digit.
     let last_power = decimal.exponent;
     let first_power = last_power + digits.len() as i32 - 1;
     let is_plain = (-6..=7).contains(&last_power) || (-3..=3).contains(&first_power);

@@ -1,8 +1,9 @@
-//! Parses floats with the syntax of `strtod` in C. That function cannot be used, because some versions
-//! of glibc round very small numbers wrongly. Here the result is always the nearest float.
+//! Parses floats with the syntax of C's `strtod`. We cannot call `strtod` itself, because some
+//! glibc versions round very small numbers incorrectly. This parser always returns the nearest
+//! float.
 
-/// Parses the start of a text. Returns the number and its length, or `None` if it is no number.
-/// A number out of range becomes infinite or zero.
+/// Parses a float at the start of `text`. Returns the value and the number of bytes consumed, or
+/// `None` if there is no number. Out-of-range values become infinity or zero.
 pub fn parse_start(text: &[u8]) -> Option<(f64, usize)> {
     let ([b'+' | b'-', unsigned @ ..] | unsigned) = text;
     let (number, rest) =
@@ -10,12 +11,12 @@ pub fn parse_start(text: &[u8]) -> Option<(f64, usize)> {
     Some((if text[0] == b'-' { -number } else { number }, text.len() - rest.len()))
 }
 
-/// The pieces of a text such as `12.5e-3`.
+/// The parts of a number such as `12.5e-3`.
 struct Pieces<'a> {
     whole: &'a [u8],
     fraction: &'a [u8],
     exponent: i64,
-    /// The text behind the number.
+    /// The input that follows the number.
     rest: &'a [u8],
 }
 
@@ -36,7 +37,7 @@ fn pieces<'a>(text: &'a [u8], radix: u32, marker: &str) -> Option<Pieces<'a>> {
 }
 
 fn exponent(text: &[u8]) -> Option<(i64, &[u8])> {
-    /// No text has enough digits to make up for this exponent.
+    /// Exponents saturate here. No input has enough digits to offset an exponent this large.
     const EXPONENT_MAX: i64 = 1 << 40;
     let ([b'+' | b'-', unsigned @ ..] | unsigned) = text;
     let (digits, rest) = split_digits(unsigned, 10);
@@ -61,7 +62,7 @@ fn hexadecimal(text: &[u8]) -> Option<(f64, &[u8])> {
         if mantissa >> 60 == 0 {
             mantissa = mantissa << 4 | value;
         } else {
-            // Further digits only decide a tie.
+            // The remaining digits matter only for breaking a tie.
             mantissa |= u64::from(value != 0);
             power += 4;
         }
@@ -69,10 +70,10 @@ fn hexadecimal(text: &[u8]) -> Option<(f64, &[u8])> {
     Some((nearest(mantissa, power), rest))
 }
 
-/// Rounds `mantissa * 2^power` to a float. In a tie, the last bit becomes zero.
+/// Rounds `mantissa * 2^power` to the nearest float, with ties to even.
 fn nearest(mantissa: u64, power: i64) -> f64 {
     const FRACTION_BITS: i64 = 52;
-    /// The smallest float is 2 to this power.
+    /// The smallest positive float is 2 to this power.
     const POWER_MIN: i64 = -1074;
     let Some(highest_bit) = mantissa.checked_ilog2() else { return 0.0 };
     let last_bit_power = POWER_MIN.max(power + i64::from(highest_bit) - FRACTION_BITS);
@@ -84,7 +85,7 @@ fn nearest(mantissa: u64, power: i64) -> f64 {
         let below_half = (1 << (dropped_bits - 1)) - 1;
         (mantissa + below_half + (mantissa >> dropped_bits & 1)) >> dropped_bits
     };
-    // The highest bit of a normal number adds one to the exponent.
+    // The leading bit of a normal number carries into the exponent field and adds one to it.
     let bits = (((last_bit_power - POWER_MIN) as u128) << FRACTION_BITS) + rounded;
     f64::from_bits(bits.min(f64::INFINITY.to_bits().into()) as u64)
 }

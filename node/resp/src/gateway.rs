@@ -1,11 +1,13 @@
-//! What a gateway and a node say to each other at the client port.
+//! The protocol between a gateway and a node, spoken on the client port.
 //!
-//! A *link* is a connection from a gateway to a node, for one client or for several. The gateway passes on
-//! the commands of the clients, and puts its own [`Request`]s between them. The node sends only [`Frame`]s. So the gateway
-//! parses no reply, and no script can imitate a word of the node.
+//! An *upstream connection* goes from a gateway to a node, on behalf of one client or several. The
+//! gateway forwards the clients' commands, interleaved with its own [`Request`]s. The node sends
+//! only [`Frame`]s, so the gateway never has to parse a reply, and a script cannot forge a protocol
+//! message from the node.
 //!
-//! If a node cannot serve, it ends its links instead of refusing their commands. It also ends a link that
-//! sends a write outside a [`Chunk`], and executes nothing from this write on.
+//! A node that cannot serve closes its upstream connections instead of rejecting their commands. It
+//! also closes a connection that sends a write outside a [`Chunk`], and executes neither that write
+//! nor anything after it.
 
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -18,20 +20,22 @@ use super::command::{Command, put_word};
 
 /// The name of the command that carries a [`Request`] as its only argument.
 pub const NAME: &[u8] = b"GATEWAY";
-/// A node serves the gateways of this version and of all earlier ones, because they are updated after
-/// the cluster. It answers a request for a newer version with a [`Frame::Refusal`].
+/// The protocol version. A node serves gateways of this version and all earlier ones, because
+/// gateways are upgraded after the cluster. It replies to a request for a newer version with a
+/// [`Frame::Refusal`].
 pub const VERSION: u16 = 1;
-/// The client name of a shared link, for operators. Only nodes of release 0.2 act on it, because they
-/// know no [`LinkKind`].
+/// The client name of a shared upstream connection, shown to operators. Only nodes of release 0.2
+/// act on it, because they predate [`LinkKind`].
 pub const SHARED_LINK_NAME: &str = "gateway-shared";
-/// The shortest timeout that is expected of a client. A client that has only finished sending closes sooner.
+/// The shortest timeout that a client is expected to have. A client that disconnects sooner is
+/// assumed to have simply finished sending.
 pub const TIMED_OUT_US: u64 = 100_000;
 /// Limits for [`Chunk::further`].
 pub const FURTHER_COUNT_MAX: usize = 511;
 pub const FURTHER_BYTES_MAX: usize = 256 << 10;
 
-/// A random number that only its gateway and the nodes know. No command, log or page may show it,
-/// because it gives access to the replies of the session.
+/// A random number known only to its gateway and the nodes. It must never appear in a command
+/// reply, log or HTTP endpoint, because it grants access to the session's replies.
 #[derive(
     Clone,
     Copy,
@@ -46,32 +50,37 @@ pub const FURTHER_BYTES_MAX: usize = 256 << 10;
 )]
 pub struct SessionId(pub u128);
 
-/// The store executes a chunk only if its session exists, and has seen only lower numbers. A gateway
-/// sends no number twice. The first number is 1.
+/// Identifies a chunk. The store executes a chunk only if its session exists and has seen only
+/// lower numbers. Numbers start at 1, and a gateway never reuses one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct ChunkId {
     pub session: SessionId,
     pub number: u64,
 }
 
-/// Numbers the next command of the link, which may be any command. All earlier commands are answered.
+/// Assigns an id to the next command on the connection, which may be any command. All earlier
+/// commands must already have their replies.
 ///
-/// The answer is a [`Frame::Executed`] for each command that the store has executed, and then
-/// [`Frame::End`]. The node may end a chunk behind any command. The gateway then sends the rest again.
-/// A transaction among the further commands gets a frame for each command from `MULTI` to `EXEC`, or none.
-/// `End` alone means that the store has executed nothing, because the session is gone or the number is void.
+/// The node replies with a [`Frame::Executed`] for each command that the store executed, followed
+/// by [`Frame::End`]. It may end a chunk after any command, and the gateway then resends the rest.
+/// A transaction in [`Chunk::further`] gets either a frame for every command from `MULTI` to
+/// `EXEC`, or none. `End` alone means that the store executed nothing, because the session is gone
+/// or the number was voided.
 ///
-/// If the first command needs no log entry, is refused or times out, the answer is one [`Frame::Reply`].
+/// If the first command needs no log entry, is rejected or times out, the reply is a single
+/// [`Frame::Reply`].
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Chunk {
     pub id: ChunkId,
-    /// How long the first command has waited since it was first sent. It shortens a blocking timeout.
+    /// Time since the first command was originally sent. It is subtracted from the timeout of a
+    /// blocking command.
     pub waited_ms: u64,
-    /// The commands that the client has sent behind the first one. See [`Chunk::push`].
+    /// The *further commands*: those that the client pipelined after the first one. See
+    /// [`Chunk::push`].
     pub further: Vec<u8>,
 }
 
-/// The place of a published message in the log. It is equal on all nodes.
+/// The position of a published message in the log. It is the same on all nodes.
 #[derive(
     Clone,
     Copy,
@@ -90,31 +99,33 @@ pub struct Position {
     pub index: u32,
 }
 
-/// The subscriptions of a client, and the first message that it may lack.
+/// A client's subscriptions, and the first message that it may have missed.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Resumption {
     pub position: Position,
-    /// How many frames of the message at `position` the client has. Each matching pattern adds a frame.
+    /// How many frames of the message at `position` the client has received. Each matching pattern
+    /// adds a frame.
     pub seen_count: u32,
     /// Channels, patterns and shard channels.
     pub names: [Vec<Vec<u8>>; 3],
 }
 
-/// Whose commands a link carries. It is the last field of [`Request::Link`], where older nodes ignore it.
+/// Whose commands an upstream connection carries. It is the last field of [`Request::Link`], so
+/// older nodes ignore it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LinkKind {
-    /// The gateway is older than release 0.3, and knows no [`Frame::Postponed`].
+    /// The gateway is older than release 0.3, and does not understand [`Frame::Postponed`].
     #[default]
     Unstated,
-    /// The link of one client, with the address at which the gateway sees it.
+    /// The connection belongs to a single client, whose address is given as the gateway sees it.
     Own(Option<SocketAddr>),
-    /// The commands of a chunk come from several clients.
+    /// The connection is shared, so one chunk can contain commands from several clients.
     Shared,
 }
 
 impl LinkKind {
-    /// Returns the address of the client for an operator. A loopback address names no machine, so it gets
-    /// the host of `link_address`.
+    /// Returns the client address to show to operators. A loopback address does not identify a
+    /// machine, so its IP is replaced with that of `link_address`.
     pub fn program_address(self, link_address: &str) -> Option<String> {
         let LinkKind::Own(Some(mut address)) = self else { return None };
         if address.ip().to_canonical().is_loopback()
@@ -146,43 +157,46 @@ impl BorshDeserialize for LinkKind {
     }
 }
 
-/// These requests are not commands of the client. `MULTI`, subscriptions, `CLIENT REPLY`, `CLIENT CACHING`
-/// and the rights to commands do not apply to them. `Open`, `Settle` and `Resume` need a login, and can
-/// fail with an error in a [`Frame::Reply`].
+/// A request from the gateway itself, as opposed to a client command. `MULTI`, subscriptions,
+/// `CLIENT REPLY`, `CLIENT CACHING` and command permissions do not apply to it. `Open`, `Settle`
+/// and `Resume` require authentication, and can fail with an error in a [`Frame::Reply`].
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Request {
-    /// The heartbeat, on a connection of its own. The answer is [`Frame::Status`].
+    /// The heartbeat, sent on a dedicated connection. The reply is [`Frame::Status`].
     Status {
         version: u16,
         with_commands: bool,
     },
-    /// Makes a new connection a link. It has no answer. A node of another cluster sends a refusal.
+    /// Turns a new connection into an upstream connection. There is no reply on success. A node of
+    /// another cluster sends a rejection.
     Link {
         version: u16,
         cluster_uuid: String,
         kind: LinkKind,
     },
-    /// Creates a session through the log. The answer is [`Frame::End`].
+    /// Creates a session through the log. The reply is [`Frame::End`].
     Open(SessionId),
     Chunk(Chunk),
-    /// Decides through the log about a chunk whose link has broken. If the store has executed the chunk,
-    /// the answer repeats its frames. Otherwise its number becomes void, and the answer is [`Frame::End`].
-    /// It is [`Frame::Unknown`] if the session is gone, or if this node lacks the replies.
+    /// Determines through the log the outcome of a chunk whose connection broke. If the store
+    /// executed the chunk, the node resends its frames. Otherwise its number is voided, and the
+    /// reply is [`Frame::End`]. The reply is [`Frame::Unknown`] if the session is gone or this node
+    /// does not have the replies.
     Settle(ChunkId),
-    /// Acts like the change of a watched key. It has no answer.
+    /// Has the same effect as modifying a watched key. There is no reply.
     BreakWatch,
-    /// Subscribes without confirmations. The answer is the missed messages and [`Frame::End`], or
-    /// [`Frame::Unknown`] if this node lacks some of them.
+    /// Resubscribes without sending confirmations. The node replies with the missed messages and
+    /// [`Frame::End`], or with [`Frame::Unknown`] if it does not have all of them.
     Resume(Resumption),
-    /// Like `Settle`, but the answer has only the replies to the commands with these indexes.
-    /// [`Frame::End`] alone means that none of them was executed. It needs [`Abilities::RELEASE_0_3`].
+    /// Like `Settle`, but returns only the replies to the commands at `indexes`. [`Frame::End`]
+    /// alone means that none of them was executed. Requires [`Abilities::RELEASE_0_3`].
     SettlePart {
         id: ChunkId,
         indexes: Range<u32>,
     },
-    /// A chunk that has only further commands, so that it can begin with `MULTI`. If it ends before its first
-    /// command, the node *declines* it with a [`Frame::Reply`] that answers no command. The gateway then sends
-    /// this command in another way. It needs [`Abilities::BLOCKS`].
+    /// A chunk whose commands are all in [`Chunk::further`], so that it can start with `MULTI`. If
+    /// the node cannot take even the first command, it *declines* the chunk with a [`Frame::Reply`]
+    /// that belongs to no command. The gateway then sends that command another way. Requires
+    /// [`Abilities::BLOCKS`].
     Blocks(Chunk),
 }
 
@@ -193,40 +207,43 @@ pub struct Status {
     pub node: u32,
     pub serves: bool,
     pub leads: bool,
-    /// Whether clients need no login.
+    /// Whether clients can run commands without authenticating.
     pub is_open: bool,
     pub command_bytes_max: u64,
     /// The id and the client address of each member.
     pub members: Vec<(u32, String)>,
-    /// The commands that never write data and never block, such as `get` and `client|id`. Empty unless
-    /// the request asks for them.
+    /// The commands that never write or block and are therefore safe to retry, such as `get` and
+    /// `client|id`. Empty unless the request set `with_commands`.
     pub repeatable: Vec<String>,
-    /// The commands that clients with the same login, database and protocol may send on one link: writes
-    /// that never block, and quick reads. Empty like `repeatable`, and at a node of release 0.1.
+    /// The commands that clients with the same credentials, database and protocol may send on a
+    /// shared connection: non-blocking writes and fast reads. Empty unless requested, and on nodes
+    /// of release 0.1.
     #[borsh(skip)]
     pub shareable: Vec<String>,
     #[borsh(skip)]
     pub abilities: Abilities,
-    /// The blocking commands that a shared link may send as [`Request::Blocks`]. The chunk ends before such a
-    /// command if it would wait. Empty like `repeatable`.
+    /// The blocking commands that a shared connection may send in [`Request::Blocks`]. The chunk
+    /// ends before such a command if it would block. Empty unless requested.
     #[borsh(skip)]
     pub pops: Vec<String>,
 }
 
-/// The requests that a node understands within [`VERSION`]. A higher value includes the lower ones. A new
-/// request does not raise `VERSION`, because nodes would refuse the gateway after their rollback.
+/// The requests that a node supports within [`VERSION`]. A higher value includes the lower ones.
+/// Adding a request does not bump `VERSION`, because nodes that were rolled back would then reject
+/// the gateway.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Abilities(u8);
 
 impl Abilities {
-    /// Earlier releases announce nothing, which is the default value.
+    /// Release 0.3. Earlier releases advertise nothing, which decodes as the default value.
     pub const RELEASE_0_3: Abilities = Abilities(1);
-    /// Store version 3 is in effect too.
+    /// The node also supports [`Request::Blocks`], because store version 3 is in effect.
     pub const BLOCKS: Abilities = Abilities(2);
 }
 
 impl Status {
-    /// Leaves out the last fields if they are empty, like the releases that lack them.
+    /// Omits the trailing fields if they are empty, which matches the encoding of releases that
+    /// predate them.
     fn encode(&self) -> Vec<u8> {
         let mut bytes = encode(self);
         if self.abilities != Abilities::default() {
@@ -250,35 +267,38 @@ impl Status {
     }
 }
 
-/// Each frame has one byte for its kind, the length of its body as a little-endian u32, and its body.
+/// A message from a node to a gateway. It is encoded as a one-byte kind, a little-endian u32 body
+/// length, and the body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Frame<'a> {
-    /// All bytes that answer one command. After `CLIENT REPLY OFF`, there are none.
+    /// The complete reply to one command. Empty after `CLIENT REPLY OFF`.
     Reply(&'a [u8]),
     /// Like `Reply`, for the next command of a chunk.
     Executed(&'a [u8]),
     End,
     Unknown,
-    /// The first command of the chunk has begun to wait for a key. This form of the command continues the
-    /// wait at another node: it has an ID for each `$` of `XREAD`.
+    /// The chunk's first command is now blocked on a key. The frame carries the form of the command
+    /// that resumes the wait on another node, with each `$` of `XREAD` replaced by an ID.
     Blocked(Command<'a>),
-    /// The first command of the chunk is long, and waits for its dry run. Its number is still free. On a
-    /// shared link, the node has dropped the further commands, so the gateway may send them again at once.
+    /// The chunk's first command is long-running and is waiting for its dry run. The chunk's number
+    /// is still unused. On a shared connection, the node has dropped the further commands, so the
+    /// gateway may resend them immediately.
     Postponed,
-    /// Bytes that answer no command and are no message: an invalidation, or a line of `MONITOR`.
+    /// Output that is neither a reply nor a Pub/Sub message: an invalidation or a `MONITOR` line.
     Push(&'a [u8]),
     Message(Position, &'a [u8]),
-    /// The subscriber has all its messages below this position. The node sends it before the reply to
-    /// each change of the subscriptions, and from time to time.
+    /// The subscriber has received all its messages before this position. The node sends this
+    /// periodically, and before the reply to every subscription change.
     Position(Position),
-    /// The node closes this client on purpose, as for `CLIENT KILL`. So the client must not move.
+    /// The node is closing this client on purpose, for example for `CLIENT KILL`, so the client
+    /// must not be rerouted.
     Close,
     Status(Box<Status>),
-    /// An error line of RESP, without a header. It comes from a server that does not take the connection.
+    /// A RESP error line without a frame header, sent by a server that rejects the connection.
     Refusal(&'a [u8]),
 }
 
-/// The first byte of a [`Frame`]. No reply of RESP and no record of TLS begins with one of them.
+/// The first byte of a [`Frame`]. No RESP reply or TLS record starts with any of these bytes.
 pub mod kind {
     pub const REPLY: u8 = b'R';
     pub const EXECUTED: u8 = b'X';
@@ -294,13 +314,13 @@ pub mod kind {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the answer does not come from the client port of a node")]
+#[error("the reply does not come from the client port of a node")]
 pub struct InvalidFrame;
 
 const HEADER_BYTES: usize = 5;
 const REFUSAL_BYTES_MAX: usize = 4 << 10;
 
-/// Returns the header of a frame, for a long body that is not copied.
+/// Returns just a frame header, so that a large body can be sent without copying it.
 pub fn header(kind: u8, body_bytes: usize) -> [u8; HEADER_BYTES] {
     let length = u32::try_from(body_bytes).expect("a reply is smaller than 4 GiB");
     let mut header = [kind; HEADER_BYTES];
@@ -308,12 +328,13 @@ pub fn header(kind: u8, body_bytes: usize) -> [u8; HEADER_BYTES] {
     header
 }
 
-/// Returns the length of the frame that begins with `start`, or `None` if its header is incomplete.
+/// Returns the total length of the frame that begins with `start`, or `None` if its header is
+/// incomplete.
 pub fn frame_bytes(start: &[u8]) -> Option<usize> {
     Some(HEADER_BYTES + start.get(1..)?.try_get_u32_le().ok()? as usize)
 }
 
-/// Splits whole frames. Each item includes its header.
+/// Splits a buffer of complete frames. Each item includes its header.
 pub fn split_frames(mut frames: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let length = frame_bytes(frames)?;
@@ -342,7 +363,8 @@ fn encode(value: &impl BorshSerialize) -> Vec<u8> {
 }
 
 impl Chunk {
-    /// Adds a further command: its [encoded](Command::encoded) form, as one word.
+    /// Appends a command to [`Chunk::further`], storing its [encoded](Command::encoded) form as one
+    /// word.
     pub fn push(&mut self, command: Command<'_>) {
         put_word(&mut self.further, command.encoded());
     }
@@ -353,14 +375,15 @@ impl Request {
         put_command(out, [NAME, &encode(self)].into_iter());
     }
 
-    /// Returns `None` if `command` is no valid request.
+    /// Returns `None` if `command` is not a valid request.
     pub fn read(command: Command<'_>) -> Option<Request> {
         if command.len() != 2 || command.name() != NAME {
             return None;
         }
         let mut body = command.words_after(1).next()?;
         let request = decode(&mut body)?;
-        // A newer gateway may send more fields. The node must still learn its version.
+        // A newer gateway may send additional fields, and the node must still be able to read its
+        // version.
         let has_version = matches!(request, Request::Status { .. } | Request::Link { .. });
         (has_version || body.is_empty()).then_some(request)
     }
@@ -391,7 +414,7 @@ impl<'a> Frame<'a> {
     pub fn take(input: &mut &'a [u8]) -> Result<Option<Frame<'a>>, InvalidFrame> {
         let mut rest = *input;
         let Ok(kind) = rest.try_get_u8() else { return Ok(None) };
-        // An unknown kind fails at once, because its length means nothing.
+        // Fail immediately on an unknown kind, because the length that follows is meaningless.
         let read: fn(&'a [u8]) -> Option<Frame<'a>> = match kind {
             kind::REPLY => |body| Some(Frame::Reply(body)),
             kind::EXECUTED => |body| Some(Frame::Executed(body)),
@@ -422,7 +445,7 @@ impl<'a> Frame<'a> {
     }
 }
 
-/// Leaves the bytes behind the value in `body`. So a later release can add fields.
+/// Decodes a value and leaves any trailing bytes in `body`, so that later releases can add fields.
 fn decode<T: BorshDeserialize>(body: &mut &[u8]) -> Option<T> {
     T::deserialize(body).ok()
 }

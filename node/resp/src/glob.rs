@@ -1,21 +1,20 @@
-//! Matches texts against the patterns of `KEYS`, `SCAN MATCH` and `CONFIG GET`, with the same
-//! results as Redis. The time is at most proportional to the length of the pattern multiplied by
-//! the length of the text.
+//! Glob matching for `KEYS`, `SCAN MATCH` and `CONFIG GET`, with the same results as Redis. The
+//! worst-case time is proportional to the pattern length times the string length.
 
 use crate::reply::Reply;
 
-/// Whether `pattern` matches `text`. Each comparison of two bytes uses up one of `steps`. Returns
-/// the error for the client if no steps are left.
+/// Whether `pattern` matches `text`. Each byte comparison consumes one of `steps`. Returns an error
+/// reply if the steps run out.
 pub fn matches(pattern: &[u8], text: &[u8], steps: &mut usize) -> Result<bool, Reply> {
     const TOO_LONG: &str = "ERR the pattern takes too long: use fewer `*`, or a longer prefix";
-    // As in Redis, a pattern such as `**` does not match an empty text.
+    // As in Redis, a pattern such as `**` does not match the empty string.
     if text.is_empty() {
         return Ok(matches!(pattern, b"" | b"*"));
     }
     let (mut pattern_rest, mut text_rest) = (pattern, text);
-    // Where to continue after a mismatch: the pattern after the last star, and the text after the
-    // bytes that this star matches so far. After each mismatch, the star matches one more byte.
-    // Earlier stars need not be tried again, because the last star can match the same bytes.
+    // The backtracking point: the pattern after the last star, and the text after the bytes that
+    // this star has matched so far. After each mismatch, the star matches one more byte. Earlier
+    // stars never need to be retried, because the last star can match the same bytes.
     let mut retry: Option<(&[u8], &[u8])> = None;
     loop {
         *steps = steps.checked_sub(1).ok_or_else(|| Reply::error(TOO_LONG))?;
@@ -55,8 +54,8 @@ fn one(pattern: &[u8], byte: u8) -> (bool, &[u8]) {
     }
 }
 
-/// Compares `byte` with a class such as `[a-z]`. `pattern` begins after the `[`. If the `]` is
-/// missing, the class ends with the pattern.
+/// Compares `byte` with a character class such as `[a-z]`. `pattern` starts after the `[`. If the
+/// `]` is missing, the class extends to the end of the pattern.
 fn class(pattern: &[u8], byte: u8) -> (bool, &[u8]) {
     let (negated, mut rest) = match pattern {
         [b'^', tail @ ..] => (true, tail),
@@ -108,23 +107,24 @@ mod tests {
         check("a*b", "a", false);
     }
 
-    /// PITFALLS 42: a pattern with many stars does not match this text. The function finds this out
-    /// quickly, because its time does not grow exponentially with the number of stars.
+    /// PITFALLS 42: a non-matching pattern with many stars fails quickly, because the running time
+    /// is not exponential in the number of stars.
     #[test]
     fn many_stars_end() {
         let pattern = b"a*".repeat(50);
         assert_eq!(matches(&[&pattern[..], b"b"].concat(), &[b'a'; 500], &mut 10_000), Ok(false));
     }
 
-    /// A step for a star must not look at the following stars. This test would then run for hours.
+    /// The step for one star must not scan the stars that follow it. If it did, this test would run
+    /// for hours.
     #[test]
     fn long_row_of_stars_is_fast() {
         let pattern = [&b"*".repeat(10_000_000)[..], b"b"].concat();
         assert_eq!(matches(&pattern, b"a", &mut 20_000_000), Ok(false));
     }
 
-    /// The number of comparisons is at most the product of the two lengths. If the caller allows
-    /// fewer comparisons than the function needs, the result is an error.
+    /// The number of comparisons is at most the product of the two lengths. If the caller's budget
+    /// is too small, the result is an error.
     #[test]
     fn comparisons_are_counted_and_limited() {
         let text = [b'a'; 1_000];

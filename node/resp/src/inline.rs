@@ -1,5 +1,5 @@
-//! Parses inline commands: lines of words, for example typed into `nc`. Words may be quoted: `"…"`
-//! supports the escapes `\n \r \t \b \a \\ \" \xHH`, and `'…'` supports only `\'`.
+//! Parses inline commands: lines of space-separated words, such as those typed into `nc`. Words may
+//! be quoted: `"…"` supports the escapes `\n \r \t \b \a \\ \" \xHH`, and `'…'` supports only `\'`.
 
 use std::ops::Range;
 
@@ -16,7 +16,7 @@ pub fn split(line: &[u8], scratch: &mut Vec<u8>) -> Option<Vec<Range<usize>>> {
     Some(words)
 }
 
-/// In C, and so in Redis, the vertical tab (0x0b) counts as a space. In Rust it does not.
+/// In C, and therefore in Redis, the vertical tab (0x0b) counts as whitespace. In Rust it does not.
 fn is_space(byte: &u8) -> bool {
     byte.is_ascii_whitespace() || *byte == 0x0b
 }

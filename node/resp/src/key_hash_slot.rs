@@ -2,7 +2,8 @@
 
 pub const HASH_SLOTS: u16 = 16384;
 
-/// If there is text between the first `{` and the next `}`, only this text is hashed.
+/// Returns the hash slot of `key`. If the key has a hash tag (a non-empty string between the first
+/// `{` and the next `}`), only the tag is hashed.
 pub fn hash_slot(key: &[u8]) -> u16 {
     let tag = key.iter().position(|byte| *byte == b'{').and_then(|open| {
         let tail = &key[open + 1..];
@@ -12,7 +13,7 @@ pub fn hash_slot(key: &[u8]) -> u16 {
     checksum(tag.unwrap_or(key)) % HASH_SLOTS
 }
 
-/// `CHECKSUMS[n][byte]` is the checksum of this byte with n zero bytes behind it.
+/// `CHECKSUMS[n][byte]` is the checksum of `byte` followed by n zero bytes.
 static CHECKSUMS: [[u16; 256]; 8] = {
     let mut checksums = [[0; 256]; 8];
     let mut byte = 0;
@@ -29,8 +30,8 @@ static CHECKSUMS: [[u16; 256]; 8] = {
     checksums
 };
 
-/// Each access to a key needs this. The crates for CRC16 take one byte of a short key after the other. Here,
-/// the processor can look up eight bytes at once.
+/// Computes the CRC16, which is needed on every key access. The CRC16 crates process a short key
+/// one byte at a time, whereas this version lets the CPU do eight table lookups in parallel.
 fn checksum(bytes: &[u8]) -> u16 {
     let of_group = |group: &[u8]| {
         let parts = group.iter().rev().zip(&CHECKSUMS);

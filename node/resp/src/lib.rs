@@ -1,4 +1,4 @@
-//! RESP, the protocol between Redis clients and servers, in its versions 2 and 3.
+//! RESP2 and RESP3, the protocols between Redis clients and servers.
 
 mod command;
 mod double;

@@ -2,11 +2,12 @@
 
 use super::Reply;
 
-/// Parses an integer. Returns `None` for an empty text, and for texts such as `07`, `+7`, `-0` and
-/// ` 7`.
+/// Parses an integer in canonical form. Returns `None` for the empty string and for inputs such as
+/// `07`, `+7`, `-0` and ` 7`.
 pub fn parse_i64(text: &[u8]) -> Option<i64> {
     let ([b'-', digits @ ..] | digits) = text;
-    // An integer has at most 20 characters. Check this first, because the text can be a long value.
+    // An integer has at most 20 characters. Check the length first, because the input can be a
+    // large value.
     let is_canonical = text.len() <= 20 && (text == b"0" || matches!(digits, [b'1'..=b'9', ..]));
     is_canonical.then(|| std::str::from_utf8(text).ok()?.parse().ok())?
 }
@@ -16,7 +17,7 @@ pub fn parse_u64(text: &[u8]) -> Option<u64> {
     parse_i64(text)?.try_into().ok()
 }
 
-/// Parses an argument that must be an integer. If it is not, returns the error of Redis.
+/// Parses an integer argument. Returns Redis's error reply if it is not an integer.
 pub fn integer(argument: &[u8]) -> Result<i64, Reply> {
     parse_i64(argument).ok_or(Reply::error("ERR value is not an integer or out of range"))
 }

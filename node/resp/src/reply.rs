@@ -1,5 +1,5 @@
-//! A reply as a value: errors, the short replies of commands that need no store, and replies that were
-//! read back. Commands on data use a [`ReplyWriter`] instead.
+//! A reply represented as a value. It is used for errors, for the short replies of commands that do
+//! not touch the store, and for parsed replies. Data commands use a [`ReplyWriter`] instead.
 
 use std::borrow::Cow;
 
@@ -18,12 +18,12 @@ pub enum Reply {
     Null,
     NullArray,
     Array(Vec<Reply>),
-    /// Keys and values in turn.
+    /// Alternating keys and values.
     Map(Vec<Reply>),
     Set(Vec<Reply>),
-    /// A text for people to read.
+    /// Human-readable text.
     Verbatim(String),
-    /// A reply of a script that has none of the other forms, such as a boolean.
+    /// An already encoded script reply that fits no other variant, such as a boolean.
     Encoded(Bytes),
 }
 
@@ -98,8 +98,8 @@ impl Reply {
         out.into_bytes()
     }
 
-    /// Removes the first reply from `bytes`, which a [`ReplyWriter`] has written. Returns `None` if
-    /// the reply is incomplete.
+    /// Removes the first reply from `bytes`, which must have been written by a [`ReplyWriter`].
+    /// Returns `None` if the reply is incomplete.
     pub fn take(bytes: &mut &[u8]) -> Option<Reply> {
         let line = bytes.split_off(..bytes.iter().position(|byte| *byte == b'\n')? + 1)?;
         let (marker, text) = line.strip_suffix(b"\r\n")?.split_first()?;
@@ -138,7 +138,7 @@ mod tests {
     fn check(reply: Reply, resp2: &str, resp3: &str) {
         assert_eq!(String::from_utf8(reply.to_bytes(Protocol::Resp2)).unwrap(), resp2);
         assert_eq!(String::from_utf8(reply.to_bytes(Protocol::Resp3)).unwrap(), resp3);
-        let read = Reply::take(&mut resp3.as_bytes()).expect("a whole reply");
+        let read = Reply::take(&mut resp3.as_bytes()).expect("a complete reply");
         assert_eq!(read.to_bytes(Protocol::Resp3), resp3.as_bytes());
     }
 

@@ -1,9 +1,10 @@
-//! The parser of requests: arrays of strings (`*2\r\n$3\r\nGET\r\n$1\r\nk\r\n`) or inline commands.
-//! After an error the connection is closed, because the start of the next request is unknown.
+//! The request parser. A request is an array of bulk strings (`*2\r\n$3\r\nGET\r\n$1\r\nk\r\n`) or
+//! an inline command. After an error the connection is closed, because the start of the next
+//! request is unknown.
 //!
-//! The parser needs little time and memory, even for harmful input. It remembers its position, so a
-//! value that arrives in a thousand pieces is not scanned a thousand times. It does not reserve
-//! memory just because a header announces a long value. It rejects a request as soon as the request
+//! The parser uses little time and memory, even on malicious input. It remembers its position, so a
+//! value that arrives in a thousand pieces is not scanned a thousand times. It does not allocate
+//! memory just because a header declares a long value. It rejects a request as soon as the request
 //! is certain to exceed a limit.
 
 use std::borrow::Cow;
@@ -14,8 +15,9 @@ use super::inline;
 use super::number::parse_i64;
 
 const LINE_BYTES_MAX: usize = 64 * 1024;
-/// When this much of a request has arrived, the parser reserves memory for the rest of its argument. A
-/// growing buffer would be copied many times. The kernel provides the memory only when it is used.
+/// Once this much of a request has arrived, the parser reserves memory for the rest of the current
+/// argument, because a growing buffer would be copied many times. The kernel commits the memory
+/// only when it is used.
 const RESERVES_AFTER_BYTES: usize = 1 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,7 +25,7 @@ pub struct RequestLimits {
     /// Maximum length of an argument. See also [`whole_bytes_max`].
     pub command_bytes_max: usize,
     pub arguments_max: usize,
-    /// Whether the client has authenticated. Some error texts depend on it.
+    /// Whether the client has authenticated. Some error messages depend on it.
     pub authenticated: bool,
 }
 
@@ -43,16 +45,16 @@ impl RequestLimits {
     }
 
     /// Returns the error for a request that exceeds a limit: `early` before authentication,
-    /// otherwise `text`. `early` names no setting, because the limits before authentication are
-    /// fixed.
+    /// otherwise `text`. `early` does not mention a setting, because the pre-authentication limits
+    /// are fixed.
     fn passed(&self, early: String, text: String) -> ProtocolError {
         let early = format!("{early} before AUTH");
         invalid(if self.authenticated { text } else { early })
     }
 }
 
-/// Maximum length of a whole command or transaction. Values of `command_bytes_max` bytes also need their
-/// keys, options and headers.
+/// Maximum total length of a command or transaction. It leaves room for the keys, options and
+/// headers that accompany a value of `command_bytes_max` bytes.
 pub fn whole_bytes_max(command_bytes_max: usize) -> usize {
     command_bytes_max.saturating_add(command_bytes_max / 16)
 }
@@ -61,12 +63,12 @@ pub fn longer_than(command_bytes_max: usize) -> String {
     format!("longer than {command_bytes_max} bytes (command_bytes_max in node.toml)")
 }
 
-/// Why the parser has rejected a request. The node sends the error and closes the connection.
+/// Why the parser rejected a request. The node sends the error and closes the connection.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProtocolError {
     #[error("{0}")]
     Invalid(Cow<'static, str>),
-    /// The request of a user exceeds `command_bytes_max`.
+    /// A request from an authenticated client exceeds `command_bytes_max`.
     #[error("invalid bulk length: a command {}", longer_than(*.0))]
     TooLong(usize),
     /// The request comes from a browser or an HTTP proxy. The connection is closed without a reply.
@@ -95,19 +97,21 @@ pub struct ParsedRequest<'a> {
     pub command: Command<'a>,
 }
 
-/// The parser of one connection. Everything before `position` is parsed. The bytes from `position`
-/// to `scanned` contain no line end, so they are not searched again.
+/// The request parser for one connection. Everything before `position` has been parsed. The bytes
+/// from `position` to `scanned` are known to contain no line ending, so they are not searched
+/// again.
 #[derive(Debug, Default)]
 pub struct RequestParser {
-    /// Number of arguments that have not arrived yet. `None` before the header of the array.
+    /// Number of arguments that have not arrived yet. `None` before the array header.
     missing: Option<usize>,
     position: usize,
     scanned: usize,
-    /// Number of bytes that the current argument lacks, with its line end. 0 between two arguments.
+    /// Number of bytes still missing from the current argument, including its line ending. 0
+    /// between arguments.
     lacking_bytes: usize,
     /// Number of bytes of this request that [`RequestParser::release`] has returned.
     released_bytes: usize,
-    /// The arguments that have arrived.
+    /// The arguments received so far.
     command: CommandBuf,
 }
 
@@ -115,13 +119,14 @@ pub struct RequestParser {
 type Parsed<T> = Result<Option<T>, ProtocolError>;
 
 impl RequestParser {
-    /// Returns the memory for the arguments that were found so far.
+    /// Returns the memory allocated for the arguments received so far.
     pub fn memory_bytes(&self) -> usize {
         self.command.memory_bytes()
     }
 
-    /// Returns how many bytes of an incomplete request the parser no longer needs. The caller must remove
-    /// them from the start of its buffer. Without this call, a long request is in memory twice.
+    /// Returns how many bytes of an incomplete request the parser no longer needs. The caller must
+    /// remove them from the start of its buffer. Without this call, a large request is held in
+    /// memory twice.
     pub fn release(&mut self) -> usize {
         let count = std::mem::take(&mut self.position);
         self.scanned -= count;
@@ -129,7 +134,7 @@ impl RequestParser {
         count
     }
 
-    /// Returns how many more bytes the header of the current argument has announced.
+    /// Returns how many bytes of the current argument have yet to arrive, according to its header.
     pub fn lacking_bytes(&self) -> usize {
         self.lacking_bytes
     }
@@ -217,9 +222,10 @@ impl RequestParser {
         Ok(Some(()))
     }
 
-    /// Takes the next bytes of an argument that arrives in pieces. Returns `None` if more are needed.
+    /// Consumes the next bytes of an argument that arrives in pieces. Returns `None` if more are
+    /// needed.
     fn continue_argument(&mut self, buffer: &[u8]) -> Option<()> {
-        /// Room for the short arguments behind a value.
+        /// Room for the short arguments that follow a value.
         const OPTIONS_BYTES: usize = 1 << 10;
         if self.released_bytes >= RESERVES_AFTER_BYTES {
             self.command.reserve(self.lacking_bytes + OPTIONS_BYTES);
@@ -290,7 +296,7 @@ impl RequestParser {
         Ok(Some(ParsedRequest { consumed: end + 1, command }))
     }
 
-    /// Resets the position, for the next request.
+    /// Resets the parser for the next request.
     fn forget(&mut self) {
         self.missing = None;
         self.released_bytes = 0;

@@ -1,12 +1,12 @@
-//! Writes replies as RESP into small buffers, up to a limit.
+//! Encodes replies as RESP into small buffers, up to a size limit.
 //!
-//! A command needs no tree of its reply, and never asks how much memory is left. Beyond the limit, the
-//! writer only counts the bytes. So the command has the same effect on every node, and the node learns
-//! how much memory the reply would need.
+//! A command streams its reply instead of building a tree, and never checks how much memory is
+//! left. Past the limit, the writer only counts bytes. The command therefore has the same effect on
+//! every node, and the node finds out how much memory the full reply would need.
 
 use super::double::DoubleText;
 
-/// A buffer takes no more bytes than this. A longer string gets a buffer of its own.
+/// Maximum size of a buffer. A longer string gets its own buffer.
 const PIECE_BYTES: usize = 256 << 10;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -33,7 +33,7 @@ impl ReplyWriter {
         ReplyWriter { protocol, bytes_max, ..ReplyWriter::default() }
     }
 
-    /// Begins the next reply in the memory of the last one.
+    /// Starts a new reply, reusing the memory of the previous one.
     pub fn restart(&mut self, protocol: Protocol, bytes_max: usize) {
         self.truncate(0);
         self.protocol = protocol;
@@ -53,12 +53,12 @@ impl ReplyWriter {
         self.len_bytes
     }
 
-    /// How many more bytes the writer keeps.
+    /// How many more bytes fit within the limit.
     pub fn room_bytes(&self) -> usize {
         self.bytes_max.saturating_sub(self.len_bytes)
     }
 
-    /// False if the reply is longer than the limit, so that its end is missing.
+    /// False if the reply exceeded the limit and was truncated.
     pub fn is_complete(&self) -> bool {
         self.len_bytes <= self.bytes_max
     }
@@ -82,12 +82,12 @@ impl ReplyWriter {
         self.full.first().unwrap_or(&self.last)
     }
 
-    /// Returns the reply if it has only one buffer.
+    /// Returns the reply if it fits in a single buffer.
     pub fn as_short(&self) -> Option<&[u8]> {
         self.full.is_empty().then_some(&self.last)
     }
 
-    /// Joins the buffers, and returns the reply.
+    /// Concatenates the buffers and returns the reply.
     pub fn in_one_piece(&mut self) -> &[u8] {
         if !self.full.is_empty() {
             self.close_piece();
@@ -130,7 +130,7 @@ impl ReplyWriter {
         self.number(b':', value);
     }
 
-    /// Writes a number of things as an integer.
+    /// Writes a count as an integer.
     pub fn count(&mut self, count: usize) {
         self.integer(count as i64);
     }
@@ -149,13 +149,13 @@ impl ReplyWriter {
         }
     }
 
-    /// RESP2 has no floats, so it gets a string.
+    /// Writes a double. RESP2 has no float type, so it uses a bulk string.
     pub fn double(&mut self, value: f64) {
         let text = &DoubleText(value).to_string();
         if self.is_resp3() { self.line(b",", text) } else { self.bulk(text) }
     }
 
-    /// Writes a text for people to read.
+    /// Writes human-readable text, as a verbatim string in RESP3.
     pub fn verbatim(&mut self, text: &str) {
         if !self.is_resp3() {
             return self.bulk(text);
@@ -179,7 +179,7 @@ impl ReplyWriter {
         self.number(b'*', count as i64);
     }
 
-    /// Begins a message that answers no request.
+    /// Begins an out-of-band push message.
     pub fn push(&mut self, count: usize) {
         self.number(if self.is_resp3() { b'>' } else { b'*' }, count as i64);
     }
@@ -205,8 +205,8 @@ impl ReplyWriter {
         }
     }
 
-    /// Makes an array of the `count` items from `position` on. Use it if their number was not known
-    /// in advance.
+    /// Turns the `count` items written since `position` into an array, by inserting its header. Use
+    /// this when the count is not known in advance.
     pub fn insert_array(&mut self, position: usize, count: usize) {
         let head = format!("*{count}\r\n");
         self.len_bytes += head.len();
@@ -227,7 +227,7 @@ impl ReplyWriter {
         piece.splice(position - start..position - start, head.bytes());
     }
 
-    /// Removes everything from `position` on.
+    /// Removes everything from `position` onward.
     pub fn truncate(&mut self, position: usize) {
         while self.full_bytes > position {
             self.last = self.full.pop().expect("`full_bytes` counts the bytes of these buffers");
@@ -238,8 +238,8 @@ impl ReplyWriter {
         self.len_bytes = position;
     }
 
-    /// Calls `write`, and keeps at most `bytes_max` more bytes. If it writes more, the caller must
-    /// [truncate](Self::truncate) them.
+    /// Calls `write` with the limit lowered to at most `bytes_max` more bytes. If it writes more,
+    /// the caller must [truncate](Self::truncate) the excess.
     pub fn with_room<T>(&mut self, bytes_max: usize, write: impl FnOnce(&mut Self) -> T) -> T {
         let outer_max = self.bytes_max;
         self.bytes_max = outer_max.min(self.len_bytes.saturating_add(bytes_max));
@@ -248,7 +248,7 @@ impl ReplyWriter {
         result
     }
 
-    /// Appends the reply of another writer, whose limit is at least [`Self::room_bytes`].
+    /// Appends the reply of another writer, whose limit must be at least [`Self::room_bytes`].
     pub fn append(&mut self, mut other: ReplyWriter) {
         if other.len_bytes > self.room_bytes() {
             self.len_bytes += other.len_bytes;
@@ -264,7 +264,7 @@ impl ReplyWriter {
         self.put(reply);
     }
 
-    /// Writes a type marker such as `:`, a number, and the end of the line.
+    /// Writes a type marker such as `:`, a number, and CRLF.
     fn number(&mut self, marker: u8, value: i64) {
         let mut digits = itoa::Buffer::new();
         let digits = digits.format(value).as_bytes();
@@ -274,7 +274,8 @@ impl ReplyWriter {
         self.put(&line[..end + 2]);
     }
 
-    /// Line ends in `text` become spaces, because a client may have sent a part of it.
+    /// Writes a single-line reply. Line breaks in `text` are replaced with spaces, because it may
+    /// contain client input.
     fn line(&mut self, marker: &[u8], text: &str) {
         self.put(marker);
         for (index, part) in text.split(['\r', '\n']).enumerate() {

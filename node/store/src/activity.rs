@@ -1,9 +1,9 @@
-//! What a node has executed: the statistics of `INFO`, the entries of `SLOWLOG`, and the lines of
-//! `MONITOR`. None of it is replicated state, and none of it affects a command on data.
+//! Records what a node has executed, for `INFO` statistics, `SLOWLOG` and `MONITOR`. None of this
+//! is replicated state, and none of it affects data commands.
 //!
-//! A node executes the writes of the whole cluster, and the other commands of its own clients. The
-//! store notes the commands of one request in a [`CallLog`]. The node passes this log to
-//! [`Activity::add`], or drops it if it executes the request again later.
+//! A node executes every write in the cluster, plus the other commands of its own clients. The
+//! store records the commands of one request in a [`CallLog`]. The node passes that log to
+//! [`Activity::add`], or discards it if the request will be executed again later.
 
 mod call_log;
 mod slow_log;
@@ -16,29 +16,30 @@ pub(crate) use slow_log::{SlowEntry, SlowLog};
 use self::call_log::{KeptCall, shortened};
 use crate::resp::gateway::SHARED_LINK_NAME;
 
-/// If the lines for monitors take more memory than this, they are dropped.
+/// Maximum size of the buffered `MONITOR` output. Beyond it, lines are dropped.
 const MONITOR_BYTES_MAX: usize = 8 << 20;
-/// Maximum number of error codes that are counted apart. Scripts can invent codes.
+/// Maximum number of distinct error codes to count, because scripts can return arbitrary codes.
 const ERROR_CODES_MAX: usize = 128;
 const ERROR_CODE_BYTES_MAX: usize = 32;
 
 pub struct Activity {
     pub totals: Totals,
     pub(crate) slow_log: SlowLog,
-    /// Whether a client waits for [`Activity::take_monitor_lines`].
+    /// Whether any client is waiting for the output of [`Activity::take_monitor_lines`].
     pub is_monitored: bool,
     monitor_lines: Vec<u8>,
     has_dropped_lines: bool,
-    /// Measures how long commands take.
+    /// The clock that times commands.
     clock_us: fn() -> u64,
-    /// The time that new entries and lines show.
+    /// The timestamp for new `SLOWLOG` entries and `MONITOR` lines.
     unix_ms: u64,
-    /// When the current measurement of `calls_per_second` began, and the calls until then.
+    /// The start of the current `calls_per_second` window (Unix ms), and the call count at that
+    /// time.
     rate_began: (u64, u64),
     pub(crate) calls_per_second: u64,
 }
 
-/// The counters that `CONFIG RESETSTAT` sets to zero.
+/// The counters that `CONFIG RESETSTAT` resets.
 #[derive(Debug, Default)]
 pub struct Totals {
     pub connections_received: u64,
@@ -47,7 +48,7 @@ pub struct Totals {
     pub sent_bytes: u64,
     pub expired_keys: u64,
     pub expired_fields: u64,
-    /// The keys that reads have found, and those that they have not found.
+    /// Successful and failed key lookups by read commands (`keyspace_hits`, `keyspace_misses`).
     pub(crate) hits: u64,
     pub(crate) misses: u64,
     pub(crate) calls: u64,
@@ -56,24 +57,26 @@ pub struct Totals {
     pub(crate) errors: BTreeMap<String, u64>,
 }
 
-/// Who has sent a request.
+/// The sender of a request.
 #[derive(Clone, Copy)]
 pub enum Caller<'a> {
     Client {
         address: &'a str,
         name: &'a str,
     },
-    /// One of the clients of a shared link, which all have the same user.
+    /// One of the clients on a gateway's shared upstream connection. They are all authenticated as
+    /// the same user.
     SharedLink {
         address: &'a str,
         user: &'a str,
     },
-    /// A client of the node with this id. The log does not have its address.
+    /// A client of the node with this id. The log does not contain the client's address.
     Node(u32),
 }
 
 impl Caller<'_> {
-    /// Libraries split an address into host and port, so that of a node has a port too.
+    /// Client libraries split an address into host and port, so a node's pseudo-address includes a
+    /// port too.
     fn address_and_name(self) -> (String, String) {
         match self {
             Caller::Client { address, name } => (address.to_owned(), name.to_owned()),
@@ -85,7 +88,7 @@ impl Caller<'_> {
     }
 }
 
-/// Without a clock, no command takes time.
+/// Uses a clock that never advances, so all commands take zero time.
 impl Default for Activity {
     fn default() -> Activity {
         Activity::new(|| 0)
@@ -107,7 +110,7 @@ impl Activity {
         }
     }
 
-    /// Call this at least once a second, and before requests are executed.
+    /// Call this at least once a second, and before executing requests.
     pub fn set_time(&mut self, unix_ms: u64) {
         self.unix_ms = unix_ms;
         let (began_ms, calls_before) = self.rate_began;
@@ -125,7 +128,7 @@ impl Activity {
         CallLog::new(self.clock_us, keeps_from_us)
     }
 
-    /// Whether all commands of a request together reach the threshold of `SLOWLOG`.
+    /// Whether the combined time of a request's commands reaches the `SLOWLOG` threshold.
     #[inline]
     pub fn is_slow(&self, log: &CallLog) -> bool {
         log.took_us() >= self.slow_log.threshold_us()
@@ -156,7 +159,7 @@ impl Activity {
         }
     }
 
-    /// Counts a command that was refused before its execution.
+    /// Counts a command that was rejected before execution.
     pub fn add_rejected(&mut self, name: &'static str) {
         self.totals.commands.entry(name).or_default().rejected_calls += 1;
     }
@@ -174,7 +177,7 @@ impl Activity {
         }
     }
 
-    /// Returns the new lines for monitors, in RESP. Returns `None` if some of them were dropped.
+    /// Returns the new `MONITOR` lines, encoded in RESP, or `None` if any were dropped.
     pub fn take_monitor_lines(&mut self) -> Option<Vec<u8>> {
         let lines = std::mem::take(&mut self.monitor_lines);
         (!std::mem::take(&mut self.has_dropped_lines)).then_some(lines)
@@ -199,7 +202,7 @@ impl Activity {
     }
 }
 
-/// Writes a word as `redis-cli` would read it.
+/// Writes an argument, quoted and escaped the way `redis-cli` parses it.
 fn put_quoted(line: &mut Vec<u8>, word: &[u8]) {
     line.push(b'"');
     for byte in word {

@@ -1,10 +1,12 @@
-//! Applies the log. **All that must be equal on all nodes begins here**, so a change of this file needs a
-//! new store version. It sees no client and no clock. Nodes and the golden log use it in the same way:
+//! Applies the replicated log to the store. **This is the entry point for everything that must be
+//! identical on all nodes**, so changing the behavior of this file requires a new store version. It
+//! has no access to clients or clocks. Nodes and the golden log test drive it the same way:
 //!
-//! 1. [`Store::begin_entry`] for each log entry.
-//! 2. [`LogCommand::decode`] and [`Run::new`] for each of its commands.
-//! 3. [`Run::step`] until the run has ended. Each step returns an [`Applied`], which says what the node must
-//!    do now. Only a chunk takes several steps: one for each of its commands, and one for its end.
+//! 1. Call [`Store::begin_entry`] for each log entry.
+//! 2. Call [`LogCommand::decode`] and [`Run::new`] for each command in the entry.
+//! 3. Call [`Run::step`] until the run has finished. Each step returns an [`Applied`], which tells
+//!    the node what to do next. Only a chunk (a numbered group of commands from a gateway) takes
+//!    several steps: one per command, and one for its end.
 
 mod log_command;
 
@@ -20,16 +22,16 @@ use crate::state::{
     Applying, CHUNK_LIMITS, Joined, Limits, Sender, Settled, Store, TooManySessions, UsersRefusal,
 };
 
-/// The store loads the keys of this many commands together.
+/// The store prefetches the keys of this many commands at a time.
 pub const PREFETCHED: usize = 32;
-/// The length of the longest null reply. Each other reply of a pop is longer.
+/// The length of the longest null reply. Any other reply to a pop is longer.
 pub const NULL_BYTES_MAX: usize = b"*-1\r\n".len();
 
-/// What the leader has written into a log entry, besides its commands.
+/// The metadata that the leader writes into a log entry alongside its commands.
 #[derive(Clone, Copy, Debug)]
 pub struct EntryFacts {
     pub slot: u64,
-    /// The log time, unless an earlier entry has a later one.
+    /// The entry's timestamp. It becomes the log time, unless an earlier entry had a later one.
     pub stamp_ms: u64,
     /// Wall time minus log time.
     pub behind_ms: i64,
@@ -41,55 +43,60 @@ pub struct EntryFacts {
 #[derive(Clone, Copy, Debug)]
 pub struct Origin {
     pub applying: Applying,
-    /// The node that has sent it to the leader.
+    /// The node that forwarded it to the leader.
     pub node: u32,
     pub sender: Sender,
     pub protocol: Protocol,
 }
 
-/// Where a step puts its reply. These fields differ between nodes, and none of them affects the state.
+/// Where a step writes its reply. These fields differ between nodes, and none of them affects the
+/// state.
 pub struct Output<'a> {
     pub reply: &'a mut ReplyWriter,
-    /// The node has memory for this much of the reply to a write.
+    /// How many bytes of a write's reply the node has memory for.
     pub reply_bytes_max: usize,
-    /// The replies that the transaction of a direct client has got without the store.
+    /// For a direct client's transaction: the replies that were computed without the store, as for
+    /// `PING`.
     pub answered: &'a [Answered],
     pub log: &'a CallLog,
 }
 
-/// What one step has done, and what the node must do now.
+/// The result of one step, and what the node must do next.
 #[derive(Debug)]
 pub enum Applied<'a> {
     /// A write or a transaction was executed. Send its reply.
     Write(Command<'a>, Cost),
-    /// A read of a chunk was executed. Send its reply.
+    /// A read in a chunk was executed. Send its reply.
     Read,
-    /// Like `Write`, for a further transaction of a chunk. First send [`queueing_replies`].
+    /// Like `Write`, for a subsequent transaction in a chunk. Send [`queueing_replies`] first.
     Transaction {
         command: Command<'a>,
         cost: Cost,
         queued_count: usize,
     },
-    /// A chunk has selected this database. Send the reply, and select it for the connection too.
+    /// A chunk selected this database. Send the reply, and select the database on the connection
+    /// too.
     Selected(u8),
-    /// The blocking command of a chunk has found nothing. Let it sleep. Its number is still free.
+    /// A chunk's blocking command found no data. Block the client. The chunk's number remains
+    /// unused.
     EmptyAttempt(Command<'a>),
-    /// The write needs many steps, and was undone. Give it a dry run with this seed, and log it again if it
-    /// passes. The number of its chunk is still free.
+    /// The write needs too many steps and was rolled back. Dry-run it with this seed, and propose
+    /// it again if it completes. The chunk's number remains unused.
     Postponed(Command<'a>, u64),
-    /// The chunk has ended. Keep its replies, because its gateway may ask for them.
+    /// The chunk is finished. Retain its replies, because its gateway may request them.
     ChunkEnded,
-    /// The chunk has ended before its first command. Its number is still free.
+    /// The chunk ended before its first command. Its number remains unused.
     DeclinedChunk,
-    /// The chunk with this first command was not executed, because its number is used or void.
+    /// The chunk that starts with this command was not executed, because its number is already used
+    /// or void.
     VoidChunk(Command<'a>),
-    /// Tell the client that disks are full.
+    /// The leader rejected the command. Tell the client that the disks are full.
     Refused,
-    /// If the write is whole now, apply it as the next log command.
+    /// A part of a long write. If the write is now complete, apply it as the next log command.
     Part(Joined),
-    /// Answer the operator, and close the connections that have lost their login.
+    /// Reply to the operator, and close the connections whose credentials were revoked.
     Users(Result<(), UsersRefusal>),
-    /// The update has had no effect if the lease of its node had ended.
+    /// A subscriber update. It has no effect if its node's lease had expired.
     Subscribers {
         has_effect: bool,
     },
@@ -98,7 +105,7 @@ pub enum Applied<'a> {
     SessionsCleared,
 }
 
-/// One log command while it is applied. Nothing else may change the data until it has ended.
+/// A log command that is being applied. Nothing else may modify the data until it has finished.
 pub struct Run<'a> {
     origin: Origin,
     next: Next<'a>,
@@ -111,12 +118,12 @@ enum Next<'a> {
     Ended,
 }
 
-/// A chunk whose first command was executed.
+/// The remainder of a chunk whose first command has been executed.
 struct RestOfChunk<'a> {
     further: Args<'a>,
-    /// The number of further commands that were executed.
+    /// The number of subsequent commands executed so far.
     executed_count: usize,
-    /// The sums for [`CHUNK_LIMITS`].
+    /// Running totals, checked against [`CHUNK_LIMITS`].
     reply_bytes: usize,
     write_steps: usize,
     read_steps: usize,
@@ -128,13 +135,13 @@ impl<'a> RestOfChunk<'a> {
     }
 }
 
-/// Returns the status replies to `MULTI`, and to each queued command.
+/// Returns the status replies to `MULTI` and to each queued command.
 pub fn queueing_replies(queued_count: usize) -> impl Iterator<Item = &'static str> {
     std::iter::once("OK").chain(std::iter::repeat_n("QUEUED", queued_count))
 }
 
 impl Store {
-    /// Sets the time and the limits for the commands of an entry, and removes some expired keys.
+    /// Sets the time and the limits for an entry's commands, and removes some expired keys.
     pub fn begin_entry(&mut self, entry: EntryFacts) -> Applying {
         let EntryFacts { slot, stamp_ms, behind_ms, seed, limits } = entry;
         let applying = Applying { slot, time_ms: stamp_ms.max(self.time_ms()), seed };
@@ -144,8 +151,8 @@ impl Store {
         applying
     }
 
-    /// Executes a read of a chunk, with the same reply on all nodes. Returns its steps, or `None` if it
-    /// needs more than `steps_max`, or if its reply is too long for a chunk.
+    /// Executes a read in a chunk, producing the same reply on all nodes. Returns the steps used,
+    /// or `None` if the read needs more than `steps_max` or its reply is too long for a chunk.
     pub fn read_in_log(
         &mut self,
         origin: Origin,
@@ -166,12 +173,14 @@ impl<'a> Run<'a> {
         Run { origin, next: Next::Begin(command), postponed_seed: None }
     }
 
-    /// Returns the seed of the further command that has ended a chunk because it needs many steps.
+    /// Returns the seed of the subsequent command that was postponed, and thereby ended its chunk,
+    /// because it needs too many steps.
     pub fn postponed_seed(&self) -> Option<u64> {
         self.postponed_seed
     }
 
-    /// Returns the name of the command for the next step, or `None` if the run has ended.
+    /// Returns the name of the command that the next step executes, or `None` if the run has
+    /// finished.
     #[inline]
     pub fn next_name(&self) -> Option<&'a [u8]> {
         Some(match &self.next {
@@ -193,7 +202,7 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// Executes at most one command. Panics if the run has ended.
+    /// Executes at most one command. Panics if the run has finished.
     #[inline]
     pub fn step(&mut self, store: &mut Store, output: Output<'_>) -> Applied<'a> {
         match std::mem::replace(&mut self.next, Next::Ended) {
@@ -255,7 +264,8 @@ impl<'a> Run<'a> {
         store.apply_command(applying, (sender, command), output.answered, output.log, output.reply)
     }
 
-    /// Returns `None` if the write is postponed. No later write of its client may be in the log.
+    /// Returns `None` if the write is postponed. The log must not contain a later write from the
+    /// same client.
     #[inline]
     fn write_or_postpone(
         &mut self,
@@ -291,7 +301,7 @@ impl<'a> Run<'a> {
         Applied::Postponed(write, self.postponed_seed.take().expect("the write was postponed"))
     }
 
-    /// Executes the first command of a chunk, if its number is new.
+    /// Executes the first command of a chunk, if the chunk's number is unused.
     fn begin_chunk(
         &mut self,
         store: &mut Store,
@@ -301,7 +311,7 @@ impl<'a> Run<'a> {
         if !store.accepts_chunk(head.id) {
             return Applied::VoidChunk(first);
         }
-        // Each node must recognise a null reply, however little memory it has.
+        // Every node must be able to recognize a null reply, however little memory it has.
         let reply_bytes_max = output.reply_bytes_max.max(NULL_BYTES_MAX);
         let mut output = Output { reply_bytes_max, answered: &answered, ..output };
         let mut rest = RestOfChunk::new(further);
@@ -338,7 +348,7 @@ impl<'a> Run<'a> {
         Applied::Write(first, cost)
     }
 
-    /// Executes a further command. Returns `None` if the chunk ends before it.
+    /// Executes the next command of a chunk. Returns `None` if the chunk ends before it.
     fn continue_chunk(
         &mut self,
         store: &mut Store,
@@ -370,7 +380,7 @@ impl<'a> Run<'a> {
     ) -> Option<Applied<'a>> {
         let spec = commands::check(command).ok().filter(|spec| spec.since <= store.version());
         let has_blocks = store.version() >= 3;
-        // Another client may have taken the element since the chunk was planned.
+        // Another client may have popped the element since the chunk was built.
         if has_blocks && let Some(spec) = spec.filter(|spec| spec.is_blocking_pop()) {
             let pop = BlockingCall { spec, db: self.origin.sender.db, command };
             if rule!(ChunkEndsBeforeEmptyPop, store.would_wait(pop, store.time_ms())) {
@@ -384,7 +394,8 @@ impl<'a> Run<'a> {
             rest.write_steps += cost.steps;
             Applied::Write(command, cost)
         } else if spec.is_some_and(|spec| spec.is_read()) {
-            // An earlier write may have made the read longer than its node has expected.
+            // An earlier write may have made this read more expensive than the proposing node
+            // expected.
             let steps_max = CHUNK_LIMITS.read_steps_max - rest.read_steps;
             rest.read_steps += store.read_in_log(self.origin, command, steps_max, output)?;
             Applied::Read
@@ -395,7 +406,7 @@ impl<'a> Run<'a> {
         } else if has_blocks
             && let Some(spec) = spec.filter(|it| it.connection_effect == ConnectionEffect::Selects)
         {
-            // The user may have lost this right since the chunk was planned.
+            // The user may have lost this permission since the chunk was built.
             commands::check_rights(store.users(), self.origin.sender.login, spec, command).ok()?;
             let former_db = self.origin.sender.db;
             let db = commands::database(spec.arguments(command).next()?).ok()?;

@@ -1,48 +1,47 @@
-//! Counts the work and the memory of one *request*: a command, a transaction or a script.
+//! Meters the work and the memory of one *request*: a command, a transaction or a script.
 //!
-//! Both numbers depend only on the state and the request, so all nodes stop at the same point. The
-//! store counts each change itself, before it makes the change. A command counts only its loops
-//! ([`Budget::spend`]) and its own lists ([`Budget::push`]). `tests/limits/memory.rs` compares the count
-//! of each command with its real allocations.
+//! Both numbers depend only on the state and the request, so all nodes abort at the same point. The
+//! store charges for each modification before making it. A command accounts only for its own loops
+//! ([`Budget::spend`]) and temporary lists ([`Budget::push`]). `tests/limits/memory.rs` compares
+//! each command's accounted memory with its actual allocations.
 
 use std::cell::Cell;
 
 use lua::Cancel;
 
-/// A *step* is about the work to visit one element, or to read this many bytes.
+/// A *step* is roughly the work of visiting one element, or of reading this many bytes.
 pub const STEP_BYTES: usize = 256;
-/// One step pays for this many bytes of new data, which are allocated, copied and hashed.
+/// One step covers this many bytes of new data, which must be allocated, copied and hashed.
 const WRITTEN_BYTES_PER_STEP: usize = 32;
-/// The steps to find an entry of a large tree, or to change it.
+/// The cost in steps of looking up or modifying an entry in a large tree.
 pub(crate) const TREE_STEPS: usize = 16;
-/// About the memory of one entry in a temporary `BTreeMap` or `BTreeSet`.
+/// Approximate memory per entry of a temporary `BTreeMap` or `BTreeSet`.
 const MAP_ENTRY_BYTES: usize = 48;
 
-/// A limit of the store that a request has reached. The whole request then stops, and has no
-/// effect.
+/// A store limit that a request has hit. The entire request is then aborted and has no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Limit {
-    /// The data would exceed its limit after the request.
+    /// The request would grow the data beyond its size limit.
     Data,
     /// The disks are full.
     Disk,
-    /// The request needs too much memory while it runs.
+    /// The request needs too much working memory.
     Memory,
     Steps,
-    /// The request has used up a reduced number of steps. It got fewer, because an earlier request
-    /// of its log entry ran too long.
+    /// The request exhausted a step budget that was reduced because an earlier request in the same
+    /// log entry ran too long.
     Busy,
     /// A request or a value would be too long.
     Size,
     Reply,
-    /// The compilation of a script would take too long.
+    /// A script would take too long to compile.
     Script,
 }
 
-/// An item of a temporary list.
+/// An item in a temporary list whose memory is charged to the budget.
 pub(crate) trait Counted {
-    /// The memory that the budget counts for one item. It is not `size_of`, because all builds must
-    /// count the same, and another compiler may choose another layout.
+    /// The memory charged per item. It is not `size_of`, because all builds must charge the same
+    /// amount, and another compiler may choose a different layout.
     const BYTES: usize;
 }
 
@@ -80,14 +79,14 @@ impl<A: Counted, B: Counted> Counted for (A, B) {
 
 pub(crate) struct Budget {
     steps_left: Cell<usize>,
-    /// The part of the limit that the request gets only by [`Budget::refill`].
+    /// The part of the step limit that the request gets only through [`Budget::refill`].
     withheld_steps: Cell<usize>,
     cancel: Option<Cancel>,
     bytes_max: usize,
-    /// The memory of the new data, and of the old values for an undo. It counts until the request
+    /// The memory of new data, and of old values kept for undo. It is charged until the request
     /// ends.
     changed_bytes: Cell<usize>,
-    /// The temporary memory of the commands that are running.
+    /// The temporary memory of the currently running commands.
     held_bytes: Cell<usize>,
     peak_bytes: Cell<usize>,
 }
@@ -105,7 +104,7 @@ impl Budget {
         }
     }
 
-    /// Returns a budget without limits. Use it only for the store's own work, whose size no client
+    /// Returns a budget without limits. Use it only for internal work whose size no client
     /// controls.
     pub(crate) fn unlimited() -> Budget {
         Budget::new(usize::MAX, usize::MAX)
@@ -119,14 +118,14 @@ impl Budget {
         self.cancel.clone()
     }
 
-    /// Leaves at most `steps`, and withholds the others.
+    /// Leaves at most `steps` available, and withholds the rest.
     pub(crate) fn withhold_above(&self, steps: usize) {
         let withheld = self.steps_left().saturating_sub(steps);
         self.steps_left.update(|left| left - withheld);
         self.withheld_steps.set(withheld);
     }
 
-    /// Releases withheld steps until `steps` are left.
+    /// Releases withheld steps until `steps` are available.
     pub(crate) fn refill(&self, steps: usize) {
         let released = steps.saturating_sub(self.steps_left()).min(self.withheld_steps());
         self.steps_left.update(|left| left + released);
@@ -158,31 +157,31 @@ impl Budget {
         left.map(drop).ok_or(Limit::Steps)
     }
 
-    /// Counts temporary memory until the command ends. Call this before the command allocates it.
+    /// Charges for temporary memory until the command ends. Call this before allocating the memory.
     pub(crate) fn hold(&self, bytes: usize) -> Result<(), Limit> {
         self.held_bytes.set(self.held_bytes.get().saturating_add(bytes));
         self.check_memory()
     }
 
-    /// Counts a new entry of a temporary map or set.
+    /// Charges for a new entry in a temporary map or set.
     pub(crate) fn hold_map_entry(&self) -> Result<(), Limit> {
         self.hold(MAP_ENTRY_BYTES)
     }
 
-    /// Counts a list of `count` items.
+    /// Charges for a list of `count` items.
     pub(crate) fn hold_items<T: Counted>(&self, count: usize) -> Result<(), Limit> {
         self.hold(count.saturating_mul(T::BYTES))
     }
 
-    /// Like `Vec::with_capacity`, but counts the memory.
+    /// Like `Vec::with_capacity`, but charges for the memory.
     pub(crate) fn list<T: Counted>(&self, capacity: usize) -> Result<Vec<T>, Limit> {
         self.hold_items::<T>(capacity)?;
         Ok(Vec::with_capacity(capacity))
     }
 
-    /// Like `Vec::push`, but counts the memory. Only this function may let `list` grow.
+    /// Like `Vec::push`, but charges for the memory. `list` must grow only through this function.
     pub(crate) fn push<T: Counted>(&self, list: &mut Vec<T>, item: T) -> Result<(), Limit> {
-        // The count must not depend on the capacity, which the standard library chooses.
+        // The charge must not depend on the capacity, which the standard library chooses.
         if list.is_empty() || list.len().is_power_of_two() {
             let count = list.len().max(1);
             self.hold_items::<T>(count)?;
@@ -192,7 +191,7 @@ impl Budget {
         Ok(())
     }
 
-    /// Runs one command. Afterwards, its temporary memory no longer counts.
+    /// Runs one command, then releases the charge for its temporary memory.
     pub(crate) fn for_command<T>(&self, command: impl FnOnce() -> T) -> T {
         let held_bytes = self.held_bytes.get();
         let result = command();
@@ -200,14 +199,15 @@ impl Budget {
         result
     }
 
-    /// Counts the steps and the memory of one change of a tree. Call this before the change, with
+    /// Charges the steps and the memory for one modification of a tree. Call this beforehand, with
     /// an estimate of the bytes that it allocates.
     pub(crate) fn change(&self, bytes: usize) -> Result<(), Limit> {
         self.spend(TREE_STEPS + bytes / WRITTEN_BYTES_PER_STEP)?;
         self.settle(self.changed_bytes.get().saturating_add(bytes))
     }
 
-    /// Replaces the estimates of [`Budget::change`] by the memory that the keyspace has counted.
+    /// Replaces the estimates from [`Budget::change`] with the memory that the keyspace has
+    /// accounted for.
     pub(crate) fn settle(&self, changed_bytes: usize) -> Result<(), Limit> {
         self.changed_bytes.set(changed_bytes);
         self.check_memory()

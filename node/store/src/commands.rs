@@ -1,10 +1,10 @@
-//! Finds, checks and executes the commands of Redis clients. Each group of commands has a file with
-//! their table entries and their functions. [`COMMANDS`] lists them all.
+//! Lookup, validation and execution of Redis commands. Each command group has one file with its
+//! command table entries and their handlers. [`COMMANDS`] lists them all.
 //!
-//! [`check`], [`authorize`] and [`validate`], called in this order, find every error that does not
-//! depend on the store. So an invalid command never gets into the log. The order and the texts of
-//! the errors are those of Redis. When a log entry is applied, its commands are checked again,
-//! because apply must not rely on earlier checks.
+//! [`check`], [`authorize`] and [`validate`], called in this order, catch every error that does not
+//! depend on the contents of the store, so an invalid command never reaches the log. Error messages
+//! and their precedence match Redis. Commands are checked again when a log entry is applied,
+//! because the state machine must not rely on earlier checks.
 
 mod access;
 mod acl;
@@ -73,7 +73,7 @@ pub use crate::spec::{
 };
 use crate::state::Stop;
 
-/// All commands with the properties that they have in Redis 8.0, sorted by name.
+/// The command table, sorted by name. Command properties match Redis 8.0.
 pub static COMMANDS: LazyLock<Vec<Spec>> = LazyLock::new(|| {
     let mut all = [
         acl::COMMANDS,
@@ -114,20 +114,21 @@ pub static COMMANDS: LazyLock<Vec<Spec>> = LazyLock::new(|| {
     all
 });
 
-/// Maximum number of arguments of a command that needs no store.
+/// Maximum number of arguments for a local command (one that does not access the store).
 const ANSWERED_ARGUMENTS_MAX: usize = 1_024;
-/// Maximum number of comparisons for the patterns of such a command. They take about a millisecond.
+/// Maximum number of pattern-matching comparisons for a local command: about one millisecond of
+/// work.
 const PATTERN_STEPS: usize = 1 << 19;
 const LOOKUP_PLACES: usize = 2_048;
 
 pub fn lookup(name: &[u8]) -> Option<&'static Spec> {
-    /// A hash table with open addressing. Most of its places are empty, so a search ends soon.
+    /// An open-addressing hash table. Most buckets are empty, so probe sequences are short.
     static TABLE: LazyLock<Vec<Option<&Spec>>> = LazyLock::new(|| {
         let mut table = vec![None; LOOKUP_PLACES + COMMANDS.len()];
         for spec in &*COMMANDS {
             let free =
                 table[first_place(spec.name.as_bytes())..].iter_mut().find(|it| it.is_none());
-            *free.expect("the end of the table has room for all commands") = Some(spec);
+            *free.expect("the table has a spare bucket at the end for every command") = Some(spec);
         }
         table
     });
@@ -151,7 +152,7 @@ pub fn pop_names() -> Vec<String> {
     COMMANDS.iter().filter(|spec| spec.is_blocking_pop()).map(|spec| spec.name.to_owned()).collect()
 }
 
-/// Returns the place at which [`lookup`] begins to search. It is the same for upper and lower case.
+/// Returns the bucket where [`lookup`] starts probing. The hash is case-insensitive.
 fn first_place(name: &[u8]) -> usize {
     let add = |hash: usize, byte: &u8| {
         (31 * hash + usize::from(byte.to_ascii_lowercase())) % LOOKUP_PLACES
@@ -159,7 +160,7 @@ fn first_place(name: &[u8]) -> usize {
     name.iter().take(16).fold(0, add)
 }
 
-/// Finds the table entry of a command, and checks the number of arguments.
+/// Looks up a command in the table and checks its arity.
 pub fn check(command: Command<'_>) -> Result<&'static Spec, Reply> {
     let spec = find(command)?;
     if !spec.accepts(command.len()) {
@@ -168,8 +169,8 @@ pub fn check(command: Command<'_>) -> Result<&'static Spec, Reply> {
     Ok(spec)
 }
 
-/// Refuses very many arguments for a command that needs no store, because
-/// its reply can be a thousand times longer than the request, as for `COMMAND INFO client client …`.
+/// Rejects a local command with too many arguments, because its reply can be a thousand times
+/// larger than the request, as with `COMMAND INFO client client …`.
 pub fn check_size(spec: &'static Spec, command: Command<'_>) -> Result<(), Reply> {
     if command.len() > ANSWERED_ARGUMENTS_MAX && matches!(spec.handler, Handler::Answer(_)) {
         return Err(Reply::error(format!(
@@ -180,8 +181,8 @@ pub fn check_size(spec: &'static Spec, command: Command<'_>) -> Result<(), Reply
     Ok(())
 }
 
-/// Refuses a command that the cluster's store version does not have. A node of an older release
-/// would not execute it, so the states of the nodes would diverge.
+/// Rejects a command that is newer than the cluster's store version. A node on an older release
+/// would not execute it, so the nodes would diverge.
 pub fn check_version(spec: &Spec, version: u32) -> Result<(), Reply> {
     let Spec { name, since, .. } = spec;
     if *since > version {
@@ -193,7 +194,8 @@ pub fn check_version(spec: &Spec, version: u32) -> Result<(), Reply> {
     Ok(())
 }
 
-/// Checks the arguments of a command on data, without a store. `spec` is the result of [`check`].
+/// Validates the arguments of a data command without accessing a store. `spec` is the result of
+/// [`check`].
 pub fn validate(spec: &Spec, command: Command<'_>) -> Result<(), Reply> {
     let (args, reply) = (spec.arguments(command), &mut ReplyWriter::default());
     let outcome = match spec.handler {
@@ -207,7 +209,7 @@ pub fn validate(spec: &Spec, command: Command<'_>) -> Result<(), Reply> {
     }
 }
 
-/// Executes a command that does not need the store or the log.
+/// Executes a local command, which needs neither the store nor the log.
 pub fn answer(
     spec: &'static Spec,
     context: &mut CommandContext<'_>,
@@ -219,13 +221,14 @@ pub fn answer(
         log.observe(spec.label(), (context.connection.db, command), || match spec.handler {
             Handler::Answer(answer) => answer(context, argv),
             Handler::Help => Ok(help(argv)),
-            _ => unreachable!("{} cannot be answered without the store or the log", spec.name),
+            _ => unreachable!("{} is not a local command", spec.name),
         });
     context.activity.add(log, context.connection.caller());
     outcome.unwrap_or_else(|error| error)
 }
 
-/// Finds the table entry of a command. If it has subcommands, returns that of the subcommand.
+/// Looks up a command in the table. For a container command such as `CLIENT`, returns the
+/// subcommand's entry.
 pub fn find(command: Command<'_>) -> Result<&'static Spec, Reply> {
     let container = lookup(command.name()).ok_or_else(|| unknown_command(command))?;
     if container.subcommands.is_empty() {
@@ -263,9 +266,10 @@ fn cut(text: &[u8], length_max: usize) -> String {
     shown(&text[..text.len().min(length_max)])
 }
 
-/// Executes the `HELP` subcommand of a command such as `CLIENT`: lists the subcommands.
+/// Executes the `HELP` subcommand of a container command such as `CLIENT`, which lists its
+/// subcommands.
 fn help(argv: &[&[u8]]) -> Reply {
-    let container = lookup(argv[0]).expect("the caller has found this command");
+    let container = lookup(argv[0]).expect("the caller already looked up this command");
     let command = container.name.to_ascii_uppercase();
     let title = format!("{command} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:");
     let names = container.subcommands.iter().map(|spec| &spec.name[command.len() + 1..]);

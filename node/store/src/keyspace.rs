@@ -1,7 +1,7 @@
-//! All keys of the store, in numbered databases.
+//! The keyspace: all keys in the store, grouped into numbered databases.
 //!
-//! Only this file changes records. Each change also updates the index of deadlines and the table
-//! for `WATCH`, and can be undone (`undo.rs`).
+//! Records are modified only through this file. Each change also updates the deadline (expiration
+//! time) index and the `WATCH` table, and can be undone (`undo.rs`).
 
 mod collection;
 mod database;
@@ -44,29 +44,31 @@ use crate::budget::Budget;
 
 /// The number of databases that clients can select.
 pub const DATABASES: u8 = 16;
-/// A hidden database for the texts of scripts. It counts as data, but its keys never expire.
+/// A hidden database for script sources. It counts toward the data limit, but its keys never
+/// expire.
 pub(crate) const SCRIPTS: u8 = DATABASES;
-/// Two such databases for the libraries of `FUNCTION LOAD`, and for their functions.
+/// Two more hidden databases, for the libraries from `FUNCTION LOAD` and for their functions.
 pub(crate) const LIBRARIES: u8 = DATABASES + 1;
 pub(crate) const FUNCTIONS: u8 = DATABASES + 2;
-/// One for the numbers of subscribers, and the flags for keyspace events.
+/// A hidden database for subscriber counts and the keyspace notification flags.
 pub(crate) const SUBSCRIBERS: u8 = DATABASES + 3;
-/// A hidden database for the users. It has its own limit, and does not count as data. It is the last one.
+/// The last hidden database holds the users. It has its own limit, and does not count toward the
+/// data limit.
 pub(crate) const USERS: u8 = DATABASES + 4;
 
 #[derive(Clone, Default)]
 pub(crate) struct Keyspace {
     pub(crate) secret: Secret,
     databases: Box<[Database; USERS as usize + 1]>,
-    /// Has a bit for each database that was ever changed. Each command looks at all of these, and most
-    /// clusters use only one.
+    /// One bit for each database that was ever modified. Every command iterates over these
+    /// databases, and most clusters use only one.
     used: u32,
     pub(crate) key_versions: KeyVersions,
     undo: Undo,
     pub(crate) effects: Effects,
-    /// The number of changes of records and elements since this store was created or loaded.
+    /// The number of changes to records and elements since this store was created or loaded.
     pub(crate) change_count: u64,
-    /// The memory of the old values of these changes that a copy of the store may have kept.
+    /// The memory of the old values from those changes that a copy of the store may still retain.
     pub(crate) left_to_copies_bytes: u64,
 }
 
@@ -75,7 +77,7 @@ impl Keyspace {
         &self.databases[usize::from(db)]
     }
 
-    /// Returns the records of all databases, in the order of their numbers.
+    /// Returns the tables of all databases, ordered by database number.
     pub(crate) fn into_tables(self) -> impl Iterator<Item = table::Table<Record>> {
         (*self.databases).map(|database| database.table).into_iter()
     }
@@ -100,23 +102,24 @@ impl Keyspace {
         &self.databases[..DATABASES.into()]
     }
 
-    /// The memory of the records and the indexes. It decides which commands are refused. So it must
-    /// depend only on the state, and not on the build or on the order of earlier changes.
+    /// The accounted memory of the records and indexes. It determines which commands are rejected,
+    /// so it must depend only on the state, not on the build or the order of earlier changes.
     pub(crate) fn memory_bytes(&self) -> usize {
-        /// The table for `WATCH` of one database, and its copy for a snapshot.
+        /// The `WATCH` table of one database, plus its copy for a snapshot.
         const KEY_VERSIONS: usize = 1 << 20;
         let data = self.used_below(USERS).map(|db| self.database(db).memory_bytes());
         data.sum::<usize>() + KEY_VERSIONS
     }
 
-    /// The key may have expired.
+    /// Looks up a record, even if it has expired.
     pub(crate) fn find(&self, db: u8, key: &[u8]) -> Option<&Record> {
         self.database(db).table.get(self.secret.place_of_key(key), key)
     }
 
     /// See [`crate::Store::prefetch`].
     pub(crate) fn prefetch<'k>(&self, db: u8, keys: impl Iterator<Item = &'k [u8]>) {
-        /// A longer word is probably a script, and its hash would take more time than it can save.
+        /// A longer argument is probably a script, and hashing it would cost more time than the
+        /// prefetch saves.
         const KEY_BYTES_MAX: usize = 128;
         let keys = keys.filter(|key| key.len() <= KEY_BYTES_MAX);
         self.database(db).table.tree().prefetch(keys.map(|key| self.secret.place_of_key(key)));
@@ -126,27 +129,27 @@ impl Keyspace {
         KeyId { db, place: self.secret.place_of_key(key) }
     }
 
-    /// Returns the last log slot that has changed this key, or another key of its bucket.
+    /// Returns the last log slot that modified this key, or another key in the same bucket.
     pub(crate) fn last_change(&self, key: KeyId) -> u64 {
         self.key_versions.last(key.db, key.place)
     }
 
-    /// The message joins the [`Effects`], unless its command is undone.
+    /// Adds the message to the [`Effects`], unless its command is undone.
     pub(crate) fn publish(&mut self, message: Publication) {
         self.changed(SUBSCRIBERS, Place(0), Change::Published(Box::new(message)));
     }
 
-    /// Like [`Keyspace::publish`], but the memory of the message does not count as an old value.
+    /// Like [`Keyspace::publish`], but the message does not count toward the undo log's memory.
     pub(crate) fn publish_event(&mut self, message: Publication) {
         self.changed(SUBSCRIBERS, Place(0), Change::Event(Box::new(message)));
     }
 
-    /// Notes that a keyspace event was not published, although it may have had subscribers.
+    /// Records that a keyspace event was dropped although it may have had subscribers.
     pub(crate) fn lose_event(&mut self) {
         self.changed(SUBSCRIBERS, Place(0), Change::LostEvent);
     }
 
-    /// `key` is the key of the record.
+    /// Inserts or replaces a record. `key` must be the record's key.
     pub(crate) fn put(&mut self, db: u8, key: &[u8], record: Record) {
         let place = self.secret.place_of_key(key);
         self.key_versions.prefetch(db, place);
@@ -183,7 +186,7 @@ impl Keyspace {
         }
     }
 
-    /// Changes the deadline of an existing key. Returns the old deadline.
+    /// Sets the deadline of an existing key. Returns the old deadline.
     pub(crate) fn set_expires(&mut self, db: u8, key: &[u8], expires: ExpiresAt) -> ExpiresAt {
         let place = self.secret.place_of_key(key);
         let old = self.set_expires_at(db, place, key, expires);
@@ -203,7 +206,7 @@ impl Keyspace {
         old.expires()
     }
 
-    /// Writes into the string of an existing key, at `offset`.
+    /// Overwrites part of an existing key's string value, starting at `offset`.
     pub(crate) fn write_at(&mut self, db: u8, key: &[u8], offset: usize, value: &[u8]) {
         let place = self.secret.place_of_key(key);
         let change = self.databases[usize::from(db)].table.edit(place, key, |record| {
@@ -219,8 +222,8 @@ impl Keyspace {
         self.changed(db, place, change);
     }
 
-    /// Changes the elements of a collection. Creates the key with its first element, and removes it
-    /// with its last one.
+    /// Modifies the elements of a collection. Creates the key when the first element is added, and
+    /// deletes it when the last one is removed.
     pub(crate) fn edit<T>(
         &mut self,
         (db, key): (u8, &[u8]),
@@ -250,7 +253,7 @@ impl Keyspace {
         Ok(result)
     }
 
-    /// Also returns whether no element is left.
+    /// Also returns whether the collection is now empty.
     fn edit_trees<T>(
         &mut self,
         (db, key): (u8, &[u8]),
@@ -273,8 +276,8 @@ impl Keyspace {
     /// Removes one expired record, and returns its key. The order is the same on every node.
     pub(crate) fn remove_due(&mut self, db: u8, time_ms: u64, behind_ms: i64) -> Option<Vec<u8>> {
         let due = self.database(db).first_due(time_ms, behind_ms)?.to_vec();
-        // The removal of an expired key must abort transactions that watch this key. To break this
-        // rule, a test sets the log slot to 0: the removal then does not count as a change.
+        // Removing an expired key must abort transactions that watch it. When a test breaks this
+        // rule, the log slot is 0, so the removal does not count as a change.
         let slot = self.key_versions.slot;
         self.key_versions.slot = rule!(ExpiryTouchesKey, slot);
         self.remove(db, &due);

@@ -1,15 +1,19 @@
-//! The state machine of the cluster: the data and the commands of Redis. This crate has no I/O, no
-//! clock, and knows nothing about Paxos. So all nodes compute the same state from the same log.
+//! The cluster's replicated state machine: the data, and the Redis commands that operate on it.
+//! This crate performs no I/O, reads no clock and knows nothing about Paxos, so all nodes compute
+//! the same state from the same log.
 //!
-//! - [`apply`]: how the commands of a log entry reach the store, and what the node must then do.
-//! - [`resp`]: requests, the cursor over their arguments, and the writer for replies.
-//! - `budget`: the work and the memory of one request.
-//! - `keyspace`: how keys and collections lie in memory, and how a change is undone.
-//! - `rights`: the ACL rules of a user.
-//! - `state`: the [`Store`] with its time, limits and snapshots, and its two faces for commands.
-//! - `spec`: what an entry of the command table holds.
+//! - [`apply`]: applies the commands of a log entry to the store, and tells the node what to do
+//!   next.
+//! - [`resp`]: requests, the cursor over their arguments, and the reply writer.
+//! - `budget`: meters the work and the memory of one request.
+//! - `keyspace`: the in-memory layout of keys and collections, and the undo log.
+//! - `rights`: a user's ACL rules.
+//! - `state`: the [`Store`] with its time, limits and snapshots, and its read and write interfaces
+//!   for commands.
+//! - `spec`: the structure of a command table entry.
 //! - [`activity`]: what a node has executed, for `INFO`, `SLOWLOG` and `MONITOR`.
-//! - [`commands`]: one file for each group of Redis commands. `commands/hash.rs` shows a whole type.
+//! - [`commands`]: one file for each group of Redis commands. `commands/hash.rs` is a complete
+//!   example of a data type.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_types))]
 

@@ -1,6 +1,8 @@
-//! The rights of a user: the ACL rules of Redis, parsed. `commands/acl.rs` applies them to a command.
+//! A user's permissions, parsed from Redis ACL rules. `commands/acl.rs` checks commands against
+//! them.
 //!
-//! This module does not know the command table. So all releases parse the same rules alike.
+//! This module does not depend on the command table, so all releases parse a given set of rules
+//! identically.
 
 mod categories;
 
@@ -9,14 +11,14 @@ use crate::budget::{Budget, Limit};
 use crate::resp::glob;
 
 const RULES_BYTES_MAX: usize = 4 << 10;
-/// This many comparisons of bytes or rules cost one step of the request.
+/// This many byte or rule comparisons cost the request one step.
 const COMPARISONS_PER_STEP: usize = 8;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Rights {
-    /// The verdict for a command that no item of `commands` matches.
+    /// Whether a command is allowed if no rule in `commands` matches it.
     has_other_commands: bool,
-    /// The last matching rule decides.
+    /// The last matching rule wins.
     commands: Vec<CommandRule>,
     has_all_keys: bool,
     keys: Vec<(String, KeyAccess)>,
@@ -27,12 +29,13 @@ pub(crate) struct Rights {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct CommandRule {
     allows: bool,
-    /// In lower case, such as `get`, `client|list` or `@read`.
+    /// Lowercase, such as `get`, `client|list` or `@read`.
     name: String,
     category: Option<Categories>,
 }
 
-/// What a pattern allows, or what a command needs. `EXISTS` needs neither, so any pattern allows it.
+/// The access that a key pattern grants, or that a command requires. `EXISTS` requires neither read
+/// nor write access, so any matching pattern allows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KeyAccess {
     pub(crate) reads: bool,
@@ -54,19 +57,20 @@ impl Rights {
         }
     }
 
-    /// Begins without rights, and applies the rules from left to right.
+    /// Starts with no permissions, and applies the rules from left to right.
     pub(crate) fn parse(rules: &str) -> Result<Rights, String> {
         if rules.len() > RULES_BYTES_MAX {
             return Err(format!(
-                "the rules have more than {RULES_BYTES_MAX} bytes: use categories and wider patterns"
+                "the rules are longer than {RULES_BYTES_MAX} bytes: use categories and broader \
+                 patterns"
             ));
         }
         let mut rights = NO_RIGHTS.clone();
         for rule in rules.split_ascii_whitespace() {
-            // This error must not repeat the password.
+            // This error must not echo the password.
             if rule.starts_with(['>', '<', '#', '!']) {
                 return Err(
-                    "rules cannot set a password: remove the rule that begins with >, <, # or !"
+                    "rules cannot set a password: remove the rule that starts with >, <, # or !"
                         .to_owned(),
                 );
             }
@@ -97,13 +101,14 @@ impl Rights {
             [sign @ (b'+' | b'-'), ..] => return self.add_command(*sign == b'+', &rule[1..]),
             [b'~' | b'%', ..] => return self.add_keys(rule),
             [b'&', ..] if self.has_all_channels => {
-                return Err("an earlier rule allows all channels; remove one of the two");
+                return Err("an earlier rule already allows all channels; remove one of the two");
             }
             [b'&', ..] => self.channels.push(rule[1..].to_owned()),
             [b'(', ..] => return Err("selectors are not supported; add a second user"),
             _ => {
                 return Err(
-                    "write +command, -command, +@category, -@category, ~keys, %R~keys, %W~keys or &channels",
+                    "expected +command, -command, +@category, -@category, ~keys, %R~keys, %W~keys \
+                     or &channels",
                 );
             }
         }
@@ -122,9 +127,9 @@ impl Rights {
     }
 
     fn add_keys(&mut self, rule: &str) -> Result<(), &'static str> {
-        const FORMS: &str = "write ~keys, %R~keys or %W~keys";
+        const FORMS: &str = "expected ~keys, %R~keys or %W~keys";
         if self.has_all_keys {
-            return Err("an earlier rule allows all keys; remove one of the two");
+            return Err("an earlier rule already allows all keys; remove one of the two");
         }
         let (prefix, pattern) = rule.split_once('~').ok_or(FORMS)?;
         let added = match prefix.to_ascii_uppercase().as_str() {
@@ -159,7 +164,7 @@ impl Rights {
             || self.keys.iter().any(|(pattern, access)| pattern == "*" && access.reads)
     }
 
-    /// Returns the commands and subcommands that the rules name.
+    /// Returns the commands and subcommands that the rules mention by name.
     pub(crate) fn command_names(&self) -> impl Iterator<Item = &str> {
         self.commands.iter().filter(|rule| rule.category.is_none()).map(|rule| rule.name.as_str())
     }
@@ -181,7 +186,7 @@ impl Rights {
         Ok(self.commands.iter().rfind(matches).map_or(self.has_other_commands, |rule| rule.allows))
     }
 
-    /// As in Redis, one pattern must allow all that the command needs.
+    /// As in Redis, a single pattern must grant all the access that the command requires.
     pub(crate) fn allow_key(
         &self,
         key: &[u8],
@@ -207,7 +212,7 @@ impl Rights {
         Ok(self.has_all_channels)
     }
 
-    /// As in Redis, the pattern of `PSUBSCRIBE` must be equal to that of a rule.
+    /// As in Redis, a `PSUBSCRIBE` pattern must be literally equal to a rule's pattern.
     pub(crate) fn allow_channel_pattern(
         &self,
         pattern: &[u8],

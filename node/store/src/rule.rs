@@ -1,5 +1,5 @@
-//! Names of the rules that the store follows. A test can break a rule on purpose, to check that other
-//! tests detect it: see the crate `rules`.
+//! The names of the correctness rules that the store follows. A test can deliberately break a rule
+//! to verify that other tests detect it; see the `rules` crate.
 
 rules::names! {
     SnapshotContainsSessions,

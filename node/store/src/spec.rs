@@ -1,6 +1,6 @@
-//! [`Spec`] is one entry of the command table. It holds everything that the node knows about a
+//! A [`Spec`] is one entry in the command table. It holds everything that the node knows about a
 //! command: the function that executes it, and the properties that other modules need. No other
-//! module asks for the name of a command.
+//! module makes decisions based on a command's name.
 
 mod access;
 mod arguments;
@@ -22,12 +22,12 @@ use crate::resp::{Args, Command, Reply, ReplyWriter};
 use crate::rights::Categories;
 use crate::state::{Consumption, Db, Outcome, View};
 
-/// The cursor begins behind the name of the command.
+/// The argument cursor starts after the command name.
 type Write = fn(Args<'_>, Access<Db<'_>>, &mut ReplyWriter) -> Outcome;
 type Read = fn(Args<'_>, Access<View<'_>>, &mut ReplyWriter) -> Outcome;
-/// The second parameter holds the name of the command and its arguments.
+/// The second parameter holds the command name and its arguments.
 type Answer = fn(&mut CommandContext<'_>, &[&[u8]]) -> Result<Reply, Reply>;
-/// Returns the name and the password in the arguments of a command.
+/// Extracts the username and password from a command's arguments.
 type Credentials = fn(Args<'_>) -> Option<[&[u8]; 2]>;
 
 #[derive(Clone, Copy, Debug)]
@@ -37,16 +37,16 @@ pub enum Handler {
     /// The client's node executes the command on its store, without a log entry. This is
     /// linearizable.
     Read(Read),
-    /// Any node executes the command immediately. The command does not need the store.
+    /// The client's node executes the command immediately, because it does not need the store.
     Answer(Answer),
-    /// The node to which the client is connected executes the command, because only this node knows
-    /// the queued commands and the watched keys.
+    /// The client's node executes the command, because only that node knows the queued commands and
+    /// the watched keys.
     Transaction(TransactionStep),
-    /// The client's node executes the command, and writes its new numbers of subscribers into the log.
+    /// The client's node executes the command, and writes its updated subscriber counts to the log.
     Subscription(SubscriptionChange),
-    /// The command only has subcommands, like `CLIENT`.
+    /// The command only groups subcommands, like `CLIENT`.
     Container,
-    /// The subcommand `HELP`, which lists the subcommands.
+    /// The `HELP` subcommand, which lists the subcommands.
     Help,
 }
 
@@ -66,32 +66,34 @@ pub struct SubscriptionChange {
     pub subscribes: bool,
 }
 
-/// For which kind of key a blocking command waits, and where its timeout is.
+/// The type of key that a blocking command waits on, and the position of its timeout argument.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Blocks {
     TimeoutLast(Kind),
     TimeoutFirst(Kind),
-    /// The option `BLOCK` has the timeout.
+    /// The timeout is given by the `BLOCK` option.
     Streams,
 }
 
-/// Another table entry for some calls of a subcommand.
+/// An alternative table entry for certain invocations of a subcommand.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Variant {
     pub(crate) spec: &'static Spec,
-    /// The first argument of these calls. Their number of arguments is the arity of `spec`.
+    /// The first argument of those invocations. Their argument count must also match the arity of
+    /// `spec`.
     pub(crate) argument: &'static str,
 }
 
-/// What a command does to its connection.
+/// How a command affects its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConnectionEffect {
     None,
-    /// The command is refused in a transaction, because an abort could not undo its effect.
+    /// The command changes connection state. It is rejected inside a transaction, because an abort
+    /// could not undo its effect.
     Changes,
     /// The command selects a database. In a transaction, the store executes it.
     Selects,
-    /// The command is never queued. It ends a transaction.
+    /// The command is never queued. It discards an open transaction.
     Resets,
     /// The command is never queued. The connection is closed after the reply.
     Closes,
@@ -99,48 +101,51 @@ pub enum ConnectionEffect {
 
 #[derive(Clone, Copy, Debug)]
 pub struct Spec {
-    /// Name in lower case. A subcommand has its full name, such as `client|setname`.
+    /// The lowercase name. A subcommand uses its full name, such as `client|setname`.
     pub name: &'static str,
-    /// Number of arguments, including the name of the command; `-n` means at least `n`.
+    /// The number of arguments, including the command name; `-n` means at least `n`.
     pub arity: i32,
-    /// The first store version that knows the command. A cluster with a lower version refuses it,
+    /// The first store version that supports the command. A cluster on a lower version rejects it,
     /// because some of its nodes may be unable to execute it.
     pub since: u32,
-    /// Flags for `COMMAND INFO`, in the order of Redis. Words such as `@string` are ACL categories.
-    /// Categories such as `@write`, which follow from the flags, are not listed. The flag
-    /// `unsupported` is our own: it marks a command that a node only refuses.
+    /// Flags for `COMMAND INFO`, in the same order as in Redis. Entries such as `@string` are ACL
+    /// categories; categories that the flags imply, such as `@write`, are not listed. The
+    /// `unsupported` flag is our own: it marks a command that a node always rejects.
     pub flags: &'static str,
     pub categories: Categories,
     pub tips: &'static str,
     pub keys: &'static [Keys],
     pub handler: Handler,
     pub subcommands: &'static [Spec],
-    /// Whether a client may run the command before it has logged in. The reply must then be short,
-    /// and must contain no information about the data or about other clients.
+    /// Whether a client may run the command before authenticating. The reply must then be short,
+    /// and must reveal nothing about the data or other clients.
     pub serves_unauthenticated: bool,
-    /// False if the command has the flag `noscript`.
+    /// False if the command has the `noscript` flag.
     pub serves_scripts: bool,
-    /// Whether each user may run the command, whatever its rules say.
+    /// Whether every user may run the command, regardless of their ACL rules.
     pub needs_no_rights: bool,
-    /// Set for a command with which a client can log in.
+    /// Set for commands that can authenticate a client.
     pub(crate) credentials: Option<Credentials>,
-    /// Whether the arguments can hold a password, so that no log may show them.
+    /// Whether the arguments can contain a password, and therefore must never be logged.
     pub has_secrets: bool,
     pub connection_effect: ConnectionEffect,
-    /// Whether the command can add data without bounds, like all with the flag `denyoom`.
+    /// Whether the command can add an unbounded amount of data. True for all commands with the
+    /// `denyoom` flag.
     pub may_grow: bool,
-    /// For most commands, it follows from the flags of the first key.
+    /// For most commands, this is derived from the flags of the first key specification.
     pub(crate) consumption: Consumption,
-    /// Whether the command belongs to scripts (category `@scripting`).
+    /// Whether the command is in the `@scripting` category.
     pub runs_script: bool,
     /// Whether the command publishes a message.
     pub publishes: bool,
-    /// Whether a subscriber may run the command in RESP2, where replies and messages look alike.
+    /// Whether a subscribed client may run the command in RESP2, where replies are
+    /// indistinguishable from Pub/Sub messages.
     pub serves_subscribers: bool,
-    /// The error for the clients of a gateway, if the subcommands would lead them around it.
+    /// The error returned to clients behind a gateway, if the subcommands would direct them to
+    /// bypass it.
     pub(crate) error_on_links: Option<&'static str>,
     pub(crate) blocks: Option<Blocks>,
-    /// For a subcommand that needs the store only with certain arguments.
+    /// Set for a subcommand that needs the store only with certain arguments.
     pub(crate) variant: Option<Variant>,
 }
 
@@ -150,13 +155,13 @@ impl Spec {
         self.is_read() || self.is_write()
     }
 
-    /// Whether the command alone is refused if memory or disks are full.
+    /// Whether the command, when sent on its own, is rejected while memory or disks are full.
     pub fn produces(&self) -> bool {
         self.may_grow && !self.consumes()
     }
 
-    /// A request with such a command is a *consumer*: it works if memory or disks are full, even if it
-    /// also adds data.
+    /// A request that contains such a command is a *consumer*: it is allowed while memory or disks
+    /// are full, even if it also adds data.
     pub fn consumes(&self) -> bool {
         self.consumption != Consumption::None
     }
@@ -174,7 +179,8 @@ impl Spec {
         matches!(self.handler, Handler::Write(_))
     }
 
-    /// Whether no call with this name writes data or blocks. A gateway may send such a command twice.
+    /// Whether the command never writes data or blocks, whatever its arguments. A gateway may
+    /// safely send such a command twice.
     pub(crate) fn is_repeatable(&self) -> bool {
         !matches!(self.handler, Handler::Write(_) | Handler::Transaction(TransactionStep::Exec))
             && self.blocks.is_none()
@@ -182,8 +188,8 @@ impl Spec {
             && self.subcommands.iter().all(Spec::is_repeatable)
     }
 
-    /// Whether no call with this name blocks, or is likely to delay the commands behind it. A long write
-    /// delays all clients anyway.
+    /// Whether the command never blocks and is unlikely to delay the commands queued after it,
+    /// whatever its arguments. A slow write delays all clients anyway.
     pub(crate) fn is_shareable(&self) -> bool {
         (self.is_write() || (self.is_read() && self.label().has_flag("fast")))
             && self.blocks.is_none()
@@ -195,7 +201,8 @@ impl Spec {
         matches!(self.blocks, Some(Blocks::TimeoutLast(_) | Blocks::TimeoutFirst(_)))
     }
 
-    /// Returns a cursor behind the name of the command, and behind that of a subcommand.
+    /// Returns a cursor positioned after the command name, and after the subcommand name if there
+    /// is one.
     pub fn arguments<'a>(&self, command: Command<'a>) -> Args<'a> {
         command.words_after(1 + usize::from(self.name.bytes().any(|byte| byte == b'|')))
     }
@@ -207,8 +214,8 @@ impl Spec {
         self.keys.iter().flat_map(move |keys| keys.of(command))
     }
 
-    /// Returns the first key, the last key and the step, which `COMMAND` shows to older clients. This
-    /// covers only keys at fixed positions.
+    /// Returns the first key, last key and step that `COMMAND` reports for older clients. Covers
+    /// only keys at fixed positions.
     pub fn key_range(&self) -> (i64, i64, i64) {
         let mut range = (0, 0, 0);
         for keys in self.keys {
@@ -221,12 +228,12 @@ impl Spec {
         range
     }
 
-    /// Returns the other table entry that some calls of this subcommand have.
+    /// Returns the alternative table entry that applies to certain invocations of this subcommand.
     pub fn variant(&self) -> Option<&'static Spec> {
         self.variant.map(|variant| variant.spec)
     }
 
-    /// Returns the table entry for this call of a subcommand.
+    /// Returns the table entry for this invocation of a subcommand.
     pub(crate) fn variant_for(&'static self, command: Command<'_>) -> &'static Spec {
         let Some(Variant { spec, argument }) = self.variant else { return self };
         let first = self.arguments(command).next().unwrap_or_default();
@@ -244,7 +251,7 @@ impl Spec {
 
 type Text = &'static str;
 
-/// The tips for a command that a cluster client sends to each node.
+/// The command tips for a command that cluster clients send to every node.
 pub(crate) const TO_ALL_NODES: Text = "request_policy:all_nodes response_policy:all_succeeded";
 
 const fn contains(text: Text, word: Text) -> bool {
@@ -316,12 +323,13 @@ impl Spec {
         Spec { keys, consumption, ..self }
     }
 
-    /// For a command with which workers finish a job.
+    /// Marks a command that workers use to acknowledge a job.
     pub(crate) const fn acknowledging(self) -> Spec {
         Spec { consumption: Consumption::Takes, ..self }
     }
 
-    /// For the commands of consumer groups. They take entries, but need memory to keep them pending.
+    /// Marks a consumer group command. These consume entries, but need memory to track them as
+    /// pending.
     pub(crate) const fn for_consumers(self) -> Spec {
         Spec { may_grow: true, consumption: Consumption::Takes, ..self }
     }

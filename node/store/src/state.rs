@@ -1,22 +1,24 @@
-//! The data of the cluster: strings and collections by key. Only log entries change the data.
+//! The cluster's data: strings and collections, indexed by key. Only log entries modify it.
 //!
-//! Commands use a [`View`] to read, and a [`Db`] to write. The effect of a command
-//! depends only on the state and the log entry. So all nodes that have applied the same log have
-//! the same [`Store::state_hash`].
+//! Commands read through a [`View`] and write through a [`Db`]. A command's effect depends only on
+//! the state and the log entry, so all nodes that have applied the same log have the same
+//! [`Store::state_hash`].
 //!
-//! **Copies.** A clone of the store is cheap, because it shares all records with the original
-//! (`keyspace/tree.rs`). Snapshots and long reads work on such a copy, on another thread. While the copy
-//! lives, it keeps the old values of changed keys in memory ([`StoreStats::kept_by_copy_bytes`]).
+//! **Copies.** Cloning the store is cheap, because the clone shares all records with the original
+//! (`keyspace/tree.rs`). Snapshots and long reads run on such a copy, on a background thread. While
+//! the copy exists, it retains the old values of modified keys in memory
+//! ([`StoreStats::kept_by_copy_bytes`]).
 //!
-//! **Time.** Log time is the highest time stamp in the log so far. A key expires when log time
-//! reaches its deadline. Its memory may be freed later (`state/expired.rs`). The same applies to
-//! a field of a hash, and a hash ends with its last field.
+//! **Time.** *Log time* is the highest timestamp in the log so far. A key expires when log time
+//! reaches its deadline, although its memory may be freed later (`state/expired.rs`). Hash fields
+//! expire the same way, and a hash is deleted when its last field expires.
 //!
-//! A read needs no log entry. It uses the leader's clock, which is ahead of log time. If
-//! the reply depends on a key that has expired only by this clock, it returns [`PastDeadline`].
+//! Reads do not go through the log. They use the leader's clock, which is ahead of log time. If the
+//! reply depends on a key that has expired by that clock but not yet by log time, the read returns
+//! [`PastDeadline`].
 //!
-//! **The store version** says how log entries are applied. The configuration in the log
-//! sets it, so programs of different releases compute the same state.
+//! **The store version** determines how log entries are applied. It is set by the configuration in
+//! the log, so that nodes running different releases compute the same state.
 
 mod events;
 mod execution;
@@ -56,34 +58,33 @@ use crate::keyspace::{
 };
 use crate::resp::Command;
 
-/// The newest store version that this program supports (DESIGN §3, same log, same bytes). Increase
-/// it for a new command, if entries are applied in a new way, or if a constant that affects the
-/// result changes, such as `KEYS_PER_MS`. Apply must use [`Store::version`], and never this
-/// constant, because an entry keeps the behaviour of the version that was in use when it was
-/// chosen.
+/// The newest store version that this binary supports (DESIGN §3, "Determinism"). Increment it when
+/// adding a command, changing how entries are applied, or changing a constant that affects the
+/// result, such as `KEYS_PER_MS`. Code that applies entries must use [`Store::version`], never this
+/// constant, because an entry keeps the behavior of the version that was active when it was chosen.
 pub const STORE_VERSION_NEWEST: u32 = 3;
-/// The oldest store version that this program applies. A release applies its newest version and
-/// the one before. It still reads the backups of all versions.
+/// The oldest store version that this binary can apply. A release supports its newest version and
+/// the previous one. It can still read backups of all versions.
 pub const STORE_VERSION_OLDEST: u32 = 2;
 
 /// The properties of a log entry that its commands need when they are applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Applying {
     pub slot: u64,
-    /// The time of the log at this entry: the highest time stamp up to and including this entry.
+    /// The log time at this entry: the highest timestamp up to and including it.
     pub time_ms: u64,
-    /// Seed for random numbers. It is a part of the entry, so it is the same on every node.
+    /// The random seed. It is part of the entry, so it is the same on every node.
     pub seed: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reading {
-    /// The time by the leader's clock.
+    /// The current time according to the leader's clock.
     pub clock_ms: u64,
     pub seed: u64,
 }
 
-/// Who has sent a request, and to which database.
+/// The user who sent a request, and the selected database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sender {
     pub login: LoginId,
@@ -91,16 +92,16 @@ pub struct Sender {
 }
 
 impl Sender {
-    /// For tests and tools: a client with all rights, in database 0.
+    /// For tests and tools: a client with full permissions, in database 0.
     pub const OPEN: Sender = Sender { login: LoginId::OPEN, db: 0 };
 }
 
-/// A key has expired by the leader's clock, but not by log time. The leader must propose a time
-/// mark (an entry without commands). Read again when log time has passed the deadline.
+/// A key has expired by the leader's clock, but not yet by log time. The leader must propose a time
+/// mark (an entry without commands). Retry the read once log time has passed the deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PastDeadline;
 
-/// Why a read has no reply yet.
+/// Why a read did not complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unfinished {
     /// See [`PastDeadline`].
@@ -114,11 +115,11 @@ pub struct StoreStats {
     /// Number of keys, including expired keys that are still in memory.
     pub keys: usize,
     pub expiring: usize,
-    /// The number of fields of hashes that have a deadline.
+    /// The number of hash fields that have a deadline.
     pub expiring_fields: usize,
     pub users: usize,
     pub memory_bytes: usize,
-    /// The part of `memory_bytes` that the nodes of the trees take.
+    /// The part of `memory_bytes` that is used by tree nodes.
     tree_bytes: u64,
     change_count: u64,
     left_to_copies_bytes: u64,
@@ -127,27 +128,28 @@ pub struct StoreStats {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DatabaseStats {
     pub keys: usize,
-    /// The number of keys with a deadline, and an estimate of the mean time until their deadlines.
+    /// The number of keys with a deadline, and an estimate of their average TTL.
     pub expiring: usize,
     pub mean_ttl_ms: u64,
-    /// The number of hashes in which a field has a deadline.
+    /// The number of hashes with at least one field deadline.
     pub expiring_hashes: usize,
 }
 
-/// How much Lua code the store has.
+/// The number of Lua scripts, libraries and functions in the store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ScriptCounts {
-    /// The texts of `SCRIPT LOAD` and `EVAL`.
+    /// The scripts cached by `SCRIPT LOAD` and `EVAL`.
     pub scripts: usize,
     pub libraries: usize,
     pub functions: usize,
 }
 
 impl StoreStats {
-    /// Returns an upper estimate of the memory that only a copy of the store needs. `self` are the
-    /// current statistics of the store, and `copy` are those of the copy.
+    /// Returns an upper estimate of the memory that is retained only by a copy of the store. `self`
+    /// holds the store's current statistics, and `copy` holds those of the copy.
     pub fn kept_by_copy_bytes(&self, copy: &StoreStats) -> u64 {
-        /// A change copies one leaf with records, and perhaps one with deadlines. Branches are few.
+        /// A change copies one leaf of records, and possibly one leaf of deadlines. Branch nodes
+        /// are too few to matter.
         const LEAF_BYTES: u64 = 8 << 10;
         let leaves = self.change_count.saturating_sub(copy.change_count) * LEAF_BYTES;
         let values = self.left_to_copies_bytes.saturating_sub(copy.left_to_copies_bytes);
@@ -159,23 +161,25 @@ impl StoreStats {
 pub struct Store {
     pub(crate) keyspace: Keyspace,
     time_ms: u64,
-    /// Wall time minus log time. It changes after a time without a leader, and with the clocks.
+    /// Wall time minus log time. It changes after a period without a leader, and as clocks drift or
+    /// are adjusted.
     behind_ms: i64,
-    /// The store version says how log entries are applied. It is 0 until it is set.
+    /// The store version, which determines how log entries are applied. 0 until it is set.
     version: u32,
-    /// The limits of the log entry that is being applied.
+    /// The limits from the log entry being applied.
     limits: Limits,
-    /// The number of commands of this entry so far. It gives each command its own random numbers.
+    /// The number of commands applied so far in this entry. Used to derive a distinct random seed
+    /// for each command.
     command_count: u64,
-    /// The number of requests of this entry that have used up their steps.
+    /// The number of requests in this entry that exhausted their steps.
     pub(crate) exhausted_count: u32,
-    /// The number of requests of this entry that were postponed.
+    /// The number of requests in this entry that were postponed.
     pub(crate) postponed_count: u32,
     /// `None` except in a [`Store::cancellable_copy`].
     cancel: Option<lua::Cancel>,
-    /// See [`Store::take_expired_count`]. It is not a part of the state.
+    /// See [`Store::take_expired_count`]. Not part of the replicated state.
     expired_count: u64,
-    /// The same for fields of hashes.
+    /// Like `expired_count`, for hash fields.
     expired_field_count: u64,
     events: Events,
     long_writes: LongWrites,
@@ -223,33 +227,35 @@ impl Store {
         self.keyspace.visible().iter().map(stats).collect()
     }
 
-    /// Sets what [`Store::take_changed_keys`] returns about further changes.
+    /// Sets what [`Store::take_changed_keys`] reports about future changes.
     pub fn record_changed_keys(&mut self, recording: Recording) {
         self.keyspace.effects.recording = recording;
     }
 
-    /// Returns the keys that have changed since the last call. `None` while nothing is recorded.
+    /// Returns the keys modified since the last call, or `None` if recording is off.
     pub fn take_changed_keys(&mut self) -> Option<KeyList> {
         let effects = &mut self.keyspace.effects;
         (effects.recording != Recording::Nothing).then(|| std::mem::take(&mut effects.changed))
     }
 
-    /// Whether a key was changed after the log slot `slot`. Sometimes also true if another key was changed.
+    /// Whether a key was modified after log slot `slot`. May return a false positive if another key
+    /// was modified.
     pub fn may_have_changed_after(&self, key: KeyId, slot: u64) -> bool {
         self.keyspace.last_change(key) > slot
     }
 
-    /// Returns the messages that were published since the last call, in their order.
+    /// Returns the messages published since the last call, in order.
     pub fn take_messages(&mut self) -> Vec<Publication> {
         std::mem::take(&mut self.keyspace.effects.messages)
     }
 
-    /// Returns whether keyspace events were lost since the last call, because they were too many.
+    /// Returns whether keyspace events were dropped since the last call because there were too
+    /// many.
     pub fn take_has_lost_events(&mut self) -> bool {
         std::mem::take(&mut self.keyspace.effects.has_lost_events)
     }
 
-    /// Like [`Store::take_has_lost_events`], for messages without a subscriber.
+    /// Like [`Store::take_has_lost_events`], for messages without subscribers.
     pub fn take_has_lost_unheard(&mut self) -> bool {
         std::mem::take(&mut self.keyspace.effects.has_lost_unheard)
     }
@@ -259,23 +265,24 @@ impl Store {
         std::mem::take(&mut self.expired_count)
     }
 
-    /// Like [`Store::take_expired_count`], for fields of hashes.
+    /// Like [`Store::take_expired_count`], for hash fields.
     pub fn take_expired_field_count(&mut self) -> u64 {
         std::mem::take(&mut self.expired_field_count)
     }
 
-    /// The store version for the next log entry. A node always sets it. Otherwise it is the oldest one.
+    /// The store version for the next log entry. Defaults to the oldest supported version, but a
+    /// node always sets it.
     pub fn version(&self) -> u32 {
         if self.version == 0 { STORE_VERSION_OLDEST } else { self.version }
     }
 
-    /// Sets the store version for the next entries.
+    /// Sets the store version for subsequent entries.
     pub fn set_version(&mut self, version: u32) {
         self.version = version;
         self.keyspace.key_versions.set_store_version(version);
     }
 
-    /// Log time: the highest time stamp in the log so far.
+    /// Log time: the highest timestamp in the log so far.
     pub fn time_ms(&self) -> u64 {
         self.time_ms
     }
@@ -284,8 +291,9 @@ impl Store {
         self.behind_ms
     }
 
-    /// Sets wall time minus log time. A lower value has no effect while expired keys are still in
-    /// memory, because they would exist again. Each later entry repeats the value.
+    /// Sets the offset of wall time from log time. A lower value is ignored while expired keys are
+    /// still in memory, because it would resurrect them. Every later entry repeats the value, so it
+    /// takes effect eventually.
     pub fn set_behind_ms(&mut self, behind_ms: i64) {
         if behind_ms >= self.behind_ms || !rule!(ExpiredKeyNeverReturns, self.has_expired_keys()) {
             self.behind_ms = behind_ms;
@@ -296,21 +304,23 @@ impl Store {
         expires.has_passed(self.time_ms, self.behind_ms)
     }
 
-    /// Returns the earliest deadline of a key or a field. At this time, the leader should propose a time mark
-    /// (a log entry without commands), and repeat this until all expired keys are removed.
+    /// Returns the earliest deadline of any key or field. At that time, the leader should propose a
+    /// time mark (a log entry without commands), and keep doing so until all expired keys are
+    /// removed.
     pub fn next_deadline_ms(&self) -> Option<u64> {
         let first = |db| self.keyspace.database(db).first_deadline_ms(self.behind_ms);
         self.keyspace.used_below(DATABASES).filter_map(first).min()
     }
 
-    /// Whether the keys are too many for the cache of the processor, so that [`Store::prefetch`] saves time.
+    /// Whether there are too many keys to fit in the CPU cache, so that [`Store::prefetch`] saves
+    /// time.
     pub fn gains_from_prefetch(&self) -> bool {
         self.len() > 50_000
     }
 
-    /// Loads the records of the next commands into the cache of the processor, all at the same time.
-    /// Otherwise each command would wait for the memory several times. This is only a hint: it takes the
-    /// first argument as the key, and looks only at the database of the first command.
+    /// Prefetches the records for upcoming commands into the CPU cache, all at once. Otherwise each
+    /// command would stall on several cache misses. This is only a hint: it assumes that the first
+    /// argument is the key, and considers only the first command's database.
     pub fn prefetch<'c>(&self, commands: impl Iterator<Item = (u8, Command<'c>)>) {
         let mut commands = commands.peekable();
         if let Some(&(db @ ..DATABASES, _)) = commands.peek() {
@@ -318,8 +328,8 @@ impl Store {
         }
     }
 
-    /// For tests: returns the string of a key in database 0, even if it has expired. It is empty if the
-    /// key has no string.
+    /// For tests: returns the string value of a key in database 0, even if it has expired. Returns
+    /// an empty string if the key does not hold a string.
     pub fn peek(&self, key: &[u8]) -> &[u8] {
         let string = self.keyspace.find(0, key).and_then(|record| record.string().ok());
         string.map_or(b"", |parts| parts.value)
@@ -338,41 +348,44 @@ impl Store {
         self.keyspace.memory_bytes()
     }
 
-    /// Returns a hash of the whole state. This is fast, because it uses sums that every write
-    /// updates.
+    /// Returns a hash of the entire state. This is fast, because it combines sums that every write
+    /// updates incrementally.
     pub fn state_hash(&self) -> u128 {
         let keyspace = &self.keyspace;
         let sum = |db: usize| keyspace.database(db as u8).table.totals().state_hash;
         let data: [u128; USERS as usize + 1] = std::array::from_fn(sum);
         let sums = (data, keyspace.key_versions.sum());
         let numbers = (keyspace.secret.0, self.time_ms, self.behind_ms);
-        xxh3_128(&borsh::to_vec(&(sums, numbers, self.version())).expect("these are only numbers"))
-            ^ self.long_writes.state_hash()
+        xxh3_128(
+            &borsh::to_vec(&(sums, numbers, self.version()))
+                .expect("serializing integers cannot fail"),
+        ) ^ self.long_writes.state_hash()
             ^ self.sessions.state_hash()
     }
 
-    /// Begins a log entry. An entry without commands is a *time mark*.
+    /// Starts applying a log entry. An entry without commands is called a *time mark*.
     pub fn mark_time(&mut self, applying: Applying) {
         self.advance(applying);
         self.remove_expired(expired::KEYS_PER_ENTRY);
         self.long_writes.drop_abandoned(self.time_ms);
     }
 
-    /// Prepares the store for the next command of a log entry. Returns the seed for its random numbers.
+    /// Prepares the store for the next command in a log entry. Returns the command's random seed.
     pub(crate) fn begin_command(&mut self, applying: Applying) -> u64 {
         self.advance(applying);
         self.command_count += 1;
         xxh3_64_with_seed(&self.command_count.to_le_bytes(), applying.seed)
     }
 
-    /// Returns the time and the seed for a read in a log entry. Its reply is then equal on all nodes.
+    /// Returns the time and the seed for a read inside a log entry, so that its reply is identical
+    /// on all nodes.
     pub(crate) fn begin_logged_read(&mut self, applying: Applying) -> Reading {
         Reading { seed: self.begin_command(applying), clock_ms: self.time_ms }
     }
 
-    /// Sets log time to the time of a new entry, and removes some expired keys.
+    /// Advances log time to that of a new entry, and removes some expired keys.
     fn advance(&mut self, applying: Applying) {
-        // The first entry of the log provides the secret, before any key exists.
+        // The first log entry provides the hash secret, before any key exists.
         if self.keyspace.secret == Secret::default() {
             self.keyspace.secret = Secret(applying.seed.max(1));
         }

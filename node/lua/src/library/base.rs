@@ -29,7 +29,7 @@ pub(crate) fn describe<'a>(lua: Lua<'a>, value: Value<'a>) -> &'a [u8] {
     text.finish()
 }
 
-/// `tostring(value)`. The original would print addresses.
+/// `tostring(value)`. Lua's own version would print addresses.
 fn tostring(lua: Lua) -> usize {
     let value = lua.argument(1);
     let has_method =
@@ -40,7 +40,8 @@ fn tostring(lua: Lua) -> usize {
     lua.give(lua.string(describe(lua, value)))
 }
 
-/// `pcall(function, ...)`. For an error of `redis.call` it returns the message, not the table.
+/// `pcall(function, ...)`. For a `redis.call` error, returns the message instead of the error
+/// table.
 fn pcall(lua: Lua) -> usize {
     let mut error = match lua.try_call_arguments() {
         Ok(results) => return results,
@@ -62,20 +63,21 @@ fn setmetatable(lua: Lua) -> usize {
     lua.call_original()
 }
 
-/// `loadstring(text [, name])`. The original would accept bytecode.
+/// `loadstring(text [, name])`. Lua's own version would accept bytecode.
 fn loadstring(lua: Lua) -> usize {
     let text = lua.text(1);
     let name = if lua.argument(2).is_nil() { text } else { lua.text(2) };
     give_compiled(lua, text.bytes(), name)
 }
 
-/// `load(reader [, name])`. The original would accept bytecode.
+/// `load(reader [, name])`. Lua's own version would accept bytecode.
 fn load(lua: Lua) -> usize {
     let name = if lua.argument(2).is_nil() { lua.new_text(b"=(load)") } else { lua.text(2) };
     if lua.argument(1).type_name() != "function" {
         lua.bad_argument(1, c"function expected");
     }
-    // The reader may start a collection, so all that we need afterwards is on Lua's stack.
+    // The reader may trigger a garbage collection, so keep everything we need afterwards on the Lua
+    // stack.
     let pieces = lua.table(0);
     lua.give(Value::Table(pieces));
     lua.give(Value::Text(name));
@@ -108,7 +110,7 @@ fn give_compiled<'a>(lua: Lua<'a>, text: &[u8], name: Text<'a>) -> usize {
     }
 }
 
-/// The metamethod `__index` of the global variables.
+/// The `__index` metamethod of the globals table. Raises an error for an undefined variable.
 pub(super) fn unknown_global(lua: Lua) -> usize {
     let Some(name) = as_bytes(lua, lua.argument(2)) else {
         lua.fail(format_args!(

@@ -1,4 +1,4 @@
-//! The library `bit`: operations on integers of 32 bits.
+//! The `bit` library: operations on 32-bit integers.
 
 use crate::vm::{Lua, Native, Value};
 
@@ -41,7 +41,7 @@ fn shift(lua: Lua, operation: fn(u32, u32) -> u32) -> usize {
     give(lua, operation(bits(lua, 1), bits(lua, 2)))
 }
 
-/// `bit.tohex(number [, digits])`. A negative number of digits selects capital letters.
+/// `bit.tohex(number [, digits])`. A negative digit count selects uppercase.
 fn tohex(lua: Lua) -> usize {
     let number = bits(lua, 1);
     let digits = if lua.argument_count() < 2 { 8 } else { bits(lua, 2) as i32 };

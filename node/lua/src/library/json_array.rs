@@ -1,10 +1,10 @@
-//! A metatable can mark a table as an array of JSON. Without it, an empty table becomes `{}`.
+//! Marks tables as JSON arrays through their metatable. An unmarked empty table is encoded as `{}`.
 
 use crate::vm::{Lua, Table, Value};
 
-/// The field of a metatable that marks an array.
+/// The metatable field that marks an array.
 const MARK: &str = "__is_cjson_array";
-/// The field of Lua's registry with the read-only metatable that all decoded arrays share.
+/// The Lua registry key of the read-only metatable shared by all decoded arrays.
 const METATABLE: &str = "array metatable";
 
 pub(super) fn install(lua: Lua) {

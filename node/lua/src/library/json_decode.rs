@@ -33,7 +33,7 @@ enum Token<'a> {
 }
 
 impl Token<'_> {
-    /// The name in the error messages of `cjson`.
+    /// The token's name in `cjson` error messages.
     fn name(self) -> &'static str {
         match self {
             Token::Punctuation(b'{') => "T_OBJ_BEGIN",

@@ -1,4 +1,4 @@
-//! `cjson.encode`, and the settings of `cjson`. A setting lasts until the script ends.
+//! `cjson.encode` and the `cjson` settings. Settings last until the script returns.
 
 use super::json_array;
 use crate::vm::{Buffer, JsonSettings, Lua, Native, Table, Value};
@@ -124,7 +124,7 @@ impl<'a> Encoder<'a> {
         self.output.push(b'"');
     }
 
-    /// Returns `None` if the table becomes an object. Also checks the depth.
+    /// Returns `None` if the table must be encoded as an object. Also checks the nesting depth.
     fn array_length(&self, table: Table<'a>, depth: usize) -> Option<usize> {
         if depth > self.settings.encode_depth_max {
             self.lua.fail(format_args!("Cannot serialise, excessive nesting ({depth})"));

@@ -1,4 +1,5 @@
-//! The functions of `math` whose results would depend on the C library or the C compiler.
+//! Replacements for the `math` functions whose results would otherwise depend on the C library or
+//! compiler.
 
 use crate::vm::{Lua, Native, Value};
 
@@ -45,7 +46,7 @@ fn ldexp(lua: Lua) -> usize {
     lua.give(Value::Number(libm::ldexp(lua.number(1), power)))
 }
 
-/// `math.random([[low,] high])`. The generator is `lrand48` of POSIX, as in Redis.
+/// `math.random([[low,] high])`. The generator is POSIX `lrand48`, as in Redis.
 fn random(lua: Lua) -> usize {
     let state = &lua.session().random;
     state.set(state.get().wrapping_mul(0x5_deec_e66d).wrapping_add(11) & ((1 << 48) - 1));

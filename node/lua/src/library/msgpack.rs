@@ -1,4 +1,4 @@
-//! The library `cmsgpack`.
+//! The `cmsgpack` library.
 
 use crate::vm::{Buffer, Lua, Native, Table, Value};
 
@@ -101,7 +101,8 @@ impl<'a> Packer<'a> {
     }
 }
 
-/// Gives all values if `limit` and `offset` are 0. Otherwise it first gives the next offset, or -1.
+/// Returns all values to the script if `limit` and `offset` are 0. Otherwise, the first result is
+/// the next offset, or -1 at the end of the input.
 fn unpack(lua: Lua, limit: i64, offset: i64) -> usize {
     let bytes = lua.text(1).bytes();
     let length = bytes.len();

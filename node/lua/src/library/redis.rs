@@ -1,4 +1,4 @@
-//! The library `redis`.
+//! The `redis` library.
 
 use super::base::as_bytes;
 use crate::host::Protocol;
@@ -16,7 +16,7 @@ pub(super) const FUNCTIONS: &[(&str, Native)] = &[
     ("set_repl", set_repl),
     ("acl_check_cmd", acl_check_cmd),
     ("replicate_commands", |lua| lua.give(Value::Boolean(true))),
-    // Redis answers like this when its debugger is off.
+    // This is what Redis returns when its debugger is off.
     ("breakpoint", |lua| lua.give(Value::Boolean(false))),
     ("debug", |_| 0),
 ];
@@ -34,7 +34,7 @@ pub(super) const CONSTANTS: &[(&str, u32)] = &[
     ("REDIS_VERSION_NUM", 0x08_00_02),
 ];
 
-/// Returns the SHA-1 in small hexadecimal digits.
+/// Returns the SHA-1 digest in lowercase hex.
 pub fn sha1_hex(bytes: &[u8]) -> [u8; 40] {
     let digest = sha1_smol::Sha1::from(bytes).digest().bytes();
     std::array::from_fn(|index| {
@@ -66,7 +66,7 @@ fn execute(lua: Lua<'_>) -> Result<Value<'_>, Value<'_>> {
     })
 }
 
-/// Converts the arguments of the running function to the words of a command.
+/// Converts the running function's arguments to a Redis command's arguments.
 fn command<'a>(lua: Lua<'a>) -> Result<&'a [&'a [u8]], Value<'a>> {
     if lua.argument_count() == 0 {
         return Err(error_table(
@@ -141,7 +141,8 @@ fn setting(lua: Lua) -> i64 {
     if lua.is_number(1) { lua.integer(1) } else { 0 }
 }
 
-/// `redis.log(level, message, ...)`. Drops the message, because each replay would print it again.
+/// `redis.log(level, message, ...)`. Discards the message, because each replay would print it
+/// again.
 fn log(lua: Lua) -> usize {
     if lua.argument_count() < 2 {
         raise(lua, "ERR redis.log() requires two arguments or more.");

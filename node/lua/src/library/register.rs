@@ -1,23 +1,23 @@
-//! `redis.register_function`, and the global variables of a library of functions.
+//! `redis.register_function` and the global environment of a function library.
 //!
-//! While the body of a library runs, it sees only a small table `redis`. So it can reach neither the
-//! store nor random numbers, and registers the same functions each time. Afterwards its functions see
-//! the global variables of a script.
+//! While a library's body runs, it sees only a restricted `redis` table. It can reach neither the
+//! store nor random numbers, so it registers the same functions every time. Afterwards, its
+//! functions see the normal script globals.
 
 use super::base::as_bytes;
 use super::redis::raise;
 use crate::flags::Flags;
 use crate::vm::{Lua, Table, Value};
 
-// The fields of Lua's registry, which scripts cannot reach.
-/// The global variables of a library.
+// Keys in the Lua registry, which scripts cannot access.
+/// A library's global environment.
 const ENVIRONMENT: &str = "environment";
-/// The metatable that these variables get after the body has run.
+/// The metatable that the environment gets once the body has run.
 const FORWARDER: &str = "forwarder";
-/// The registered functions by their names in small letters. It is a table only while the body runs.
+/// The registered functions, keyed by lowercase name. Holds a table only while the body runs.
 const REGISTERED: &str = "registered";
 
-/// The error of Redis for an invalid name of a library, and also of a function.
+/// The Redis error for an invalid library name. Redis also uses it for function names.
 pub const INVALID_NAME: &str = "ERR Library names can only contain letters, numbers, or \
                                 underscores(_) and must be at least one character long";
 
@@ -25,7 +25,7 @@ pub fn is_valid_name(name: &[u8]) -> bool {
     !name.is_empty() && name.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_')
 }
 
-/// The arguments of one call of `redis.register_function`.
+/// The arguments of one `redis.register_function` call.
 pub(crate) struct Registration<'a> {
     pub(crate) name: &'a [u8],
     pub(crate) callback: Value<'a>,
@@ -55,12 +55,12 @@ impl<'a> Registration<'a> {
     }
 }
 
-/// The functions that the body of a library has registered.
+/// The functions registered by a library's body.
 #[derive(Clone, Copy)]
 pub(crate) struct Registered<'a>(pub(crate) Table<'a>);
 
 impl<'a> Registered<'a> {
-    /// Ignores the case of the name.
+    /// Looks up a function by name, case-insensitively.
     pub(crate) fn get(self, lua: Lua<'a>, name: &[u8]) -> Option<Registration<'a>> {
         Registration::from_value(lua, lua.get(self.0, lua.string(lowercase(lua, name))))
     }
@@ -70,8 +70,8 @@ impl<'a> Registered<'a> {
     }
 }
 
-/// Creates the global variables of libraries. `redis` is the table of scripts, and `guard` is the
-/// metatable that refuses unknown variables.
+/// Creates the global environment for libraries. `redis` is the table that scripts see, and `guard`
+/// is the metatable that rejects undefined variables.
 pub(super) fn install<'a>(lua: Lua<'a>, redis: Table<'a>, guard: Table<'a>) {
     let small = lua.table(0);
     lua.set_field(small, "register_function", lua.function(register_function, Value::Nil));
@@ -92,7 +92,7 @@ pub(super) fn install<'a>(lua: Lua<'a>, redis: Table<'a>, guard: Table<'a>) {
     lua.set_field(registry, REGISTERED, Value::Boolean(false));
 }
 
-/// Prepares `body`, the compiled text of a library, for its run. The result fills during this run.
+/// Prepares `body`, a compiled library, to run. The returned table is filled in as it runs.
 pub(crate) fn begin_registration<'a>(lua: Lua<'a>, body: Value<'a>) -> Registered<'a> {
     let registered = lua.table(0);
     lua.set_field(lua.registry(), REGISTERED, Value::Table(registered));
@@ -100,7 +100,7 @@ pub(crate) fn begin_registration<'a>(lua: Lua<'a>, body: Value<'a>) -> Registere
     Registered(registered)
 }
 
-/// Gives the global variables of a script to the registered functions, except `KEYS` and `ARGV`.
+/// Exposes the script globals, except `KEYS` and `ARGV`, to the registered functions.
 pub(crate) fn end_registration(lua: Lua) {
     lua.set_field(lua.registry(), REGISTERED, Value::Boolean(false));
     let environment = lua.installed(ENVIRONMENT);

@@ -1,4 +1,4 @@
-//! Checks in front of the functions of `string` that are unsafe with some arguments.
+//! Wrappers that validate the arguments of `string` functions that would otherwise be unsafe.
 
 use crate::replies::truncate;
 use crate::vm::{Lua, Native, Value};
@@ -12,7 +12,7 @@ pub(super) const FUNCTIONS: &[(&str, Native)] = &[
     ("format", format),
 ];
 
-/// Lua's matcher calls itself once for each repetition and each parenthesis of a pattern.
+/// Lua's matcher recurses once for each repetition and each parenthesis in a pattern.
 const PATTERN_DEPTH_MAX: usize = 500;
 
 /// `string.find(text, pattern [, start [, is_plain]])`
@@ -34,8 +34,8 @@ fn with_pattern(lua: Lua) -> usize {
     lua.call_original()
 }
 
-/// `string.format(format, ...)`. Converts the integers first, because processors disagree about
-/// numbers that do not fit.
+/// `string.format(format, ...)`. Converts integer arguments first, because out-of-range conversions
+/// differ between architectures.
 fn format(lua: Lua) -> usize {
     let template = lua.text(1).bytes();
     lua.spend(template.len());

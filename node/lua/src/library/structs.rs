@@ -1,4 +1,4 @@
-//! The library `struct`: converts between values and the bytes of C structures.
+//! The `struct` library: converts between Lua values and the bytes of C structs.
 
 use crate::replies::truncate;
 use crate::vm::{Lua, Native, Value};
@@ -15,9 +15,9 @@ enum Kind {
     Float,
     Double,
     Padding,
-    /// A string of the given size. The size 0 means that the data decides.
+    /// A string of the given size. Size 0 means that the length comes from the data.
     Characters,
-    /// A string that ends with a zero.
+    /// A NUL-terminated string.
     Terminated,
 }
 
@@ -96,7 +96,7 @@ impl<'a> Format<'a> {
         number.unwrap_or(default)
     }
 
-    /// The number of bytes that align a field at `offset`.
+    /// The number of padding bytes needed to align a field at `offset`.
     fn gap(&self, offset: usize, kind: Kind, size: usize) -> usize {
         if size == 0 || kind == Kind::Characters {
             return 0;
@@ -165,7 +165,7 @@ fn from_bytes(kind: Kind, bytes: &[u8], is_big_endian: bool) -> f64 {
     }
 }
 
-/// `struct.unpack(format, data [, start])`. Gives the values, and then the next position.
+/// `struct.unpack(format, data [, start])`. Returns the values, followed by the next position.
 fn unpack(lua: Lua) -> usize {
     let mut format = Format::new(lua);
     let data = lua.text(2).bytes();
@@ -179,7 +179,7 @@ fn unpack(lua: Lua) -> usize {
     };
     let mut offset = usize::try_from(start).map_or(data.len() + 1, |start| start - 1);
     let mut results = 0;
-    // A value is given one field later, because `c0` takes the previous value as its size.
+    // Each value is pushed one field late, because `c0` consumes the previous value as its size.
     let mut previous = None;
     while let Some((kind, mut size)) = format.next_field() {
         offset += format.gap(offset, kind, size);

@@ -1,12 +1,12 @@
-//! A vector in the block of the script.
+//! A vector allocated in the script's memory block.
 
 use std::marker::PhantomData;
 use std::{fmt, ptr, slice};
 
 use super::ffi::{self, Scratch, State};
 
-/// A vector without a destructor. Its memory and its work count for the script. The next garbage
-/// collection frees it.
+/// A vector without a destructor. Its memory and work are charged to the script, and the next
+/// garbage collection frees it.
 pub(crate) struct Buffer<'a, T: Copy = u8> {
     state: *mut State,
     /// The first item, which follows a `Scratch`. It is dangling while the capacity is 0.
@@ -63,7 +63,7 @@ impl<'a, T: Copy> Buffer<'a, T> {
     }
 
     pub(crate) fn as_slice(&self) -> &[T] {
-        // SAFETY: The first `length` items are initialised.
+        // SAFETY: The first `length` items are initialized.
         unsafe { slice::from_raw_parts(self.start, self.length) }
     }
 
@@ -74,7 +74,7 @@ impl<'a, T: Copy> Buffer<'a, T> {
 }
 
 impl Buffer<'_> {
-    /// Makes `write!` work, without a result.
+    /// Lets `write!` work on a buffer without returning a `Result`.
     pub(crate) fn write_fmt(&mut self, text: fmt::Arguments) {
         // SAFETY: The script is running.
         unsafe { ffi::spend(10) };
@@ -82,14 +82,14 @@ impl Buffer<'_> {
         let _ = fmt::write(self, text);
     }
 
-    /// Appends a number in the notation of scores.
+    /// Appends a number formatted like a sorted set score.
     pub(crate) fn push_double(&mut self, number: f64) {
         // SAFETY: The script is running.
         unsafe { ffi::spend(40) };
         write!(self, "{}", resp::DoubleText(number));
     }
 
-    /// Appends a number as `%.*g` of C does.
+    /// Appends a number formatted like C's `%.*g`.
     pub(crate) fn push_number(&mut self, number: f64, digits: u8) {
         let mut text = [0u8; 32];
         let digits = libc::c_int::from(digits.min(17));

@@ -1,4 +1,4 @@
-//! The C functions that we call, and the C structures that we read. `c/patches.h` checks the layouts.
+//! The C functions we call and the C structs we read. `c/patches.h` checks their layouts.
 
 use std::cell::Cell;
 use std::ffi::{c_char, c_int, c_uint, c_void};
@@ -26,7 +26,7 @@ pub(super) const FREE_SLOTS: usize = 20;
 pub(super) const OUT_OF_STEPS: c_int = 1;
 pub(super) const OUT_OF_MEMORY: c_int = 2;
 
-/// The start of `lua_State`.
+/// The leading fields of `lua_State`.
 #[repr(C)]
 pub(super) struct State {
     header: [usize; 2],
@@ -52,7 +52,7 @@ pub(super) union Content {
     pub(super) boolean: c_int,
 }
 
-/// `TString`. The bytes and a zero follow it.
+/// `TString`. It is followed by the bytes and a NUL terminator.
 #[repr(C)]
 pub(super) struct RawText {
     header: [usize; 2],
@@ -158,7 +158,8 @@ unsafe extern "C" {
 }
 
 thread_local! {
-    /// The result of `sandbox_limits`. Each step needs it, and a call into C cannot be inlined.
+    /// Caches the result of `sandbox_limits`, because every step needs it and a call into C cannot
+    /// be inlined.
     static LIMITS: Cell<*mut Limits> = const { Cell::new(ptr::null_mut()) };
 }
 
@@ -170,14 +171,14 @@ pub(super) unsafe fn set_limits(new: Limits) {
     unsafe { limits().write(new) };
 }
 
-/// Returns the limits of this thread. They are null before the first [`set_limits`].
+/// Returns this thread's limits, or null before the first [`set_limits`].
 #[inline]
 pub(super) fn limits() -> *mut Limits {
     LIMITS.get()
 }
 
-/// Writes a number as `%.*g` of C does, and returns its length. All C libraries round this correctly, but
-/// they are slow for integers.
+/// Formats a number like C's `%.*g` and returns the length. All C libraries round this correctly,
+/// but are slow for integers.
 ///
 /// # Safety
 /// `text` must have room for 32 bytes, and `digits` must be at most 17.
@@ -190,9 +191,9 @@ pub(super) unsafe extern "C" fn sandbox_print_number(
     let integer = number as i64;
     let mut buffer = itoa::Buffer::new();
     let plain = buffer.format(integer);
-    // SAFETY: Both notations have less than 32 bytes.
+    // SAFETY: Both representations are shorter than 32 bytes.
     unsafe {
-        // The bits also differ for -0.
+        // Comparing bits also sends -0 to `snprintf`.
         if (integer as f64).to_bits() != number.to_bits() || plain.len() as c_int > digits {
             return libc::snprintf(text.cast(), 32, c"%.*g".as_ptr(), digits, number);
         }
@@ -202,7 +203,7 @@ pub(super) unsafe extern "C" fn sandbox_print_number(
     plain.len() as c_int
 }
 
-/// Lua's operator `^`.
+/// Lua's `^` operator.
 #[unsafe(no_mangle)]
 extern "C" fn sandbox_pow(base: f64, exponent: f64) -> f64 {
     libm::pow(base, exponent)
@@ -211,7 +212,7 @@ extern "C" fn sandbox_pow(base: f64, exponent: f64) -> f64 {
 /// Replaces `strtod` in Lua's source.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn sandbox_strtod(start: *const c_char, end: *mut *const c_char) -> f64 {
-    // SAFETY: A zero follows the bytes.
+    // SAFETY: The string is NUL-terminated.
     let text = unsafe { std::ffi::CStr::from_ptr(start) }.to_bytes();
     let spaces = text.iter().take_while(|byte| matches!(byte, b' ' | b'\t'..=b'\r')).count();
     let parsed = resp::float::parse_start(&text[spaces..]);
@@ -220,7 +221,7 @@ unsafe extern "C" fn sandbox_strtod(start: *const c_char, end: *mut *const c_cha
     parsed.map_or(0.0, |(number, _)| number)
 }
 
-/// Ends the script.
+/// Aborts the script.
 ///
 /// # Safety
 /// The caller must be inside `sandbox_enter`.
@@ -233,7 +234,7 @@ pub(super) unsafe fn stop(reason: Stop) -> ! {
     unsafe { sandbox_stop(code) }
 }
 
-/// Takes steps from the budget, and ends the script if they are not there.
+/// Charges `steps` to the budget, and aborts the script if the budget is exceeded.
 ///
 /// # Safety
 /// The caller must be inside `sandbox_enter`.
@@ -260,7 +261,7 @@ mod tests {
         for number in sizes.chain([f64::NAN, f64::INFINITY]).flat_map(|size| [size, -size]) {
             for digits in 0..=17 {
                 let [mut ours, mut theirs] = [[1_u8; 32]; 2];
-                // SAFETY: Both texts have 32 bytes.
+                // SAFETY: Both buffers are 32 bytes long.
                 unsafe {
                     assert_eq!(
                         sandbox_print_number(ours.as_mut_ptr(), number, digits),

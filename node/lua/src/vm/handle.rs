@@ -1,7 +1,7 @@
-//! The access of a Rust function to Lua.
+//! `Lua`, the handle through which Rust functions access the interpreter.
 //!
 //! A `Lua` only exists inside `sandbox_enter`, and its state is that of the running function. All
-//! unsafe blocks here rely on that. Any method may jump out of the calling function.
+//! unsafe blocks in this module rely on that. Any method may jump out of the calling function.
 
 use std::cell::Cell;
 use std::ffi::{CStr, c_int, c_void};
@@ -13,10 +13,10 @@ use super::ffi::{self, State};
 use super::value::{Table, Text, Value};
 use crate::host::{Cancel, Host, Protocol, Stop};
 
-/// A Rust function that scripts can call. It returns the number of results that it has given.
+/// A Rust function that scripts can call. It returns the number of results that it pushed.
 pub(crate) type Native = for<'a> fn(Lua<'a>) -> usize;
 
-/// The state of the libraries during one script.
+/// Library state for the duration of one script.
 pub(crate) struct Session<'h> {
     host: Cell<Option<&'h mut dyn Host>>,
     pub(super) cancel: Option<Cancel>,
@@ -25,7 +25,7 @@ pub(crate) struct Session<'h> {
     /// The state of `math.random`.
     pub(crate) random: Cell<u64>,
     pub(crate) json: Cell<JsonSettings>,
-    /// The budget at the start of the script. `Machine` sets it.
+    /// The step budget at the start of the script. Set by `Machine`.
     pub(super) steps_max: Cell<i64>,
 }
 
@@ -65,7 +65,7 @@ impl<'h> Session<'h> {
 }
 
 thread_local! {
-    /// The session of the running script. `Machine` sets it.
+    /// The running script's session. Set by `Machine`.
     pub(super) static SESSION: Cell<*const c_void> = const { Cell::new(ptr::null()) };
 }
 
@@ -76,9 +76,9 @@ pub(crate) struct Lua<'a> {
     script: PhantomData<&'a ()>,
 }
 
-/// The C function behind each `Native`.
+/// The C trampoline for every `Native`.
 unsafe extern "C" fn call_native(state: *mut State) -> c_int {
-    // SAFETY: `Lua::function` has stored a `Native` in the upvalue, and scripts cannot change it.
+    // SAFETY: `Lua::function` stored a `Native` in the upvalue, and scripts cannot change it.
     unsafe {
         ffi::spend(8);
         let native =
@@ -88,7 +88,7 @@ unsafe extern "C" fn call_native(state: *mut State) -> c_int {
     }
 }
 
-/// The budget, and the world outside.
+/// Budget accounting and access to the host.
 impl<'a> Lua<'a> {
     /// # Safety
     /// The thread must be inside `sandbox_enter` for all of `'a`, and `SESSION` must be set.
@@ -114,7 +114,8 @@ impl<'a> Lua<'a> {
     }
 
     pub(crate) fn session(self) -> &'a Session<'a> {
-        // SAFETY: The session outlives the script. Its field `host` never gets another host.
+        // SAFETY: The session outlives the script. Its `host` field is never set to a different
+        // host.
         unsafe { &*SESSION.get().cast() }
     }
 
@@ -129,7 +130,7 @@ impl<'a> Lua<'a> {
     }
 }
 
-/// Arguments and results. The first argument has the position 1.
+/// Arguments and results. Argument positions start at 1.
 impl<'a> Lua<'a> {
     pub(crate) fn argument_count(self) -> usize {
         self.argument_count
@@ -150,7 +151,8 @@ impl<'a> Lua<'a> {
         unsafe { (*self.state).top.offset_from_unsigned((*self.state).base) }
     }
 
-    /// The index for the C functions, which take any index above the stack as a missing argument.
+    /// Converts a position to a stack index for the C API, which treats any index above the top as
+    /// a missing argument.
     fn index(self, position: usize) -> c_int {
         position.clamp(1, self.height() + 1) as c_int
     }
@@ -185,16 +187,17 @@ impl<'a> Lua<'a> {
         }
     }
 
-    /// Adds a result. Returns 1, the number of results that it has added.
+    /// Pushes a result onto the stack. Returns 1, so that callers can add up their results.
     pub(crate) fn give(self, value: Value<'a>) -> usize {
         self.make_room();
         unsafe { ffi::luaA_pushobject(self.state, &value.to_slot()) };
         1
     }
 
-    /// Provides two free slots.
+    /// Ensures that the stack has two free slots.
     fn make_room(self) {
-        // Lua refuses to grow a frame beyond 8 000 slots, but a function may have more arguments.
+        // Lua does not grow a frame beyond 8,000 slots, but a function may have more arguments than
+        // that.
         if self.height() + 2 > self.argument_count + ffi::FREE_SLOTS {
             unsafe { ffi::luaL_checkstack(self.state, 2, c"too many results".as_ptr()) };
         }
@@ -214,14 +217,14 @@ impl<'a> Lua<'a> {
         unsafe { ffi::lua_error(self.state) }
     }
 
-    /// Raises a message that starts with the line of the calling script.
+    /// Raises an error whose message is prefixed with the calling script's source position.
     pub(crate) fn fail(self, message: fmt::Arguments) -> ! {
         let mut text = self.start_of_error();
         text.write_fmt(message);
         self.raise(self.string(text.as_slice()))
     }
 
-    /// Returns a buffer with a text such as `user_script:1: `.
+    /// Returns a buffer holding a position prefix such as `user_script:1: `.
     pub(crate) fn start_of_error(self) -> Buffer<'a> {
         let mut text = self.buffer();
         self.make_room();
@@ -236,7 +239,7 @@ impl<'a> Lua<'a> {
         unsafe { ffi::luaL_argerror(self.state, position as c_int, message.as_ptr()) }
     }
 
-    /// For an error handler: the source and the line that have failed.
+    /// Returns the source name and line of the error. For use in an error handler.
     pub(crate) fn error_position(self) -> Option<(&'a [u8], i32)> {
         let mut line = 0;
         let source = unsafe { ffi::sandbox_error_position(self.state, &mut line) };
@@ -247,7 +250,7 @@ impl<'a> Lua<'a> {
     }
 }
 
-/// Strings and tables. No method here calls a metamethod or respects read-only tables.
+/// Strings and tables. These methods bypass metamethods and read-only protection.
 impl<'a> Lua<'a> {
     pub(crate) fn new_text(self, bytes: &[u8]) -> Text<'a> {
         Text(unsafe { ffi::sandbox_intern(self.state, bytes.as_ptr(), bytes.len()) }, PhantomData)
@@ -272,11 +275,11 @@ impl<'a> Lua<'a> {
         self.special_table(ffi::REGISTRY)
     }
 
-    /// Returns a table that the libraries have put into the registry.
+    /// Returns a table that the libraries stored in the registry.
     pub(crate) fn installed(self, name: &str) -> Table<'a> {
         match self.field(self.registry(), name) {
             Value::Table(table) => table,
-            _ => unreachable!("`install` has created the table {name}"),
+            _ => unreachable!("`install` creates the table {name}"),
         }
     }
 
@@ -285,7 +288,7 @@ impl<'a> Lua<'a> {
         unsafe { ffi::lua_pushvalue(self.state, index) };
         match self.pop() {
             Value::Table(table) => table,
-            _ => unreachable!("Lua has a table at the index {index}"),
+            _ => unreachable!("Lua has a table at index {index}"),
         }
     }
 
@@ -302,7 +305,7 @@ impl<'a> Lua<'a> {
         self.get(table, Value::Number(position as f64))
     }
 
-    /// The result of the operator `#`.
+    /// The result of the `#` operator.
     pub(crate) fn length(self, table: Table<'a>) -> usize {
         unsafe { ffi::luaH_getn(table.0) }.try_into().unwrap_or(0)
     }
@@ -357,10 +360,12 @@ impl<'a> Lua<'a> {
     }
 }
 
-/// Functions. A method with `call` in its name may run the garbage collector, and so may a failing
-/// `compile`. Afterwards, only values that Lua can reach are valid, such as arguments and results.
+/// Functions. Methods with `call` in their name may run the garbage collector, as may a failing
+/// `compile`. Afterwards, only values reachable from Lua, such as arguments and results, remain
+/// valid.
 impl<'a> Lua<'a> {
-    /// Creates a function. It can pass its arguments on to `original`, with `call_original`.
+    /// Creates a Lua function from `native`, which can forward its arguments to `original` with
+    /// `call_original`.
     pub(crate) fn function(self, native: Native, original: Value<'a>) -> Value<'a> {
         self.make_room();
         unsafe { ffi::lua_pushlightuserdata(self.state, native as *mut c_void) };
@@ -369,7 +374,7 @@ impl<'a> Lua<'a> {
         self.pop()
     }
 
-    /// Sets the global variables of a function, and of the functions that it creates.
+    /// Sets the global environment of a function and of the functions it creates.
     pub(crate) fn set_environment(self, function: Value<'a>, environment: Table<'a>) {
         self.give(function);
         self.give(Value::Table(environment));
@@ -377,7 +382,7 @@ impl<'a> Lua<'a> {
         self.pop();
     }
 
-    /// Runs the C function that the running function has replaced. It must not have upvalues.
+    /// Runs the C function that the running function replaced. The original must not have upvalues.
     pub(crate) fn call_original(self) -> usize {
         match unsafe { ffi::lua_tocfunction(self.state, ffi::SECOND_UPVALUE) } {
             Some(original) => unsafe { original(self.state) as usize },
@@ -392,7 +397,8 @@ impl<'a> Lua<'a> {
         self.pop()
     }
 
-    /// Like `call`, but passes arguments, and returns what `handler` makes of an error.
+    /// Like `call`, but with arguments and in protected mode. On error, returns the result of
+    /// `handler`.
     pub(crate) fn try_call(
         self,
         function: Value<'a>,
@@ -411,8 +417,8 @@ impl<'a> Lua<'a> {
         if status == 0 { Ok(result) } else { Err(result) }
     }
 
-    /// Calls the first argument with the other arguments. Gives `true` and the results, and
-    /// returns their number.
+    /// Calls the first argument with the remaining arguments in protected mode. On success, pushes
+    /// `true` and the results, and returns how many values that is.
     pub(crate) fn try_call_arguments(self) -> Result<usize, Value<'a>> {
         if self.height() == 0 {
             self.bad_argument(1, c"value expected");
@@ -428,9 +434,9 @@ impl<'a> Lua<'a> {
         Ok(self.height())
     }
 
-    /// Compiles a text. Returns a function or a message.
+    /// Compiles source code. Returns the function or an error message.
     pub(crate) fn compile(self, text: &[u8], name: Text<'a>) -> Result<Value<'a>, Value<'a>> {
-        // Lua would take this for bytecode, and forged bytecode can write to any address.
+        // Lua would treat this as bytecode, and forged bytecode can write to arbitrary addresses.
         if text.first() == Some(&0x1b) {
             return Err(self.string(b"user_script:1: unexpected symbol near 'char(27)'"));
         }
@@ -471,7 +477,7 @@ impl<'a> Lua<'a> {
     }
 }
 
-/// The output of our own compiler. No other bytes can get into this type.
+/// Bytecode from our own compiler. This type cannot be constructed from any other bytes.
 #[derive(Default)]
 pub(crate) struct Bytecode(Vec<u8>);
 

@@ -1,20 +1,21 @@
-//! The allocator of a script. Its decisions depend only on the sequence of requests.
+//! The script allocator. It is deterministic: its decisions depend only on the sequence of
+//! requests.
 //!
-//! The heap is a sequence of *cells*, and above its `top` is unused memory. A freed cell is
-//! merged with its free neighbours, or with the unused memory. Free cells of similar size are in
-//! one list. No operation searches, so each has a fixed price in steps.
+//! The heap is a sequence of *cells*, with unused memory above `top`. A freed cell is coalesced
+//! with its free neighbors or with the unused memory. Free cells are kept in one list per size
+//! class. No operation searches, so each has a fixed cost in steps.
 
 use std::ptr;
 
 /// The offset of a cell in the block.
 type Cell = usize;
 
-// The offsets of the fields of a cell. Each field has 32 bits.
+// Field offsets within a cell. Each field is 32 bits.
 /// The size of the cell below, or 0 for the lowest cell. This field also exists at the top.
 const BYTES_BELOW: usize = 0;
-/// The size of the cell with its header, plus `IS_FREE`.
+/// The size of the cell including its header, ORed with `IS_FREE`.
 const BYTES: usize = 4;
-/// The neighbours in the list. Only a free cell has these two fields.
+/// Free list links. Only free cells have these two fields.
 const NEXT: usize = 8;
 const PREVIOUS: usize = 12;
 
@@ -28,22 +29,23 @@ const GARBAGE_BYTES_MIN: usize = 512 << 10;
 
 pub(super) struct Heap {
     block: *mut u8,
-    /// The offsets between which the cells lie. Objects below `start` are never freed.
+    /// Cells lie between the offsets `start` and `end`. Objects below `start` are never freed.
     start: usize,
     end: usize,
     top: usize,
     highest_top: usize,
-    /// The sum of the cells that are not free. It includes the garbage.
+    /// Total size of the allocated cells, including garbage.
     used_bytes: usize,
-    /// The first free cell of each class of sizes.
+    /// The head of the free list for each size class.
     lists: [u32; 128],
-    /// One bit for each list that is not empty.
+    /// One bit for each non-empty free list.
     filled_lists: u128,
     /// A collection is due when `used_bytes` exceeds this value.
     collection_used_bytes: usize,
 }
 
-/// Each size below 256 bytes has its own class. Above, each power of two has four classes.
+/// Returns the size class. Each size below 256 bytes has its own class. Above that, there are four
+/// classes per power of two.
 fn class_of(bytes: usize) -> usize {
     if bytes < 256 {
         return bytes / 8;
@@ -73,10 +75,11 @@ impl Heap {
         heap
     }
 
-    /// Returns a heap with the same cells, and with another end.
+    /// Returns a heap with the same cells but a different end.
     ///
     /// # Safety
-    /// The new heap must own the bytes up to `end`. They must be as this heap has left them.
+    /// The new heap must own the bytes up to `end`, and they must be exactly as this heap left
+    /// them.
     pub(super) unsafe fn resume(&self, end: usize) -> Heap {
         assert!(self.touched_bytes() <= end && end < NO_CELL, "the cells must fit into the heap");
         let mut heap = Heap { end, ..*self };
@@ -98,21 +101,23 @@ impl Heap {
         self.used_bytes > self.collection_used_bytes
     }
 
-    /// Called when the heap has no garbage. The next collection is due when the used memory has
-    /// doubled. It is due earlier in a full heap, because an allocation cannot wait for a
-    /// collection. Only the longest free range counts, because the others may be too short.
+    /// Schedules the next garbage collection. Call it when the heap has no garbage. The next
+    /// collection is due once used memory has doubled, or earlier if the heap is nearly full,
+    /// because an allocation cannot wait for a collection. Only the largest free range counts as
+    /// free, since the others may be too small.
     pub(super) fn plan_collection(&mut self) {
         let mut free_bytes = self.end - self.top;
         if let Some(class) = self.filled_lists.checked_ilog2() {
             free_bytes = free_bytes.max(self.size(self.lists[class as usize] as Cell));
         }
-        // With the lower bound, a full heap ends the script instead of using up its steps.
+        // The lower bound makes a script with a full heap run out of memory instead of spending all
+        // its steps on collections.
         let garbage_bytes_max = (free_bytes / 4).max((self.end - self.start) / 64);
         let garbage_bytes = self.used_bytes.max(GARBAGE_BYTES_MIN).min(garbage_bytes_max);
         self.collection_used_bytes = self.used_bytes + garbage_bytes;
     }
 
-    /// Returns `None` if no free range is long enough.
+    /// Returns `None` if no free range is large enough.
     #[inline]
     pub(super) fn allocate(&mut self, object_bytes: usize) -> Option<*mut u8> {
         let bytes = self.cell_bytes(object_bytes)?;
@@ -134,10 +139,10 @@ impl Heap {
     pub(super) unsafe fn free(&mut self, object: *mut u8) {
         let Some(mut cell) = self.cell_of(object) else { return };
         let mut bytes = self.read(cell + BYTES);
-        assert!(bytes & IS_FREE == 0, "Lua has freed an object twice");
+        assert!(bytes & IS_FREE == 0, "Lua freed an object twice");
         self.used_bytes -= bytes;
         if cfg!(debug_assertions) {
-            // Tests and fuzzers shall notice the use of a freed object.
+            // Poison the cell so that tests and fuzzers detect a use after free.
             // SAFETY: These bytes belong to the cell.
             unsafe { self.block.add(cell + BYTES).write_bytes(0xdb, bytes - BYTES) };
         }
@@ -149,10 +154,10 @@ impl Heap {
         self.release(cell, bytes);
     }
 
-    /// Changes the size of an object. Moves it if there is no room behind it.
+    /// Resizes an object, moving it if it cannot grow in place.
     ///
     /// # Safety
-    /// `object` must be an allocated object of the block, with `old_bytes`.
+    /// `object` must be an allocated object of the block, of size `old_bytes`.
     pub(super) unsafe fn resize(
         &mut self,
         object: *mut u8,
@@ -199,8 +204,8 @@ impl Heap {
         (cell >= self.start).then_some(cell)
     }
 
-    /// Takes the first cell of the own class if it is long enough, or one of the next filled
-    /// class.
+    /// Returns the first cell in the matching size class if it is large enough, or else one from
+    /// the next non-empty class.
     fn find_free(&self, bytes: usize) -> Option<Cell> {
         if self.filled_lists == 0 {
             return None;
@@ -214,7 +219,7 @@ impl Heap {
         (larger != 0).then(|| self.lists[class + larger.trailing_zeros() as usize] as Cell)
     }
 
-    /// Makes a used cell of the start of a range, and frees the rest.
+    /// Allocates the start of a range as a cell, and frees the rest.
     fn occupy(&mut self, cell: Cell, bytes: usize, range_bytes: usize) {
         if range_bytes - bytes < CELL_BYTES_MIN {
             self.set_size(cell, range_bytes);
@@ -321,7 +326,7 @@ mod tests {
         // Each object is filled with its index.
         let mut objects = [None::<(*mut u8, usize)>; 200];
         let mut refusals = 0;
-        // SAFETY: The block outlives the heap, and `objects` has only allocated objects.
+        // SAFETY: The block outlives the heap, and `objects` only contains allocated objects.
         unsafe {
             let mut heap = Heap::new(block.as_mut_ptr().cast(), 64, END);
             for _ in 0..100_000 {
@@ -343,7 +348,11 @@ mod tests {
                         .inspect(|&moved| assert!(is_intact(moved, bytes.min(old_bytes)))),
                 };
                 let Some(object) = result else {
-                    assert!(heap.used_bytes > END / 3, "refused at {} bytes", heap.used_bytes);
+                    assert!(
+                        heap.used_bytes > END / 3,
+                        "allocation failed at {} bytes",
+                        heap.used_bytes
+                    );
                     refusals += 1;
                     continue;
                 };

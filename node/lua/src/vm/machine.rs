@@ -1,4 +1,4 @@
-//! The block of memory in which Lua lives, and its restoration.
+//! The memory block that holds the Lua state, and how it is reset between scripts.
 
 use std::ffi::c_void;
 use std::{io, ptr, slice};
@@ -13,51 +13,55 @@ use crate::host::{Cancel, Stop};
 // It must not be larger, because Lua keeps some lengths in an `int`.
 pub const MEMORY_BYTES: usize = 2 << 30;
 
-/// What one run may use.
+/// The resource limits for one run.
 #[derive(Clone, Copy, Debug)]
 pub struct Budget {
     pub steps: u64,
-    /// The size of its heap, which also holds its arguments and its reply. Outside of the heap, this
-    /// crate only keeps copies of the result.
+    /// The heap size, which includes the arguments and the reply. Outside the heap, this crate only
+    /// keeps copies of the result.
     pub memory_bytes: usize,
 }
 
 /// This part of the block stays resident between scripts. It is a multiple of every page size.
 const RESIDENT_BYTES: usize = 1 << 20;
 
-/// The price of allocating or freeing an object.
+/// The cost of allocating or freeing an object.
 const ALLOCATION_STEPS: usize = 6;
 const MOVED_BYTES_PER_STEP: usize = 64;
-/// The price of pages that the kernel must provide, and take back after the script.
+/// The cost of fresh pages, which the kernel must fault in and then reclaim after the script.
 const FRESH_BYTES_PER_STEP: usize = 8;
 
-/// An image has room for one more string for each of its objects, up to this number. Otherwise each call
-/// might have to move all strings into a larger table. A change of this number changes results.
+/// An image's string table has room for one extra string per object, up to this number. Otherwise,
+/// every call might have to rehash all strings into a larger table. Changing this number changes
+/// script results.
 const SPARE_STRINGS_MAX: i64 = 128;
 
-/// `Limits::steps_min` of a script that nobody can cancel.
+/// `Limits::steps_min` for a script that cannot be canceled.
 static NO_STEPS: i64 = 0;
 
-/// An interpreter. A thread can have only one running at a time.
+/// A Lua interpreter. Only one can run on a thread at a time.
 pub(crate) struct Machine {
     block: *mut u8,
-    /// The start of the block that may be used. It grows with the highest budget so far.
+    /// Length of the accessible prefix of the block. It grows to fit the largest budget seen so
+    /// far.
     accessible_bytes: usize,
     state: *mut State,
-    /// The start of the block after the libraries were loaded. The rest was zero.
+    /// A copy of the start of the block, taken after the libraries were loaded. The rest of the
+    /// block was zero.
     sealed: Vec<u8>,
-    /// Between two runs, the block is zero from this offset on.
+    /// Between runs, the block is zero from this offset on.
     dirty_bytes: usize,
 }
 
-/// The state of a machine at the end of a run. Further runs can each begin with a copy of it.
+/// A snapshot of a machine at the end of a run. Later runs can start from a copy of it.
 pub(crate) struct Image {
-    /// The content has pointers, so it is valid only in this block.
+    /// The block that the image was taken from. The content contains pointers, so it is only valid
+    /// there.
     block: *mut u8,
-    /// The start of the block. The rest was zero.
+    /// A copy of the start of the block. The rest was zero.
     content: Vec<u8>,
     heap: Heap,
-    /// The part of the content that counts for [`Budget::memory_bytes`].
+    /// The part of the content that counts toward [`Budget::memory_bytes`].
     heap_bytes: usize,
     object_count: i64,
 }
@@ -72,7 +76,7 @@ impl Image {
     }
 }
 
-/// How a run has ended.
+/// The outcome of a run.
 struct End {
     stop: Option<Stop>,
     steps: u64,
@@ -81,7 +85,7 @@ struct End {
 }
 
 impl Machine {
-    /// Loads the standard libraries of Lua, and lets `install` change them.
+    /// Loads Lua's standard libraries, then calls `install` to modify them.
     pub(crate) fn new(install: fn(Lua)) -> Machine {
         let mut machine = Machine {
             block: map_block(),
@@ -92,7 +96,7 @@ impl Machine {
         };
         let mut state = ptr::null_mut();
         let budget = Budget { steps: u64::MAX, memory_bytes: RESIDENT_BYTES };
-        // SAFETY: This runs inside `sandbox_enter`. A new state has room for some values.
+        // SAFETY: This runs inside `sandbox_enter`. A new state has room for a few values.
         let end = machine.enter(None, &Session::new(None, 0), budget, &mut || unsafe {
             state = ffi::lua_newstate(sandbox_allocate, ptr::null_mut());
             for open in
@@ -103,13 +107,14 @@ impl Machine {
             }
             install(Lua::new(state));
         });
-        assert_eq!(end.stop, None, "the libraries of Lua do not fit into its memory");
+        assert_eq!(end.stop, None, "Lua's libraries do not fit in its memory");
         machine.state = state;
         machine.sealed = machine.copy_of_start(end.heap.top());
         machine
     }
 
-    /// Calls `body` with a fresh Lua. Returns the limit that has ended it, and the steps it has used.
+    /// Calls `body` with a fresh Lua state. Returns the limit that aborted it, if any, and the
+    /// steps used.
     pub(crate) fn run(
         &mut self,
         session: &Session,
@@ -122,8 +127,8 @@ impl Machine {
         (end.stop, end.steps)
     }
 
-    /// Calls `load` with a fresh Lua that has no host. Returns the state afterwards, unless `load` has
-    /// reached a limit or has returned no value.
+    /// Calls `load` with a fresh Lua state and no host, and returns an image of the resulting
+    /// state. Returns `None` if `load` hits a limit or returns no value.
     pub(crate) fn capture(
         &mut self,
         budget: Budget,
@@ -153,8 +158,8 @@ impl Machine {
         })
     }
 
-    /// Like `run`, but begins with a copy of an image, which must fit into the budget. `body` gets the
-    /// value that `load` has returned in `capture`.
+    /// Like `run`, but starts from a copy of `image`, which must fit in the budget. `body` receives
+    /// the value that `load` returned in `capture`.
     pub(crate) fn resume(
         &mut self,
         image: &Image,
@@ -184,7 +189,7 @@ impl Machine {
             // SAFETY: `enter` passes a pointer to its variable `body`.
             unsafe { (*body.cast::<&mut dyn FnMut()>())() }
         }
-        assert!(SESSION.get().is_null(), "a script has started another script");
+        assert!(SESSION.get().is_null(), "a script started another script");
         let sealed_bytes = self.sealed.len();
         let end = sealed_bytes.saturating_add(budget.memory_bytes).min(MEMORY_BYTES);
         self.make_accessible(end);
@@ -217,7 +222,8 @@ impl Machine {
         End { stop, steps, heap, object_count: limits.object_count }
     }
 
-    /// A kernel that does not overcommit counts all accessible pages, even if they are never used.
+    /// Makes the first `bytes` of the block accessible. This is done on demand because, without
+    /// overcommit, the kernel counts all accessible pages even if they are never used.
     fn make_accessible(&mut self, bytes: usize) {
         if bytes <= self.accessible_bytes {
             return;
@@ -235,8 +241,8 @@ impl Machine {
         unsafe { slice::from_raw_parts(self.block, bytes) }.to_vec()
     }
 
-    /// Gives each byte of the block the value that it had in the image, or else before the first script.
-    /// Returns the heap of that state. The block must be accessible up to `end`.
+    /// Restores every byte of the block to `image`, or to the initial state if there is none, and
+    /// returns the matching heap. The block must be accessible up to `end`.
     fn restore(&mut self, image: Option<&Image>, end: usize) -> Heap {
         let content = image.map_or(&self.sealed, |image| &image.content);
         let stale_bytes = self.dirty_bytes.saturating_sub(content.len());
@@ -251,7 +257,7 @@ impl Machine {
         }
     }
 
-    /// Returns the pages behind the resident part to the kernel. They are zero afterwards.
+    /// Returns the pages beyond the resident part to the kernel. They read as zero afterwards.
     fn release_pages(&mut self, touched_bytes: usize) {
         self.dirty_bytes = touched_bytes.min(RESIDENT_BYTES);
         if touched_bytes <= RESIDENT_BYTES {
@@ -268,7 +274,7 @@ impl Machine {
     }
 }
 
-/// Lua's allocator. It stops the script if the heap is full.
+/// Lua's allocator. Aborts the script if the heap is full.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn sandbox_allocate(
     _: *mut c_void,
@@ -314,7 +320,7 @@ unsafe extern "C" fn sandbox_plan_collection() {
     }
 }
 
-/// Reserves the addresses of a block. The system provides a page when it is first used.
+/// Reserves address space for a block. The kernel allocates each page on first use.
 fn map_block() -> *mut u8 {
     let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE;
     // SAFETY: This creates a new mapping.
@@ -340,7 +346,7 @@ mod tests {
 
     use super::*;
 
-    /// Returns the bytes of the block that the kernel provides, or `None` if it is not mapped.
+    /// Returns how many bytes of the block are resident, or `None` if it is not mapped.
     fn resident_bytes(block: usize) -> Option<usize> {
         // SAFETY: `pages` has one byte for each page, and `mincore` does not read the block.
         unsafe {

@@ -1,4 +1,5 @@
-//! The values of Lua. Objects never move. The text in `lib.rs` says how long they are valid.
+//! Lua values. Objects never move. See the crate documentation in `lib.rs` for how long they stay
+//! valid.
 
 use std::ffi::{c_char, c_int, c_void};
 use std::marker::PhantomData;
@@ -40,7 +41,7 @@ impl<'a> Text<'a> {
 }
 
 impl Table<'_> {
-    /// Whether this is a table of the libraries.
+    /// Whether this table is part of the built-in libraries.
     pub(crate) fn is_read_only(self) -> bool {
         // SAFETY: The limits belong to this thread.
         offset(self.0) < unsafe { (*ffi::limits()).sealed_bytes }
@@ -74,7 +75,7 @@ impl Value<'_> {
         }
     }
 
-    /// The offset of a table, function or coroutine in the block. It is equal in all processes.
+    /// The offset of a table, function or coroutine in the block. It is the same in all processes.
     pub(crate) fn identity(self) -> Option<usize> {
         match self {
             Value::Table(Table(object, _)) | Value::Other(Object(object, ..)) => {
@@ -87,7 +88,7 @@ impl Value<'_> {
     /// # Safety
     /// The slot must hold a value of the running script.
     pub(super) unsafe fn from_slot(slot: *const Slot) -> Self {
-        // SAFETY: The kind says which field of the content is set.
+        // SAFETY: `kind` determines which field of the union is set.
         unsafe {
             match (*slot).kind {
                 ffi::NIL => Value::Nil,

@@ -1,4 +1,4 @@
-//! Scripts that try to crash the process, to run for ever, or to make nodes differ.
+//! Scripts that try to crash the process, run forever, or make nodes diverge.
 
 use crate::support::{run, run_in_two_processes};
 

@@ -1,4 +1,4 @@
-//! A call has the same result, whether or not its thread has the image of the script.
+//! Tests that a call has the same result whether or not its thread has cached the script's image.
 
 use std::thread;
 
@@ -7,14 +7,14 @@ use lua::{Budget, IMAGES_BYTES_MAX, Kind, Script};
 use crate::support::call;
 
 const AMPLE: Budget = Budget { steps: 5_000_000, memory_bytes: 8 << 20 };
-/// An expression with all that a script can learn about its heap and its steps.
+/// An expression that captures everything a script can observe about its heap and step count.
 const PROBE: &str = "(function() \
     local set, order, count = {}, '', collectgarbage('count') \
     for i = 1, 6 do set[{}] = i end \
     for _, i in pairs(set) do order = order .. i end \
     return {order, tostring(set), count * 1024, os.clock() * 1e8, math.random(1e6)} end)()";
 
-/// The body of a library, the body of its function, and a part of the result.
+/// Each case is a library body, the body of its function, and a substring of the expected result.
 const CASES: &[[&str; 3]] = &[
     ["", "return redis.call('echo', 'hello')", "hello"],
     ["local n = 0", "n = n + 1 return 'n=' .. n", "n=1"],

@@ -1,4 +1,4 @@
-//! Tests of the sandbox. The tests of `store` compare the results of scripts with those of Redis.
+//! Sandbox tests. Script results are compared with those of Redis in the `store` tests.
 
 mod hostile;
 mod images;

@@ -1,4 +1,4 @@
-//! Scripts are limited by their live memory, and not by their garbage.
+//! Tests that the memory limit applies to a script's live objects, not its garbage.
 
 use lua::Budget;
 

@@ -1,6 +1,6 @@
-//! Random scripts that call every function of the libraries with awkward arguments.
+//! Random scripts that call every library function with edge-case arguments.
 //!
-//! `LUA_SEED` selects other scripts, and `LUA_SCRIPTS` their number.
+//! Set `LUA_SEED` to generate different scripts, and `LUA_SCRIPTS` to change how many.
 
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
@@ -59,7 +59,7 @@ const ATOMS: &[&str] = &[
     "'kv'",
 ];
 
-/// Pieces of patterns, formats, JSON, MessagePack and Lua.
+/// Fragments of patterns, formats, JSON, MessagePack and Lua.
 const PIECES: &[&str] = &[
     "%",
     "%b",
@@ -201,5 +201,5 @@ fn check(test: &str, prefix: &str, default_count: u64, steps: u64) {
     let scripts: Vec<_> = (0..count).map(|_| script(&mut random, prefix)).collect();
     let results = run_in_two_processes(test, &scripts, steps);
     let finished = results.iter().filter(|result| result.contains(" *30\\r")).count();
-    assert!(finished > scripts.len() / 2, "only {finished} scripts have reached their end");
+    assert!(finished > scripts.len() / 2, "only {finished} scripts ran to completion");
 }

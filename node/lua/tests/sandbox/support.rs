@@ -1,14 +1,16 @@
-//! Runs scripts, also in other processes.
+//! Helpers that run scripts in this process or a child process.
 
 use std::process::Command;
 use std::{env, thread};
 
 use lua::{Answer, Budget, Host, Input, Kind, LoadError, Protocol, Script, Stop};
 
-/// After this text, each allocation starts a collection. Debug builds overwrite freed objects.
+/// A script prefix that makes every allocation trigger a collection. Debug builds poison freed
+/// objects.
 pub(crate) const COLLECT_ALWAYS: &str = "collectgarbage('setpause', 0) ";
 
-/// Answers each command with its last word. For the command `raw`, that word is already RESP.
+/// A host that replies to each command with its last argument. For the `raw` command, that argument
+/// is already RESP.
 struct Echo(Vec<u8>);
 
 impl Host for Echo {
@@ -26,8 +28,8 @@ impl Host for Echo {
     }
 }
 
-/// Returns one line with the used steps and the result. A text that begins with `--[[library]]` is
-/// loaded, and then its function `test` is called.
+/// Runs a script and returns one line with the steps used and the result. Source that starts with
+/// `--[[library]]` is loaded as a library, and its `test` function is called.
 pub(crate) fn run(text: &[u8], steps: u64) -> String {
     run_with(text, Budget { steps, memory_bytes: 8 << 20 })
 }
@@ -75,10 +77,10 @@ pub(crate) fn call(script: &Script, budget: Budget, uses_image: bool) -> String 
     }
 }
 
-/// Runs the scripts here, and in reverse order in a new process. Checks that the results and the
-/// steps are equal, and returns them. `test` is the name of the calling test.
+/// Runs the scripts in this process and, in reverse order, in a child process. Asserts that results
+/// and step counts match, and returns them. `test` is the name of the calling test.
 ///
-/// The scripts get half the stack that a thread of a node has.
+/// The scripts get half the stack size of a node thread.
 #[allow(clippy::print_stdout)]
 pub(crate) fn run_in_two_processes(test: &str, scripts: &[Vec<u8>], steps: u64) -> Vec<String> {
     const IS_CHILD: &str = "LUA_TEST_IS_CHILD";
@@ -101,7 +103,7 @@ pub(crate) fn run_in_two_processes(test: &str, scripts: &[Vec<u8>], steps: u64) 
     }
 
     let mut child = Command::new(env::current_exe().unwrap());
-    // `cargo xtask test-arm` names these tests in a build for another processor.
+    // `cargo xtask test-arm` sets this to a build of these tests for another architecture.
     if let Some(other) = env::var_os("LUA_OTHER_BUILD") {
         child = Command::new(other);
     }

@@ -1,8 +1,8 @@
-//! Finds the decimal digits of a float with the algorithm Grisu2. It is from Florian Loitsch's paper
+//! Generates the decimal digits of a float with the Grisu2 algorithm, from Florian Loitsch,
 //! "Printing floating-point numbers quickly and accurately with integers".
 //!
-//! The standard library always finds the shortest digits. For about one float in a thousand, Grisu2
-//! and Redis have other digits.
+//! The standard library always finds the shortest digit string. Grisu2, and therefore Redis,
+//! produces different digits for about one float in a thousand.
 
 /// The number `digits` × 10^`exponent`.
 pub(super) struct Decimal {
@@ -18,7 +18,7 @@ struct PowerOfTen {
     binary: i32,
 }
 
-/// Every eighth power of ten, for the whole range of floats.
+/// Every eighth power of ten, covering the whole `f64` range.
 static POWERS: [PowerOfTen; 80] = {
     let mut powers = [PowerOfTen::new(0); 80];
     let mut index = 0;
@@ -54,13 +54,13 @@ const fn rounded_high_half(wide: u128) -> u64 {
     ((wide + (1 << 63)) >> 64) as u64
 }
 
-/// The numbers that a parser rounds to one float. They are in fixed point, and count 10^`exponent`.
+/// The range of real numbers that round to one float, in fixed point and in units of 10^`exponent`.
 struct Interval {
     low: u64,
     /// The float itself.
     middle: u64,
     high: u64,
-    /// The number of bits behind the point. It is at most 60, so ten times a fraction fits in a u64.
+    /// Number of fractional bits. It is at most 60, so ten times a fraction fits in a u64.
     fraction_bits: i32,
     exponent: i32,
 }
@@ -81,7 +81,7 @@ impl Interval {
         let fraction_bits = |power: &PowerOfTen| shift - binary - power.binary - 64;
         let power = &POWERS[POWERS.partition_point(|power| fraction_bits(power) > 60)];
         let scaled = |number| rounded_high_half(u128::from(number) * u128::from(power.mantissa));
-        // The ends move inwards, because a product can be wrong by 1.
+        // Narrow the interval at both ends, because each product can be off by 1.
         Interval {
             low: scaled(middle - below) + 1,
             middle: scaled(middle),
@@ -98,7 +98,7 @@ impl Decimal {
         let Interval { low, middle, high, fraction_bits, exponent } = Interval::around(value);
         let first_power = (high >> fraction_bits).ilog10();
         let mut result = Decimal { digits: 0, exponent: exponent + first_power as i32 };
-        // What a 1 in the last digit of the result is worth.
+        // The place value of the result's last digit.
         let mut unit = 10u64.pow(first_power) << fraction_bits;
         // The distances from `high`.
         let mut to_result = high;
@@ -109,7 +109,7 @@ impl Decimal {
         loop {
             result.digits = 10 * result.digits + to_result / unit;
             to_result %= unit;
-            // Redis accepts `low` itself only if it has no digits behind the point.
+            // Redis accepts `low` itself only if it has no fractional digits.
             if to_result < to_low || (to_result == to_low && result.exponent >= exponent) {
                 break;
             }

@@ -86,7 +86,7 @@ fn a_passed_limit_is_named_with_its_setting() {
     check(&format!("*{}", "1".repeat(3_000)), &early, "too big mbulk count string");
 }
 
-/// PITFALLS 66: an argument with exactly the maximum length is accepted. One more byte gives an
+/// PITFALLS 66: an argument of exactly the maximum length is accepted, and one more byte is an
 /// error.
 #[test]
 fn the_limit_is_exact() {
@@ -120,8 +120,8 @@ fn any_cut_gives_the_same_requests() {
     }
 }
 
-/// Feeds the stream to the parser in pieces of `piece` bytes. Returns all requests that the parser
-/// finds, its error if there is one, and the number of bytes that are left.
+/// Feeds the stream to the parser in pieces of `piece` bytes. Returns the parsed requests, the
+/// error if any, and the number of bytes left over.
 fn outcome(stream: &[u8], piece: usize) -> (Vec<Vec<Vec<u8>>>, Option<ProtocolError>, usize) {
     let mut parser = RequestParser::default();
     let mut buffer = Vec::new();
@@ -148,14 +148,13 @@ fn outcome(stream: &[u8], piece: usize) -> (Vec<Vec<Vec<u8>>>, Option<ProtocolEr
     (requests, None, buffer.len())
 }
 
-/// Returns how many bytes of memory the parser has reserved for itself. This does not include the
-/// received bytes, which are in a buffer of the caller.
+/// Returns the memory that the parser itself has allocated, excluding the caller's input buffer.
 fn held(parser: &RequestParser) -> usize {
     parser.memory_bytes()
 }
 
-/// PITFALLS 42: a header announces a long request, but only a few bytes have arrived. The parser
-/// must not reserve memory for the announced length.
+/// PITFALLS 42: a header declares a large request, but only a few bytes have arrived. The parser
+/// must not allocate memory for the declared length.
 #[test]
 fn headers_reserve_nothing() {
     let limits = RequestLimits::authenticated(8 << 20);
@@ -166,8 +165,7 @@ fn headers_reserve_nothing() {
     }
 }
 
-/// A large value arrives in small pieces. Each call continues at the position where the last call
-/// stopped.
+/// A large value arrives in small pieces. Each call resumes where the previous one stopped.
 #[test]
 fn half_a_request_is_not_scanned_again() {
     let mut parser = RequestParser::default();
@@ -182,8 +180,8 @@ fn half_a_request_is_not_scanned_again() {
     buffer.extend_from_slice(b"\r\n");
     let request = parser.parse(&buffer, &limits).unwrap().unwrap();
     assert_eq!(request.consumed, buffer.len());
-    // Send a long line without its end. The parser must remember that it has already searched these
-    // bytes for the end of the line.
+    // Send a long, unterminated line. The parser must remember that it already searched these bytes
+    // for a line ending.
     let mut parser = RequestParser::default();
     assert_eq!(parser.parse(&[b'x'; 5000], &limits), Ok(None));
     assert_eq!(parser.scanned, 5000);
@@ -194,8 +192,7 @@ mod any_bytes {
 
     use super::*;
 
-    /// Generates random bytes that contain the characters of requests more often than pure noise
-    /// would.
+    /// Generates random input that is biased toward fragments of valid requests.
     fn stream() -> impl Strategy<Value = Vec<u8>> {
         let piece = prop_oneof![
             Just(b"*".to_vec()),

@@ -1,5 +1,5 @@
-//! Restores any bytes as a value. A refused value must change nothing. An accepted value must work like
-//! one that commands have built.
+//! Fuzzes `RESTORE` with arbitrary payloads. A rejected payload must leave the store unchanged. An
+//! accepted one must behave like a value built by ordinary commands.
 
 #![no_main]
 
@@ -8,7 +8,7 @@ use store::resp::{Protocol, Reply};
 use store::{Applying, Limits, Loader, Reading, Store};
 
 const APPLYING: Applying = Applying { slot: 1, time_ms: 1_700_000_000_000, seed: 1 };
-/// The limits are low, so that a short payload cannot expand to a value that takes seconds.
+/// Low limits, so that a short payload cannot expand into a value that takes seconds to process.
 const LIMITS: Limits = Limits {
     data_bytes_max: 1 << 20,
     value_bytes_max: 64 << 10,
@@ -23,13 +23,13 @@ libfuzzer_sys::fuzz_target!(|value: &[u8]| {
     run(&mut store, "SET k old");
     let hash_before = store.state_hash();
     if restore(&mut store, &sealed(value)).is_error() {
-        assert_eq!(store.state_hash(), hash_before, "a refused payload has changed the store");
+        assert_eq!(store.state_hash(), hash_before, "a rejected payload changed the store");
         return;
     }
     store.set_limits(Limits::default());
     check_copies(&store);
     for line in commands_for(&store) {
-        // A payload can have the highest ID, so that no entry can follow.
+        // A restored stream may already have the highest possible ID, so `XADD` can fail.
         if let Reply::Error(text) = run(&mut store, line) {
             assert!(text.contains("exhausted the last possible ID"), "{line}: {text}");
         }
@@ -58,14 +58,14 @@ fn read(store: &Store, line: &str) -> Reply {
     store.read(reading, &words).expect("the key has no deadline")
 }
 
-/// Returns the bytes of the whole value in sorted order, because a set or a hash has no fixed order.
+/// Returns the bytes of the entire value, sorted, because sets and hashes have no defined order.
 fn content(store: &Store) -> Vec<u8> {
     let mut bytes = read(store, commands_for(store)[0]).to_bytes(Protocol::Resp2);
     bytes.sort_unstable();
     bytes
 }
 
-/// Copies the value through a snapshot, and through `DUMP` and `RESTORE`.
+/// Round-trips the value through a snapshot, and through `DUMP` and `RESTORE`.
 fn check_copies(store: &Store) {
     let mut loader = Loader::new(store.snapshot_head(), store.version());
     store.clone().snapshot_chunks(|chunk| loader.add(chunk)).expect("the snapshot is readable");
@@ -75,14 +75,15 @@ fn check_copies(store: &Store) {
     match read(store, "DUMP k") {
         Reply::Bulk(payload) => {
             let reply = restore(&mut copy, &payload);
-            assert!(!reply.is_error(), "our own payload is refused: {reply:?}");
-            assert!(content(&copy) == content(store), "DUMP and RESTORE have changed the value");
+            assert!(!reply.is_error(), "our own payload was rejected: {reply:?}");
+            assert!(content(&copy) == content(store), "DUMP and RESTORE changed the value");
         }
         reply => assert_eq!(reply, Reply::Null),
     }
 }
 
-/// Returns reads and writes that succeed on every value of the key's type. The first one reads all of it.
+/// Returns reads and writes that succeed on any value of the key's type. The first one reads the
+/// entire value.
 fn commands_for(store: &Store) -> &'static [&'static str] {
     match read(store, "TYPE k").to_bytes(Protocol::Resp2).trim_ascii() {
         b"+string" => &["GET k", "APPEND k a", "SETRANGE k 3 b", "BITCOUNT k"],
@@ -109,7 +110,8 @@ fn commands_for(store: &Store) -> &'static [&'static str] {
             "XINFO STREAM k FULL COUNT 0",
             "XINFO GROUPS k",
             "XREVRANGE k + -",
-            // The seeds have this group. `XGROUP DESTROY` visits its consumers and pending entries.
+            // The seed corpus contains this group. `XGROUP DESTROY` visits its consumers and
+            // pending entries.
             "XGROUP DESTROY k busy",
             "XGROUP CREATE k busy 0",
             "XREADGROUP GROUP busy ann COUNT 5 STREAMS k >",
@@ -121,6 +123,6 @@ fn commands_for(store: &Store) -> &'static [&'static str] {
             "XPENDING k busy - + 10",
             "XINFO STREAM k",
         ],
-        other => panic!("an accepted payload has created the type {}", other.escape_ascii()),
+        other => panic!("an accepted payload created a key of type {}", other.escape_ascii()),
     }
 }

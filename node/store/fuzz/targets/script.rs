@@ -1,5 +1,6 @@
-//! Runs any text as a script, as the body of a function, and as a library. Nothing may crash, and a
-//! thread that has run many scripts must compute the same replies and state as a new thread.
+//! Fuzzes Lua by running arbitrary input as a script, as a function body and as a library. Nothing
+//! may crash, and a thread that has already run many scripts must produce the same replies and
+//! state as a fresh thread.
 
 #![no_main]
 
@@ -10,7 +11,7 @@ use store::resp::{CommandBuf, Protocol, ReplyWriter};
 use store::{Applying, Limits, Sender, Store};
 
 const APPLYING: Applying = Applying { slot: 1, time_ms: 1_700_000_000_000, seed: 1 };
-/// The steps are enough for the deepest recursion in C, and for a `FLUSHALL`.
+/// The step limit is high enough for the deepest C recursion and for a `FLUSHALL`.
 const LIMITS: Limits = Limits {
     data_bytes_max: 2 << 20,
     value_bytes_max: 64 << 10,
@@ -31,7 +32,7 @@ static PREPARED: LazyLock<Store> = LazyLock::new(|| {
 libfuzzer_sys::fuzz_target!(|text: &[u8]| {
     let here = run(text);
     let there = thread::scope(|scope| scope.spawn(|| run(text)).join());
-    assert_eq!(here, there.expect("a panic ends the process"));
+    assert_eq!(here, there.expect("a panic aborts the process"));
 });
 
 /// Returns the reply and the state hash after each command.
@@ -40,7 +41,8 @@ fn run(text: &[u8]) -> Vec<(String, u128)> {
     let start = b"redis.register_function('test', function(KEYS, ARGV) ";
     let as_function = [first_line, start, text, b"\nend)"].concat();
     let as_library = [if text.starts_with(b"#!") { b"" } else { first_line }, text].concat();
-    // Each allocation then starts a garbage collection, which overwrites the freed objects.
+    // With this prefix, every allocation triggers a garbage collection, which overwrites freed
+    // objects.
     let collecting = [b"collectgarbage('setpause', 0) ", text].concat();
     let commands: [&[&[u8]]; 6] = [
         &[b"EVAL", text, b"2", b"a", b"b", b"1", b"two"],
@@ -55,7 +57,7 @@ fn run(text: &[u8]) -> Vec<(String, u128)> {
     for words in commands {
         let protocol = if text.len().is_multiple_of(2) { Protocol::Resp2 } else { Protocol::Resp3 };
         let mut reply = ReplyWriter::new(protocol, usize::MAX);
-        // A collection costs some thousand steps of Lua.
+        // A garbage collection costs a few thousand Lua steps.
         let factor = if words[1] == collecting { 5 } else { 1 };
         store.set_limits(Limits { steps_max: factor * LIMITS.steps_max, ..LIMITS });
         store.apply_command(

@@ -1,4 +1,4 @@
-//! The commands that one request has executed. A transaction or a script executes several.
+//! Records the commands executed by one request. A transaction or a script executes several.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -9,15 +9,16 @@ use crate::budget::Limit;
 use crate::keyspace::{DATABASES, KeyList};
 use crate::resp::{Command, CommandBuf};
 
-/// A longer command is kept only in its [`shortened`] form.
+/// Commands longer than this are kept only in [`shortened`] form.
 const WHOLE_BYTES_MAX: usize = 64 << 10;
-/// If the kept commands of a request take this much memory, further ones of scripts are dropped.
+/// Once a request's kept commands use this much memory, additional commands from scripts are
+/// dropped.
 const KEPT_BYTES_MAX: usize = 2 << 20;
-/// The limits of a shortened command, as in the `SLOWLOG` of Redis.
+/// The limits for a shortened command, the same as in the Redis `SLOWLOG`.
 const WORDS_MAX: usize = 32;
 const WORD_BYTES_MAX: usize = 128;
 
-/// What the log needs to know about a command. It comes from the command table.
+/// The properties of a command that the call log needs, taken from the command table.
 #[derive(Clone, Copy)]
 pub struct Label {
     pub(crate) name: &'static str,
@@ -51,10 +52,10 @@ impl fmt::Display for Databases {
 
 pub struct CallLog {
     clock_us: fn() -> u64,
-    /// The words of a command are kept if it takes at least this long.
+    /// A command's arguments are kept only if it takes at least this long.
     keeps_from_us: u64,
     calls: RefCell<Calls>,
-    /// The keys that reads have looked at. `None` unless the client tracks them.
+    /// The keys accessed by read commands. `None` unless the client has `CLIENT TRACKING` enabled.
     read_keys: Option<Box<RefCell<KeyList>>>,
     refusal: Cell<Option<Limit>>,
 }
@@ -64,12 +65,12 @@ pub(super) struct Calls {
     pub(super) totals: SmallVec<[(&'static str, CommandTotals); 3]>,
     pub(super) hits: u64,
     pub(super) misses: u64,
-    /// In the order in which the commands began.
+    /// In the order in which the commands started.
     pub(super) kept: Vec<KeptCall>,
     kept_bytes: usize,
-    /// The time of all commands together.
+    /// The total time of all commands.
     took_us: u64,
-    /// Bit N is set if a command has flushed database N.
+    /// Bit N is set if a command flushed database N.
     flushed: u16,
     pub(super) has_dropped: bool,
     /// Whether a script is running.
@@ -104,7 +105,7 @@ impl CommandTotals {
     }
 }
 
-/// For a request whose commands nobody counts.
+/// For requests that are not included in the statistics.
 impl Default for CallLog {
     fn default() -> CallLog {
         CallLog::new(|| 0, u64::MAX)
@@ -126,7 +127,7 @@ impl CallLog {
         self.refusal.set(Some(limit));
     }
 
-    /// The limit that has stopped the request.
+    /// The limit that aborted the request, if any.
     pub fn refusal(&self) -> Option<Limit> {
         self.refusal.get()
     }
@@ -140,14 +141,15 @@ impl CallLog {
         self.calls.borrow_mut().flushed |= 1 << db;
     }
 
-    /// The databases that the request has flushed. A limit undoes the whole request.
+    /// The databases that the request flushed. `None` if it hit a limit, because that rolls back
+    /// the entire request.
     #[inline]
     pub fn flushed(&self) -> Option<Databases> {
         let bits = self.calls.borrow().flushed;
         (bits != 0 && self.refusal().is_none()).then_some(Databases(bits))
     }
 
-    /// Begins the list for [`CallLog::take_read_keys`].
+    /// Starts collecting keys for [`CallLog::take_read_keys`].
     pub fn list_read_keys(&mut self) {
         self.read_keys = Some(Box::default());
     }
@@ -166,7 +168,7 @@ impl CallLog {
         self.calls.into_inner()
     }
 
-    /// Notes a command that `run` executes. `run` may note further commands.
+    /// Times and records the command that `run` executes. `run` may record nested commands.
     pub(crate) fn observe<T, E>(
         &self,
         label: Label,
@@ -213,18 +215,18 @@ impl CallLog {
         outcome
     }
 
-    /// Notes a command that has needed no work.
+    /// Records a command that required no work.
     pub fn note(&self, label: Label, call: (u8, Command<'_>)) {
         let _ = self.observe(label, call, || Ok::<(), ()>(()));
     }
 
-    /// Like [`Self::note`], for a command that has got an error.
+    /// Like [`Self::note`], for a command that failed.
     pub fn note_failed(&self, label: Label, call: (u8, Command<'_>)) {
         let _ = self.observe(label, call, || Err::<(), ()>(()));
     }
 
-    /// Notes that the running command has looked for a key. As in Redis, only reads count. Returns
-    /// whether the command is a read.
+    /// Records a key lookup by the running command. As in Redis, only reads count as hits or
+    /// misses. Returns whether the command is a read.
     pub(crate) fn looked_up(&self, is_found: bool) -> bool {
         let mut calls = self.calls.borrow_mut();
         match (calls.is_in_read, is_found) {
@@ -238,7 +240,8 @@ impl CallLog {
 
 impl Calls {
     fn count(&mut self, name: &'static str, more: CommandTotals) {
-        // Addresses are quicker to compare than texts, and a second entry for a name would do no harm.
+        // Comparing pointers is faster than comparing strings, and a duplicate entry for a name is
+        // not a problem.
         match self.totals.iter_mut().find(|(known, _)| std::ptr::eq(*known, name)) {
             Some((_, totals)) => totals.add(more),
             None => self.totals.push((name, more)),
@@ -246,7 +249,8 @@ impl Calls {
     }
 }
 
-/// Returns the first words of a command, and the first bytes of each. It says what is left out.
+/// Truncates a command to its first arguments, and each argument to its first bytes, with markers
+/// for what was omitted.
 pub(super) fn shortened(command: Command<'_>) -> CommandBuf {
     let count = if command.len() > WORDS_MAX { WORDS_MAX - 1 } else { command.len() };
     let mut short = CommandBuf::default();

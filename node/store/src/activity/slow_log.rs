@@ -1,21 +1,22 @@
-//! The newest commands that took long to execute.
+//! The `SLOWLOG`: the most recent commands that were slow to execute.
 
 use std::collections::VecDeque;
 
 use crate::resp::CommandBuf;
 
-/// The oldest entries go if all words together are longer. So the reply to `SLOWLOG GET` stays short.
+/// Maximum total size of the logged arguments. Beyond it, the oldest entries are evicted, which
+/// keeps the `SLOWLOG GET` reply short.
 const BYTES_MAX: usize = 256 << 10;
 
 pub(crate) struct SlowLog {
     /// The newest entry comes first.
     entries: VecDeque<SlowEntry>,
     bytes: usize,
-    /// The number of entries since the start of the process.
+    /// The number of entries added since the process started.
     pushed_count: u64,
-    /// The parameter `slowlog-log-slower-than`. If it is negative, no command is logged.
+    /// The `slowlog-log-slower-than` parameter. A negative value disables the slow log.
     pub(crate) slower_than_us: i64,
-    /// The parameter `slowlog-max-len`.
+    /// The `slowlog-max-len` parameter.
     len_max: usize,
 }
 
@@ -23,12 +24,12 @@ pub(crate) struct SlowEntry {
     pub(crate) unix_ms: u64,
     pub(crate) took_us: u64,
     pub(crate) words: CommandBuf,
-    /// The address and the name of the client.
+    /// The client's address and name.
     pub(crate) address: String,
     pub(crate) name: String,
 }
 
-/// The defaults are those of Redis.
+/// The same defaults as in Redis.
 impl Default for SlowLog {
     fn default() -> SlowLog {
         SlowLog {
@@ -42,7 +43,7 @@ impl Default for SlowLog {
 }
 
 impl SlowLog {
-    /// The highest value of `slowlog-max-len`.
+    /// The maximum allowed value of `slowlog-max-len`.
     pub(crate) const LEN_MAX: usize = 1_024;
 
     pub(super) fn threshold_us(&self) -> u64 {
@@ -64,7 +65,7 @@ impl SlowLog {
         }
     }
 
-    /// Returns the entries with their ids, the newest first.
+    /// Returns the entries with their ids, newest first.
     pub(crate) fn entries(&self) -> impl Iterator<Item = (u64, &SlowEntry)> {
         (0..self.pushed_count).rev().zip(&self.entries)
     }

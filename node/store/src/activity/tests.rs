@@ -6,7 +6,7 @@ use crate::{Applying, Store};
 
 const CLIENT: Caller<'_> = Caller::Client { address: "a:1", name: "" };
 
-/// Each look at this clock takes 4 ms.
+/// A clock that advances by 4 ms each time it is read.
 fn slow_clock_us() -> u64 {
     thread_local!(static NOW_US: Cell<u64> = const { Cell::new(0) });
     NOW_US.replace(NOW_US.get() + 4_000)

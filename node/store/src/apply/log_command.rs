@@ -1,9 +1,10 @@
-//! The commands of a log entry, decoded. Nodes write some of them by themselves. These have names that no
-//! command of a client has.
+//! Decodes the commands in a log entry. Some are internal commands that nodes generate themselves;
+//! their names never collide with client commands.
 //!
-//! The words of a command for the sessions of gateways are `SESSION` and a [`SessionAction`]. A chunk has
-//! more: one word with the replies that its transaction has got without the store, one word with its further
-//! commands, and then the words of its first command.
+//! The arguments of a gateway session command are `SESSION` and a [`SessionAction`]. A chunk
+//! continues with one argument that holds the replies that were computed locally for its
+//! transaction, one that holds its subsequent commands, and then the arguments of its first
+//! command.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 
@@ -15,11 +16,11 @@ use crate::state::{Part, UsersRequest};
 pub(super) const SESSION: &[u8] = b"SESSION";
 
 pub enum LogCommand<'a> {
-    /// A write or a transaction of a client without a gateway.
+    /// A write or a transaction from a direct client (one that does not use a gateway).
     Write(Command<'a>),
     /// See [`SessionAction::Postponable`].
     Postponable(Command<'a>, Option<DryRun>),
-    /// The leader has removed the words of this command, because disks are full.
+    /// The leader stripped this command's arguments because disks are full.
     Refused,
     /// A [`Part::command`].
     Part(Command<'a>),
@@ -29,18 +30,18 @@ pub enum LogCommand<'a> {
     Subscribers(Command<'a>),
     OpenSession(SessionId),
     Chunk(LoggedChunk<'a>),
-    /// A chunk whose words are incomplete. No node writes this.
+    /// A chunk with missing arguments. No node ever writes one.
     BrokenChunk,
     Settle(ChunkId),
     ClearSessions,
 }
 
-/// A write of a gateway's client, with the commands behind it.
+/// A write from a gateway's client, together with the commands that follow it.
 pub struct LoggedChunk<'a> {
     pub head: ChunkHead,
     pub(super) first: Command<'a>,
     pub(super) answered: Vec<Answered>,
-    /// Each word is the encoded command of a [`Block`](crate::commands::Block).
+    /// Each argument is the encoded command of a [`Block`](crate::commands::Block).
     pub(super) further: Args<'a>,
 }
 
@@ -49,10 +50,10 @@ pub enum SessionAction {
     Open(SessionId),
     Chunk(ChunkHead),
     Settle(ChunkId),
-    /// Removes all sessions. It stands in place of a request that an operator has skipped.
+    /// Removes all sessions. It replaces a request that an operator chose to skip.
     Clear,
-    /// The write of a direct client follows, and no later write of this client is in the log. So the store
-    /// may postpone it. Nodes write this since store version 3.
+    /// Precedes a direct client's write when the log contains no later write from that client, so
+    /// the store may postpone it. Written since store version 3.
     Postponable(Option<DryRun>),
 }
 
@@ -60,34 +61,40 @@ pub enum SessionAction {
 pub struct ChunkHead {
     pub id: ChunkId,
     pub kind: ChunkKind,
-    /// Whether the replies are empty, because of `CLIENT REPLY`.
+    /// Whether the replies are suppressed by `CLIENT REPLY`.
     pub is_muted: bool,
 }
 
 /// How the store treats the first command of a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum ChunkKind {
-    /// Since store version 2, the command is postponed if it needs many steps.
+    /// The command has had no dry run. Since store version 2, it is postponed if it needs too many
+    /// steps.
     Untried,
-    /// An attempt of a blocking command. After a null reply, the next attempt has the same number.
+    /// One attempt at a blocking command. After a null reply, the next attempt reuses the chunk
+    /// number.
     MaySleep,
-    /// The command has ended on a copy of the store, so it gets more steps. It needs store version 2.
+    /// The command completed in a dry run on a copy of the store, so it gets more steps. Requires
+    /// store version 2.
     Tried(DryRun),
-    /// Like a further command, so the chunk may end before it. It needs store version 3.
+    /// The first command is treated like a subsequent one, so the chunk may end before it. Requires
+    /// store version 3.
     Blocks,
 }
 
-/// How a write has run on a copy of the store.
+/// The result of running a write on a copy of the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct DryRun {
-    /// Other writes may have made it endless since then. So it is postponed again after twice these steps.
+    /// The steps that the dry run used. The write is postponed again after twice as many, because
+    /// other writes may since have made it run forever.
     pub steps: u64,
-    /// With new random numbers for each attempt, the short branches of a script would win too often.
+    /// The seed of the dry run. Drawing new random numbers for each attempt would bias a script
+    /// toward its short branches.
     pub seed: u64,
 }
 
 impl<'a> LogCommand<'a> {
-    /// Accepts any bytes, so that all nodes treat even a wrong command alike.
+    /// Accepts arbitrary bytes, so that all nodes handle even a malformed command identically.
     #[inline]
     pub fn decode(command: Command<'a>) -> LogCommand<'a> {
         match command.name() {
@@ -110,8 +117,8 @@ impl<'a> LogCommand<'a> {
         }
     }
 
-    /// Returns the first command of a chunk, or any other command itself. It is quicker than
-    /// [`LogCommand::decode`], and is meant for [`Store::prefetch`](crate::Store::prefetch).
+    /// Returns the first command of a chunk, or the command itself if it is not a chunk. Faster
+    /// than [`LogCommand::decode`], and intended for [`Store::prefetch`](crate::Store::prefetch).
     pub fn peek(command: Command<'a>) -> Command<'a> {
         if command.name() == SESSION { command.words_after(4).rest() } else { command }
     }
@@ -134,7 +141,7 @@ impl<'a> LoggedChunk<'a> {
 impl SessionAction {
     pub fn command(self) -> CommandBuf {
         match self {
-            // The write begins at the same word as in a chunk.
+            // Pad, so that the write starts at the same argument as in a chunk.
             SessionAction::Postponable(_) => self.command_with(&[b"", b""]),
             _ => self.command_with(&[]),
         }
@@ -142,7 +149,7 @@ impl SessionAction {
 
     fn command_with(self, words: &[&[u8]]) -> CommandBuf {
         let mut action = Vec::with_capacity(ChunkHead::OVERHEAD_BYTES);
-        self.serialize(&mut action).expect("these are only numbers");
+        self.serialize(&mut action).expect("serializing integers cannot fail");
         let words_bytes: usize = words.iter().map(|word| word.len()).sum();
         let mut command = CommandBuf::default();
         command.reserve(ChunkHead::OVERHEAD_BYTES + words_bytes);
@@ -154,10 +161,11 @@ impl SessionAction {
 }
 
 impl ChunkHead {
-    /// The most bytes that a chunk adds to its commands and replies.
+    /// The maximum number of bytes that a chunk adds to its commands and replies.
     pub const OVERHEAD_BYTES: usize = 66;
 
-    /// Returns the words before the first command. Each word of `further` is an encoded command.
+    /// Returns the arguments that precede the first command. Each argument in `further` is an
+    /// encoded command.
     pub fn command(self, answered: &[Answered], protocol: Protocol, further: &[u8]) -> CommandBuf {
         let mut replies = Vec::new();
         for Answered { position, reply } in answered {

@@ -1,4 +1,5 @@
-//! Logins, and what a connection may do without one. `acl.rs` checks the rights of users.
+//! Authentication, and which commands a connection may run in its current state. User permissions
+//! are checked in `acl.rs`.
 
 use ring::digest::{SHA256, digest};
 use rules::rule;
@@ -17,23 +18,24 @@ const NO_PASSWORD: &str = "WRONGPASS every password of this cluster has 64 hex d
 `paxosctl user add` and `paxosctl user rotate` create them";
 
 pub(super) fn sha256(bytes: &[u8]) -> [u8; 32] {
-    digest(&SHA256, bytes).as_ref().try_into().expect("a SHA-256 digest has 32 bytes")
+    digest(&SHA256, bytes).as_ref().try_into().expect("a SHA-256 digest is 32 bytes")
 }
 
-/// Returns true if the text has the form of a password from `paxosctl user`: 256 random bits as hex
-/// digits. The node accepts no other password, even if a user has its digest. People would
-/// choose passwords that an attacker can guess, either at the port or from a stolen digest. Nobody
-/// can guess 256 random bits. So a login needs only a fast digest without salt, and wrong passwords
-/// lock no user out.
+/// Returns true if `password` has the format that `paxosctl user` generates: 256 random bits in
+/// hex.
+///
+/// The node accepts no other password, even if its digest matches a user's. Passwords chosen by
+/// humans can be guessed, either online or from a stolen digest; 256 random bits cannot. A fast,
+/// unsalted digest is therefore sufficient, and failed attempts never lock a user out.
 fn is_generated(password: &[u8]) -> bool {
     password.len() == 64 && password.iter().all(u8::is_ascii_hexdigit)
 }
 
-/// Checks a name and a password. The password is always compared with the digests of all users, so
-/// that the response time does not show whether a user name exists.
+/// Checks a username and password. The password is always compared with the digests of all users,
+/// so that timing does not reveal whether a username exists.
 ///
-/// Some clients can be configured with a password, but not with a user name. They send the name
-/// `default`, or no name. If no user is called `default`, the password alone identifies the user.
+/// Some clients can be configured with a password but not a username, and send either `default` or
+/// no name. If there is no user named `default`, the password alone identifies the user.
 fn authenticate(users: &Users, name: &[u8], password: &[u8]) -> Option<AuthenticatedUser> {
     let digest = sha256(password);
     let mut found = None;
@@ -49,12 +51,13 @@ fn authenticate(users: &Users, name: &[u8], password: &[u8]) -> Option<Authentic
     found
 }
 
-/// An open node without users behaves like a Redis without a password.
+/// A node that allows unauthenticated access and has no users behaves like Redis without a
+/// password.
 pub(super) fn needs_no_password(server: &dyn ServerView) -> bool {
     server.is_open() && server.users().is_empty()
 }
 
-/// After a failure, the connection keeps its former user.
+/// Authenticates the connection. On failure, it keeps its previous user.
 pub(super) fn log_in(
     context: &mut CommandContext<'_>,
     name: &[u8],
@@ -81,7 +84,8 @@ pub(super) fn log_in(
     Ok(())
 }
 
-/// Whether the command is a login that fails with `users`, but could succeed with newer ones.
+/// Returns true if the command is an authentication attempt that fails against `users` but could
+/// succeed against a newer user list.
 pub fn has_unknown_password(users: &Users, spec: &Spec, command: Command<'_>) -> bool {
     let credentials = spec.credentials.and_then(|find| find(spec.arguments(command)));
     credentials.is_some_and(|[name, password]| {
@@ -89,7 +93,7 @@ pub fn has_unknown_password(users: &Users, spec: &Spec, command: Command<'_>) ->
     })
 }
 
-/// Returns an error if the state of this connection does not allow the command.
+/// Returns an error if the connection's state does not allow the command.
 pub fn authorize(connection: &ConnectionState, spec: &Spec, users: &Users) -> Result<(), Reply> {
     if connection.is_unauthenticated() && !spec.serves_unauthenticated {
         return Err(Reply::error(if users.is_empty() { NO_USERS } else { NO_LOGIN }));

@@ -1,4 +1,4 @@
-//! Decides whether the rights of a user allow a command ([`denial`]), and has the command `ACL`.
+//! Permission checks for commands ([`denial`]), and the `ACL` command.
 
 use std::collections::BTreeSet;
 
@@ -33,7 +33,7 @@ const SUBCOMMANDS: &[Spec] = &[
     answer("acl|whoami", 2, FLAGS, |context, _| Ok(Reply::bulk(context.connection.user_name()))),
 ];
 
-/// The first part of a command that the rights do not allow.
+/// The first part of a command that the user is not permitted to use.
 #[derive(Clone, Copy)]
 pub(super) enum Denial<'a> {
     Command(&'static str),
@@ -41,7 +41,7 @@ pub(super) enum Denial<'a> {
     Channel(&'a [u8]),
 }
 
-/// Returns `None` if `rights` allow the command. All checks of rights use this function.
+/// Returns `None` if `rights` allow the command. All permission checks go through this function.
 pub(super) fn denial<'a>(
     rights: &Rights,
     spec: &'static Spec,
@@ -105,7 +105,7 @@ fn denied_channel<'a>(
     Ok(None)
 }
 
-/// Call this before the store executes a command.
+/// Checks the user's permissions. Call this before the store executes a command.
 pub(super) fn permit(view: View<'_>, spec: &'static Spec, command: Command<'_>) -> Outcome {
     if required!(RightsAreCheckedAtExecution, view.rights().are_all()) {
         return Ok(());
@@ -115,7 +115,7 @@ pub(super) fn permit(view: View<'_>, spec: &'static Spec, command: Command<'_>) 
     Err(error(format!("{start} {}", denial.text(view.user_name()))))
 }
 
-/// Checks a command outside the store, for example when it arrives.
+/// Checks permissions outside the store, for example when a command arrives.
 pub fn check_rights(
     users: &Users,
     login: LoginId,
@@ -128,8 +128,9 @@ pub fn check_rights(
     }
 }
 
-/// Returns a command that the gateway of this connection repeats after a move, and that `login` may not
-/// run. A node cannot exempt such commands from the rules, because any client can pose as a gateway.
+/// Returns a command that the gateway would replay after rerouting this connection but that `login`
+/// may not run. A node cannot exempt such commands from the ACL rules, because any client can pose
+/// as a gateway.
 pub fn forbidden_setting(
     users: &Users,
     login: LoginId,
@@ -140,7 +141,7 @@ pub fn forbidden_setting(
     }
     let is_forbidden = |name: &&str| {
         let command = CommandBuf::of(name.split('|'));
-        let spec = find(command.as_command()).expect("the table has this command");
+        let spec = find(command.as_command()).expect("this command is in the table");
         check_rights(users, login, spec, command.as_command()).is_err()
     };
     let settings = [
@@ -163,9 +164,9 @@ fn denial_at_node<'a>(
     denial(rights, spec, command, &budget).map_err(|_| Reply::error(TOO_LONG))
 }
 
-/// Checks the ACL rules that an operator has given, and returns them with single spaces. Only this
-/// function checks the names of commands. Apply cannot do so, because different releases know
-/// different commands.
+/// Validates ACL rules supplied by an operator and normalizes their whitespace. This is the only
+/// place where command names are validated. The state machine cannot do it, because the set of
+/// commands differs between releases.
 pub fn check_rules(rules: &str) -> Result<String, String> {
     let rules = Vec::from_iter(rules.split_ascii_whitespace()).join(" ");
     let rights = Rights::parse(&rules)?;
@@ -177,7 +178,7 @@ pub fn check_rules(rules: &str) -> Result<String, String> {
     }
 }
 
-/// The error texts are the same as in Redis.
+/// The error messages match Redis.
 impl Denial<'_> {
     fn text(self, user: &str) -> String {
         match self {
@@ -197,14 +198,14 @@ impl Denial<'_> {
     }
 }
 
-/// A user as `ACL` shows it, without the digests of its passwords.
+/// A user as reported by `ACL`, without password digests.
 struct Shown<'a> {
     flags: &'static [&'static str],
     rights: &'a Rights,
 }
 
-/// Returns the user with this name. If the node needs no login, clients without one appear as the
-/// user `default`.
+/// Returns the user with this name. If the node does not require authentication, unauthenticated
+/// clients appear as the user `default`.
 fn shown_user<'a>(users: &'a Users, is_open: bool, name: &[u8]) -> Option<Shown<'a>> {
     match users.named(name) {
         Some((_, rights)) => Some(Shown { flags: &["on", "sanitize-payload"], rights }),

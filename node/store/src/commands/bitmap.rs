@@ -1,5 +1,5 @@
-//! The commands that treat a string as a sequence of bits. Bit 0 is the highest bit of the first
-//! byte. Beyond the end of the string, all bits are 0.
+//! Bitmap commands, which treat a string as a sequence of bits. Bit 0 is the most significant bit
+//! of the first byte. Bits past the end of the string read as 0.
 
 mod field;
 
@@ -53,14 +53,14 @@ fn setbit(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Ou
     Ok(())
 }
 
-/// The bitmap is empty if the key does not exist.
+/// Returns the string at `key`, or an empty one if the key does not exist.
 fn bitmap<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Outcome<&'a [u8]> {
     db.view().spend(2 + key.len() / STEP_BYTES)?;
     Ok(db.string(key)?.map_or(&[], |parts| parts.value))
 }
 
-/// Creates the key if necessary, and appends zeros until its string has at least `length` bytes.
-/// Returns false if it was long enough.
+/// Creates the key if necessary and zero-pads its string to at least `length` bytes. Returns false
+/// if it was already long enough.
 fn extend(db: &mut Db<'_>, key: &[u8], length: usize) -> Outcome<bool> {
     let old_length = bitmap(db, key)?.len();
     if length <= old_length {
@@ -74,7 +74,7 @@ fn extend(db: &mut Db<'_>, key: &[u8], length: usize) -> Outcome<bool> {
     Ok(true)
 }
 
-/// The key must exist. `WATCH` sees a change only if the field had another number.
+/// The key must exist. `WATCH` is triggered only if the field's value changes.
 fn set_field(db: &mut Db<'_>, key: &[u8], field: Field, number: i64) -> Outcome {
     let old = bitmap(db, key)?;
     if field.get(old) != number {
@@ -90,14 +90,14 @@ fn set_field(db: &mut Db<'_>, key: &[u8], field: Field, number: i64) -> Outcome 
 struct Span {
     first: i64,
     last: i64,
-    /// 1 if the positions count bits, and 8 if they count bytes.
+    /// 1 for bit positions, 8 for byte positions.
     unit_bits: i64,
 }
 
 impl Span {
     const ALL: Span = Span { first: 0, last: -1, unit_bits: 8 };
 
-    /// Returns the offsets of the bits. A range that is not empty lies inside `value`.
+    /// Returns the range of bit offsets. A non-empty range lies within `value`.
     fn bits(&self, value: &[u8]) -> Range<usize> {
         let length = value.len() as i64 * 8 / self.unit_bits;
         let place = |index: i64| if index < 0 { (length + index).max(0) } else { index };
@@ -109,7 +109,7 @@ impl Span {
     }
 }
 
-/// Returns the number of bits in the unit `BYTE` or `BIT`.
+/// Parses `BYTE` or `BIT` and returns the size of that unit in bits.
 fn parse_unit(word: Option<&[u8]>) -> Outcome<i64> {
     match word {
         None => Ok(8),
@@ -169,7 +169,8 @@ fn bitpos(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -
     let bits = span.bits(value);
     match find_bit(view, value, bits.clone(), wanted)? {
         Some(offset) => reply.count(offset),
-        // Without an end, the search continues into the zeros behind the string.
+        // Without an explicit end, the search continues into the implicit zeros past the end of the
+        // string.
         None if !wanted && !has_end && !bits.is_empty() => reply.count(bits.end),
         None => reply.integer(-1),
     }
@@ -208,7 +209,7 @@ fn find_bit(
 
 // ---- BITOP ------------------------------------------------------------------------------------
 
-/// Changes the result of `BITOP` by one more source.
+/// Folds one more source into the result of `BITOP`.
 type Combine = fn(&mut Vec<u8>, &[u8]);
 
 /// `BITOP <AND | OR | XOR | NOT> destination key [key …]`
@@ -248,14 +249,15 @@ fn bitop(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Out
     Ok(())
 }
 
-/// Like [`bitmap`], and spends the steps to read all of it.
+/// Like [`bitmap`], but also charges the steps for reading the whole string.
 fn paid_bitmap<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Outcome<&'a [u8]> {
     let length = bitmap(db, key)?.len();
     db.view().spend(length / STEP_BYTES)?;
     bitmap(db, key)
 }
 
-/// Cuts off the zeros behind the shorter string, so that a short source causes little work.
+/// Truncates the result to the shorter string, since the rest is all zeros. This keeps a short
+/// source cheap.
 fn and(result: &mut Vec<u8>, source: &[u8]) {
     result.truncate(source.len());
     for (byte, other) in result.iter_mut().zip(source) {
@@ -291,17 +293,18 @@ struct Operation {
     overflow: Overflow,
 }
 
-/// A cursor over the operations of `BITFIELD`. A command reads them twice, and needs no list of them.
+/// A cursor over the operations of `BITFIELD`. The command parses them twice instead of collecting
+/// them in a list.
 #[derive(Clone)]
 struct Operations<'a> {
     args: Args<'a>,
-    /// The mode of the last `OVERFLOW`.
+    /// The mode set by the most recent `OVERFLOW`.
     overflow: Overflow,
 }
 
 struct Summary {
     count: usize,
-    /// The length that the string needs for all writes. It is 0 if all operations are reads.
+    /// The string length needed for all writes, or 0 if all operations are reads.
     written_bytes: usize,
 }
 
@@ -325,7 +328,7 @@ impl<'a> Operations<'a> {
         Ok(Some(Operation { field, action, overflow: self.overflow }))
     }
 
-    /// Checks all remaining operations.
+    /// Validates and summarizes the remaining operations.
     fn summary(&self) -> Outcome<Summary> {
         let (mut rest, mut summary) = (self.clone(), Summary { count: 0, written_bytes: 0 });
         while let Some(Operation { field, action, .. }) = rest.take()? {

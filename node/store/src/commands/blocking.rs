@@ -1,8 +1,9 @@
-//! What a node needs to know to let a client wait for a key, as for `BLPOP`.
+//! Queries that the node uses to implement blocking commands such as `BLPOP`.
 //!
-//! The store never waits: a blocking command that finds nothing has a null reply, as in a transaction.
-//! The node keeps the client, and executes the command again when one of its keys is ready. The
-//! functions here only read, so waiting costs no log entries.
+//! The store itself never blocks: a blocking command that finds nothing returns a null reply, as it
+//! does inside a transaction. The node keeps the client blocked and re-executes the command when
+//! one of its keys becomes ready. All functions here are read-only, so blocking adds no log
+//! entries.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -24,28 +25,30 @@ pub struct BlockingCall<'a> {
     pub command: Command<'a>,
 }
 
-/// A key for which a command waits.
+/// A key that a command is blocked on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Awaited {
     pub key: KeyId,
-    /// Commands with the same key and pool have the same [`Readiness`], and compete for its elements.
+    /// Commands with the same key and pool share one [`Readiness`] and compete for the same
+    /// elements.
     pub pool: u64,
 }
 
 #[derive(Debug, PartialEq)]
 pub enum Readiness {
-    /// At most this many commands would get something. It may be 0.
+    /// At most this many commands can be served. May be 0.
     For(usize),
-    /// Without further writes, a command gets something only from this later log time on.
+    /// Unless more writes arrive, no command can be served before this future log time.
     At(u64),
-    /// The command would fail, but this does not wake a client that already waits.
+    /// The command would fail, but a client that is already blocked stays blocked.
     WrongType,
-    /// The command would fail, and a client that already waits gets this error.
+    /// The command would fail, and a client that is already blocked is unblocked with this error.
     Gone(Reply),
 }
 
 impl<'a> BlockingCall<'a> {
-    /// Returns how long a valid command waits, with 0 for no limit. `None` if it never waits.
+    /// Returns the timeout of a valid command (0 means no timeout), or `None` if the command never
+    /// blocks.
     pub fn timeout_ms(spec: &Spec, command: Command<'_>) -> Option<u64> {
         let mut args = spec.arguments(command);
         match spec.blocks? {
@@ -55,7 +58,7 @@ impl<'a> BlockingCall<'a> {
         }
     }
 
-    /// The keys for which the command waits. The destination of `BLMOVE` is not among them.
+    /// The keys that the command blocks on. This excludes the destination of `BLMOVE`.
     pub fn keys(self) -> impl Iterator<Item = &'a [u8]> {
         self.spec.keys.iter().take(1).flat_map(move |keys| keys.of(self.command))
     }
@@ -66,7 +69,7 @@ impl<'a> BlockingCall<'a> {
 }
 
 impl Store {
-    /// Returns what a command waits for, in the order of [`BlockingCall::keys`].
+    /// Returns what a command blocks on, in the order of [`BlockingCall::keys`].
     pub fn awaited(&self, call: BlockingCall<'_>) -> Vec<Awaited> {
         let awaited = |key, kind: Kind, name: &[u8]| Awaited {
             key: self.keyspace.key_id(call.db, key),
@@ -86,8 +89,8 @@ impl Store {
         }
     }
 
-    /// Looks at the key with this position in [`BlockingCall::keys`]. Idle times count up to the log
-    /// time `now_ms`, which may be later than the last log entry.
+    /// Checks the key at `position` in [`BlockingCall::keys`]. Idle times are measured up to the
+    /// log time `now_ms`, which may be later than the last log entry.
     pub fn readiness(&self, call: BlockingCall<'_>, position: usize, now_ms: u64) -> Readiness {
         let readiness = self.look(call.db, |view| match call.spec.blocks {
             Some(Blocks::TimeoutLast(kind) | Blocks::TimeoutFirst(kind)) => {
@@ -108,9 +111,9 @@ impl Store {
         readiness.unwrap_or(Readiness::For(0))
     }
 
-    /// Whether the command would have a null reply now.
+    /// Returns true if the command would currently return a null reply.
     pub fn would_wait(&self, call: BlockingCall<'_>, now_ms: u64) -> bool {
-        // One pass over the keys, because all nodes do this for each pop in a chunk.
+        // Make a single pass over the keys, because every node runs this for every pop in a chunk.
         if let Some(Blocks::TimeoutLast(kind) | Blocks::TimeoutFirst(kind)) = call.spec.blocks {
             return self.look(call.db, |view| {
                 call.keys()
@@ -122,9 +125,10 @@ impl Store {
         })
     }
 
-    /// Returns the write that must be executed before this command waits, if there is one. Such an
-    /// *announcement* creates the consumer of a stream, or shows that it is alive. It is the command
-    /// without its timeout, so that no node counts it as a lost turn.
+    /// Returns the write, if any, that must be executed before this command blocks. This
+    /// *announcement* creates the stream consumer or records that it is alive. It is the same
+    /// command without its timeout, so that no node counts its null reply as a blocked pop that
+    /// lost to another client.
     pub fn announcement(&self, call: BlockingCall<'_>, now_ms: u64) -> Option<CommandBuf> {
         let Some(Blocks::Streams) = call.spec.blocks else { return None };
         let request = call.stream_request()?;
@@ -133,14 +137,14 @@ impl Store {
         is_due.ok()?.then(|| waiting::without_block(call.command))
     }
 
-    /// Returns an `XREAD` in which each `$` is replaced by the last ID of its stream. Otherwise each
-    /// repetition would skip the entries for which it has waited.
+    /// Returns the `XREAD` with each `$` replaced by the last ID of its stream. Otherwise each
+    /// retry would skip the very entries that the client was waiting for.
     pub fn pinned(&self, call: BlockingCall<'_>) -> CommandBuf {
         let pinned = |view: View<'_>| waiting::pinned(view, call.command, &call.stream_request()?);
         self.look(call.db, pinned).unwrap_or_else(|| call.command.to_buf())
     }
 
-    /// Calls `look` with the store at the time of the last log entry.
+    /// Calls `look` with a view of the store as of the last log entry.
     fn look<T>(&self, db: u8, look: impl FnOnce(View<'_>) -> T) -> T {
         let log = CallLog::default();
         let request = crate::state::Request::new(Budget::unlimited(), LoginId::NOBODY, &log);

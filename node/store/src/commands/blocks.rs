@@ -1,5 +1,5 @@
-//! Groups the further commands of a gateway's chunk into *blocks*, before they enter the log. A chunk ends
-//! only between two blocks.
+//! Groups the follow-up commands in a gateway's chunk into *blocks* before they enter the log. A
+//! block is a single command or a whole transaction, and a chunk can end only at a block boundary.
 
 use std::iter::Take;
 
@@ -19,12 +19,13 @@ pub enum Block<'a> {
     Data(&'static Spec, Command<'a>),
     /// A `SELECT` of this database.
     Select(u8, Command<'a>),
-    /// All from `MULTI` to `EXEC` as one [`Transaction`], with the table entries of the queued commands.
+    /// Everything from `MULTI` to `EXEC` as one [`Transaction`], with the table entries of the
+    /// queued commands.
     Transaction(Vec<&'static Spec>, CommandBuf),
 }
 
 impl Block<'_> {
-    /// Returns the command that stands for this block in the log.
+    /// Returns the command that represents this block in the log.
     pub fn logged(&self) -> Command<'_> {
         match self {
             Block::Data(_, command) | Block::Select(_, command) => *command,
@@ -33,19 +34,19 @@ impl Block<'_> {
     }
 }
 
-/// The facts that decide which blocks of a link may join its chunk.
+/// The state that determines which blocks from an upstream connection may be added to its chunk.
 pub struct BlockReader<'a> {
     pub connection: &'a ConnectionState,
     pub login: LoginId,
-    /// Whether a `WATCH` can abort the next transaction of the link.
+    /// Whether a `WATCH` can abort the connection's next transaction.
     pub is_watching: bool,
     pub users: &'a Users,
     pub store_version: u32,
 }
 
 impl BlockReader<'_> {
-    /// Reads [`Chunk::further`](crate::resp::gateway::Chunk::further). Ends before the first block that is
-    /// incomplete, would be refused, or needs more than the store.
+    /// Parses [`Chunk::further`](crate::resp::gateway::Chunk::further). Stops before the first
+    /// block that is incomplete, would be rejected, or cannot be executed by the store alone.
     pub fn read<'c>(&self, further: &'c [u8]) -> impl Iterator<Item = Block<'c>> {
         let mut rest = Command::decode(further).words().take(FURTHER_COUNT_MAX);
         std::iter::from_fn(move || self.next_block(&mut rest))
@@ -71,7 +72,7 @@ impl BlockReader<'_> {
         self.fold(rest)
     }
 
-    /// Reads the commands behind a `MULTI`, including the `EXEC`.
+    /// Reads the commands after a `MULTI`, up to and including the `EXEC`.
     fn fold<'c>(&self, rest: &mut Take<Args<'c>>) -> Option<Block<'c>> {
         let mut specs = Vec::new();
         let mut transaction = Transaction::unwatched_head();
@@ -88,10 +89,10 @@ impl BlockReader<'_> {
         }
     }
 
-    /// Checks a command as the node does on its arrival.
+    /// Runs the same checks that the node runs when a command arrives.
     fn accept<'c>(&self, encoded: &'c [u8]) -> Option<(&'static Spec, Command<'c>)> {
         let command = Command::decode(encoded);
-        // No parser has checked these bytes, so the last word may be incomplete.
+        // These bytes have not been through a parser, so the last argument may be truncated.
         let is_whole = command.words_after(command.len()).rest().encoded().is_empty();
         let spec = check(command).ok().filter(|_| is_whole)?;
         authorize(self.connection, spec, self.users).ok()?;

@@ -44,8 +44,8 @@ const SUBCOMMANDS: &[Spec] = &[
     help("client|help", "loading stale @connection"),
 ];
 
-/// Maximum length of a text that the node stores for a connection, such as its name. The memory
-/// limit for clients does not count these texts.
+/// Maximum length of a string that the node stores per connection, such as its name. These strings
+/// do not count toward the client memory limit.
 const TEXT_BYTES_MAX: usize = 256;
 
 fn getname(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
@@ -71,8 +71,8 @@ fn setinfo(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Re
     Ok(Reply::OK)
 }
 
-/// Returns `text`, or an error if it is too long or contains a space or a special character. `what`
-/// is the name of the value in the error text.
+/// Returns `text`, or an error if it is too long or contains a space or special character. `what`
+/// names the value in the error message.
 pub(super) fn printable(what: &str, text: &[u8]) -> Result<String, Reply> {
     if text.len() > TEXT_BYTES_MAX {
         let error = format!("ERR {what} cannot be longer than {TEXT_BYTES_MAX} bytes");
@@ -91,7 +91,8 @@ fn no_evict(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, R
     Ok(Reply::OK)
 }
 
-/// `CLIENT NO-TOUCH` only sets a flag that `CLIENT LIST` shows, because a node tracks no accesses to keys.
+/// `CLIENT NO-TOUCH` only sets a flag that `CLIENT LIST` shows, because nodes do not track key
+/// access times.
 fn no_touch(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     context.connection.no_touch = is_on(argv[2])?;
     Ok(Reply::OK)
@@ -129,7 +130,7 @@ fn list(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply
     Ok(Reply::Verbatim(connections.iter().map(|connection| line(connection, now_ms)).collect()))
 }
 
-/// Parses a type of clients, and returns a test for it.
+/// Parses a client type and returns a predicate for it.
 fn has_type(kind: &[u8]) -> Result<fn(&ConnectionState) -> bool, Reply> {
     match &keyword(kind)[..] {
         b"normal" => Ok(|connection| !connection.is_subscriber()),
@@ -139,7 +140,7 @@ fn has_type(kind: &[u8]) -> Result<fn(&ConnectionState) -> bool, Reply> {
     }
 }
 
-/// `CLIENT UNBLOCK id [TIMEOUT | ERROR]`, for a client of this node.
+/// `CLIENT UNBLOCK id [TIMEOUT | ERROR]`. Applies only to clients of this node.
 fn unblock(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     let reply = match argv[3..] {
         [] => Reply::NullArray,
@@ -219,7 +220,7 @@ fn reply(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Repl
             connection.skipped_replies = 0;
         }
         b"off" => connection.wants_no_replies = true,
-        // This command and the next one.
+        // Skip the replies to this command and the next one.
         b"skip" => connection.skipped_replies = 2,
         _ => return Err(syntax_error()),
     }

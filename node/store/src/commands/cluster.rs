@@ -1,6 +1,6 @@
-//! The `CLUSTER` command. Its replies describe a Redis Cluster with one shard, whose primary is the
-//! leader. Clients always need a primary. Without a leader, it is the last known leader or the
-//! first member.
+//! The `CLUSTER` command. Its replies describe a Redis Cluster with a single shard whose master is
+//! the leader. Clients always expect a master, so when there is no leader, the last known leader or
+//! the first member is reported.
 
 use super::access::sha256;
 use crate::keyspace::{HASH_SLOTS, hash_slot};
@@ -10,14 +10,14 @@ use crate::spec::{
 };
 use crate::state::{Outcome, View, error};
 
-/// Libraries recognise a single Redis by the first words.
+/// Client libraries recognize a standalone Redis by the start of this message.
 const NO_CLUSTER: &str =
     "ERR This instance has cluster support disabled: use the gateway like a single Redis";
 const MODE_FLAGS: &str = "loading stale fast @connection";
 
 pub(super) const COMMANDS: &[Spec] = &[
     container("cluster", SUBCOMMANDS).refused_on_links(NO_CLUSTER),
-    // `ASKING` has no effect, because hash slots never move.
+    // `ASKING` has no effect, because hash slots are never migrated.
     answer("asking", 1, "fast @connection", |_, _| Ok(Reply::OK)),
     // These two commands have no effect, because every node serves reads and writes.
     answer("readonly", 1, MODE_FLAGS, |_, _| Ok(Reply::OK)),
@@ -39,13 +39,13 @@ const SUBCOMMANDS: &[Spec] = &[
     help("cluster|help", "loading stale"),
 ];
 
-/// Returns the id of a node as Redis clients see it: 40 hex digits that never change.
+/// Returns the node ID that Redis clients see: 40 hex digits that never change.
 pub(super) fn node_name(cluster: &ClusterView, id: u32) -> String {
     let digest = sha256(format!("{}/{id}", cluster.uuid).as_bytes());
     digest[..20].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Splits `host:port`. Removes the brackets of an IPv6 address, because Redis sends none.
+/// Splits `host:port`. Strips the brackets from an IPv6 address, because Redis does not send them.
 pub fn split_address(address: &str) -> (&str, u16) {
     let (host, port) = address.rsplit_once(':').unwrap_or((address, "0"));
     (host.trim_start_matches('[').trim_end_matches(']'), port.parse().unwrap_or(0))
@@ -93,7 +93,7 @@ fn shards(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Re
     Ok(Reply::Array(vec![Reply::map([("slots", all), ("nodes", nodes)])]))
 }
 
-/// One line for each node: `id host:port@bus flags master ping pong epoch link slots`.
+/// One line per node: `id host:port@bus flags master ping pong epoch link slots`.
 fn nodes(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
     let cluster = &context.server.cluster();
     let primary =
@@ -122,7 +122,7 @@ fn myid(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Repl
     Ok(Reply::bulk(node_name(cluster, cluster.own_id)))
 }
 
-/// All nodes belong to one shard. Its name is made from the id 0, which no node has.
+/// All nodes belong to one shard. Its ID is derived from node ID 0, which no node uses.
 fn myshardid(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
     Ok(Reply::bulk(node_name(&context.server.cluster(), 0)))
 }

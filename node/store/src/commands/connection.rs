@@ -1,4 +1,4 @@
-//! Commands that change or show the state of a connection, such as `HELLO` and `AUTH`.
+//! Commands that change or report connection state, such as `HELLO` and `AUTH`.
 
 use super::{access, client};
 use crate::resp::number::parse_i64;
@@ -73,8 +73,9 @@ fn reset(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Rep
     Ok(Reply::status("RESET"))
 }
 
-/// `HELLO [version [AUTH user password] [SETNAME name]]`. Unlike in Redis, it also works without a
-/// login, because Sentinel clients send it without a password. After an error, nothing has changed.
+/// `HELLO [version [AUTH user password] [SETNAME name]]`. Unlike in Redis, it also works without
+/// authentication, because Sentinel clients send it without a password. On error, the connection is
+/// unchanged.
 fn hello(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     const NO_NUMBER: &str = "ERR Protocol version is not an integer or out of range";
     let protocol = match argv.get(1) {
@@ -121,7 +122,7 @@ fn hello(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Repl
     ]))
 }
 
-/// `AUTH password`, or `AUTH user password`. Without a user, the name is `default`.
+/// `AUTH password` or `AUTH user password`. The username defaults to `default`.
 fn auth(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     match argv {
         [_, _] if access::needs_no_password(context.server) => Err(Reply::error(

@@ -1,4 +1,4 @@
-//! The commands that treat a string as a number.
+//! Commands that treat a string as a number, such as `INCR`.
 
 use super::long_double::LongDouble;
 use super::prelude::*;
@@ -15,7 +15,7 @@ pub(super) const COMMANDS: &[Spec] = &[
     write("incrbyfloat", 3, FLAGS, incrbyfloat).keys_at(KEY),
 ];
 
-/// The price for each digit of a float, because the longest ones have thousands.
+/// Steps charged per digit of a float, because the longest floats have thousands of digits.
 pub(super) const DIGIT_STEPS: usize = 4;
 
 /// `INCR key`
@@ -39,7 +39,7 @@ fn decrby(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Ou
     add(key, by.ok_or(error("ERR decrement would overflow"))?, db.open()?, reply)
 }
 
-/// A key that does not exist counts as 0.
+/// A missing key is treated as 0.
 fn counter<'a>(db: &'a mut Db<'_>, key: &'a [u8]) -> Outcome<Parts<'a>> {
     Ok(db.string(key)?.unwrap_or(natural(key, b"0", ExpiresAt::NEVER)))
 }
@@ -57,7 +57,8 @@ pub(super) fn integer_sum(value: i64, by: i64) -> Outcome<i64> {
     value.checked_add(by).ok_or(error("ERR increment or decrement would overflow"))
 }
 
-/// `INCRBYFLOAT key increment`. Checks the type of the key before the increment, as Redis does.
+/// `INCRBYFLOAT key increment`. As in Redis, the key's type is checked before the increment is
+/// parsed.
 fn incrbyfloat(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let ([key, by], mut db) = (args.words()?, db.open()?);
     db.view().spend(FLOAT_STEPS)?;
@@ -70,7 +71,7 @@ fn incrbyfloat(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) 
     Ok(())
 }
 
-/// The price of adding two floats. It is high, because they can have thousands of digits.
+/// Steps charged for adding two floats. The cost is high because they can have thousands of digits.
 pub(super) const FLOAT_STEPS: usize = 200;
 
 pub(super) fn float(text: &[u8]) -> Outcome<LongDouble> {

@@ -1,4 +1,5 @@
-//! `SLOWLOG` and `MONITOR`, which show what one node has executed (`activity.rs`), and `LATENCY`.
+//! `SLOWLOG` and `MONITOR`, which report the commands executed on one node (see `activity.rs`), and
+//! `LATENCY`.
 
 use crate::activity::SlowEntry;
 use crate::resp::Reply;
@@ -26,7 +27,7 @@ const LATENCY_FLAGS: &str = "admin noscript loading stale";
 const LATENCY_TIPS: &str =
     "nondeterministic_output request_policy:all_nodes response_policy:special";
 
-/// The replies are those of a Redis that records no latencies. Here the metrics have them.
+/// Replies as if Redis latency monitoring were disabled. Latencies are exported as metrics instead.
 const LATENCY: &[Spec] = &[
     help("latency|help", "loading stale"),
     answer("latency|histogram", -2, LATENCY_FLAGS, |_, _| Ok(Reply::Map(Vec::new())))

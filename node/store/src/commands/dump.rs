@@ -1,7 +1,8 @@
-//! `DUMP` and `RESTORE` (`rdb.rs`). `DUMP` writes the plainest form of each type that Redis 7.0 reads.
-//! Only streams and hashes whose fields expire need a later form.
-//! `RESTORE` reads all forms that `DUMP` writes in Redis 2.6 to 7.2. Later releases still use
-//! most of them.
+//! `DUMP` and `RESTORE`, which use the RDB format (see `rdb.rs`).
+//!
+//! `DUMP` writes the simplest encoding of each type that Redis 7.0 can read. Only streams and
+//! hashes with field expiration need a newer encoding. `RESTORE` reads every encoding that `DUMP`
+//! produces in Redis 2.6 to 7.2. Later releases still use most of them.
 
 use std::borrow::Cow;
 
@@ -23,7 +24,7 @@ pub(super) const COMMANDS: &[Spec] = &[
         .keys_at(&[key(1, "OW update")]),
 ];
 
-// The first byte of a payload names the form of its value.
+// RDB value types. The first byte of a payload is one of these.
 const STRING: u8 = 0;
 const LIST: u8 = 1;
 const SET: u8 = 2;
@@ -46,7 +47,7 @@ const EXPIRING_HASH_OF_VALKEY: u8 = 22;
 const EXPIRING_HASH: u8 = 24;
 const EXPIRING_HASH_IN_LISTPACK: u8 = 25;
 
-// A node of a list holds one long item, or a listpack.
+// A quicklist node holds either one large item or a listpack.
 const PLAIN_NODE: u64 = 1;
 const PACKED_NODE: u64 = 2;
 
@@ -96,7 +97,7 @@ fn write_collection(view: View<'_>, collection: Collection<'_>, out: &mut Writer
         out.string(name)?;
         match form {
             HASH => out.string(value)?,
-            // The store and RDB have the same bytes for a score.
+            // The store encodes scores the same way as RDB.
             SORTED_SET => out.bytes(value)?,
             _ => {}
         }
@@ -121,7 +122,7 @@ fn restore(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> O
     let existed = db.silently(|db| -> Outcome<bool> {
         let existed = db.delete(key)?;
         read_value(db, key, &mut input)?;
-        // A collection without elements has created no key.
+        // An empty collection is invalid, and no key was created for it.
         require(db.is_in_memory(key))?;
         // All fields of a hash may have expired.
         if db.exists(key)
@@ -207,23 +208,25 @@ fn read_value(db: &mut Db<'_>, key: &[u8], input: &mut Reader<'_>) -> Outcome {
     builder.flush()
 }
 
-/// Creates a collection in batches, because a short compressed payload can hold very many elements.
+/// Builds a collection in batches, because a small compressed payload can contain a huge number of
+/// elements.
 struct Builder<'a, 'b> {
     db: &'a mut Db<'b>,
     key: &'a [u8],
     kind: Kind,
-    /// The names and values of the next batch. The items of a list are names.
+    /// The names and values of the next batch. List items are stored as names.
     waiting: Vec<[Vec<u8>; 2]>,
     waiting_steps: usize,
 }
 
-/// Returns the value of a member of a sorted set. Like `ZADD`, it stores -0 as 0.
+/// Encodes the score of a sorted set member. Like `ZADD`, it stores -0 as 0.
 fn score_value(score: f64) -> Outcome<Vec<u8>> {
     require(!score.is_nan())?;
     Ok((score + 0.0).to_le_bytes().to_vec())
 }
 
-/// Reads a score as text, behind its length. The two highest lengths stand for the infinite scores.
+/// Reads a score stored as a length-prefixed string. The two highest length values encode the
+/// infinities.
 fn read_text_score(input: &mut Reader<'_>) -> Outcome<f64> {
     match input.bytes()? {
         [255] => Ok(f64::NEG_INFINITY),
@@ -283,7 +286,7 @@ impl Builder<'_, '_> {
         Ok(())
     }
 
-    /// An *intset* has the width of its integers and their number, each as a u32, and the integers.
+    /// An *intset* consists of the integer width (u32), the count (u32) and the integers.
     fn add_integers(&mut self, intset: &[u8]) -> Outcome {
         let (header, integers) = intset.split_at_checked(8).ok_or_else(bad_format)?;
         let (width, count) = (signed(&header[..4]), signed(&header[4..]));
@@ -313,7 +316,7 @@ impl Builder<'_, '_> {
             if kind == Kind::List {
                 return chunks::push(editor, End::Right, batch.iter().map(|[item, _]| item));
             }
-            // `set` returns false for a name that occurs twice.
+            // `set` returns false for a duplicate name.
             batch.iter().try_for_each(|[name, value]| require(editor.set(name, value)?))
         })
     }

@@ -1,4 +1,5 @@
-//! How the node executes commands on its store: writes from the log, and reads.
+//! The entry points through which the node executes commands on its store: writes from the log, and
+//! reads.
 
 use rules::rule;
 
@@ -12,7 +13,7 @@ use crate::state::{
     Request, Sender, Stop, Store, Unfinished, View,
 };
 
-/// What the budget of a request has counted.
+/// The resources that a request used, as counted by its budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cost {
     pub steps: usize,
@@ -20,8 +21,9 @@ pub struct Cost {
 }
 
 impl Store {
-    /// Applies one request of a log entry to the database `db`. The effect does not depend on the limit
-    /// of `reply`, so a node without the client sets it to 0. `answered` is for transactions.
+    /// Applies one request from a log entry to the database `db`. The effect does not depend on the
+    /// size limit of `reply`, so nodes that the client is not connected to set the limit to 0.
+    /// `answered` holds the replies to the local commands in a transaction.
     pub fn apply_command(
         &mut self,
         applying: Applying,
@@ -32,11 +34,11 @@ impl Store {
     ) -> Cost {
         let seed = self.begin_command(applying);
         self.apply_or_postpone(seed, request, usize::MAX, answered, log, reply)
-            .expect("a request with all steps is not postponed")
+            .expect("a request with the full step budget is never postponed")
     }
 
-    /// Like [`Store::apply_command`], but undoes the request and returns `None` after `postponed_at_steps`.
-    /// Call [`Store::begin_command`] first.
+    /// Like [`Store::apply_command`], but rolls the request back and returns `None` if it needs
+    /// more than `postponed_at_steps` steps. Call [`Store::begin_command`] first.
     pub(crate) fn apply_or_postpone(
         &mut self,
         seed: u64,
@@ -70,14 +72,14 @@ impl Store {
                 reply.truncate(start);
                 self.refuse(command, if is_busy { Limit::Busy } else { limit }, log, reply);
             }
-            Err(stop) => unreachable!("a write has ended with {stop:?}"),
+            Err(stop) => unreachable!("a write stopped with {stop:?}"),
         }
         self.replace_expired(stats);
         let steps = steps_max - request.budget.steps_left() - request.budget.withheld_steps();
         Some(Cost { steps, peak_bytes: request.budget.peak_bytes() })
     }
 
-    /// Executes a command or a transaction. Returns an error only if a limit has stopped it.
+    /// Executes a command or a transaction. Returns an error only if it hit a limit.
     fn execute(
         &mut self,
         execution: &Execution,
@@ -100,7 +102,7 @@ impl Store {
 
     fn refuse(&self, command: Command<'_>, limit: Limit, log: &CallLog, reply: &mut ReplyWriter) {
         log.note_refusal(limit);
-        // Libraries recognise `BUSY` by the first word.
+        // Client libraries recognize a `BUSY` error by its first word.
         if command.name() == Transaction::NAME && limit != Limit::Busy {
             Transaction::discarded(&self.refusal(limit)).write(reply);
         } else {
@@ -108,9 +110,9 @@ impl Store {
         }
     }
 
-    /// Tries a script or a transaction on a copy of the store. Returns true if it would add data without
-    /// consuming any, or if it would take long. A node asks this while disks are full, because even a
-    /// request that apply refuses takes space in the journal.
+    /// Runs a script or transaction on a copy of the store. Returns true if it would add data
+    /// without consuming any, or if it would run for long. The node checks this while disks are
+    /// full, because a request takes up journal space even if it is rejected when applied.
     pub fn is_producer(&self, (Sender { login, db }, command): (Sender, Command<'_>)) -> bool {
         let log = CallLog::default();
         let request = Request::new(self.budget_for_read(BRIEF_STEPS), login, &log);
@@ -121,8 +123,8 @@ impl Store {
             && (request.has_added.get() || outcome.is_err())
     }
 
-    /// Applies a request to this copy of the store, as the first one of the next entry. Returns the steps that
-    /// it has needed, or the limit that has stopped it.
+    /// Applies a request to this copy of the store as if it were the first request of the next log
+    /// entry. Returns the number of steps it used, or the limit it hit.
     pub fn dry_run(mut self, request: (Sender, Command<'_>), seed: u64) -> Result<u64, Limit> {
         let slot = self.keyspace.key_versions.slot + 1;
         self.begin_command(Applying { slot, time_ms: self.time_ms(), seed });
@@ -130,11 +132,15 @@ impl Store {
         let cost = self.apply_or_postpone(seed, request, usize::MAX, &[], &log, &mut reply);
         match log.refusal() {
             Some(limit) if rule!(AnyLimitRefusesDryRun, true) => Err(limit),
-            _ => Ok(cost.expect("a request with all steps is not postponed").steps as u64),
+            _ => {
+                Ok(cost.expect("a request with the full step budget is never postponed").steps
+                    as u64)
+            }
         }
     }
 
-    /// Executes a read with all steps. Returns an error as its reply if that is longer than `bytes_max`.
+    /// Executes a read with the full step budget. A reply larger than `bytes_max` is replaced with
+    /// an error reply.
     pub fn long_read(
         &self,
         reading: Reading,
@@ -153,8 +159,9 @@ impl Store {
         Ok(reply)
     }
 
-    /// Executes a read with at most `steps_max` steps, and returns how many it has needed. With
-    /// `usize::MAX`, it has all steps that the settings allow, and gets an error as its reply beyond them.
+    /// Executes a read with at most `steps_max` steps and returns the number it used. With
+    /// `usize::MAX`, the read gets the full configured budget, and exceeding it produces an error
+    /// reply.
     pub fn read_command(
         &self,
         reading: Reading,
@@ -180,12 +187,13 @@ impl Store {
                 self.refuse(command, limit, log, reply);
             }
             Err(Stop::PastDeadline) => return Err(Unfinished::PastDeadline),
-            Err(stop) => unreachable!("a read has ended with {stop:?}"),
+            Err(stop) => unreachable!("a read stopped with {stop:?}"),
         }
         Ok(steps_max - request.budget.steps_left())
     }
 
-    /// Returns an error if one of `keys` has expired by the leader's clock, but not by log time.
+    /// Returns an error if one of `keys` has expired according to the leader's clock but not yet in
+    /// log time.
     pub fn check_deadlines(
         &self,
         reading: Reading,
@@ -203,7 +211,7 @@ impl Store {
         Execution::new(db, reading.clock_ms.max(self.time_ms()), reading.seed, request)
     }
 
-    /// For tests and tools: applies a command to database 0, and returns its reply in RESP2.
+    /// For tests and tools: applies a command to database 0 and returns its RESP2 reply.
     pub fn apply(&mut self, applying: Applying, words: &[&[u8]]) -> Reply {
         let mut reply = ReplyWriter::new(Protocol::Resp2, usize::MAX);
         self.apply_command(
@@ -216,7 +224,7 @@ impl Store {
         read_back(reply)
     }
 
-    /// Like [`Store::apply`], for a read.
+    /// Like [`Store::apply`], but for a read.
     pub fn read(&self, reading: Reading, words: &[&[u8]]) -> Result<Reply, PastDeadline> {
         let (command, mut reply) =
             (CommandBuf::of(words), ReplyWriter::new(Protocol::Resp2, usize::MAX));
@@ -232,5 +240,5 @@ impl Store {
 }
 
 fn read_back(reply: ReplyWriter) -> Reply {
-    Reply::take(&mut &reply.into_bytes()[..]).expect("each command writes a whole reply")
+    Reply::take(&mut &reply.into_bytes()[..]).expect("every command writes a complete reply")
 }

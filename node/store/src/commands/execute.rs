@@ -1,4 +1,5 @@
-//! Executes one command on data: finds its table entry, checks the rights, and calls its function.
+//! Executes a single data command: looks it up in the table, checks permissions and calls its
+//! handler.
 
 use super::acl::permit;
 use super::{check, check_version};
@@ -7,14 +8,15 @@ use crate::resp::{Command, Reply, ReplyWriter};
 use crate::spec::{Access, Handler, Spec};
 use crate::state::{Db, Execution, Outcome, Stop, Store, View, error};
 
-/// Finds a command that the version of this store has. Apply must use no other table entry, so that
-/// it treats a newer command as a program does that lacks it.
+/// Looks up a command that exists in this store's version. The state machine must look up commands
+/// only through this function, so that it treats a newer command the same way as a binary that does
+/// not have it.
 pub(super) fn find(store: &Store, command: Command<'_>) -> Result<&'static Spec, Reply> {
     let spec = check(command)?;
     check_version(spec, store.version()).map(|()| spec)
 }
 
-/// Executes a read or a write. After an error, it has neither changed the store nor written a reply.
+/// Executes a read or a write. On error, the store is unchanged and no reply has been written.
 pub(super) fn run(
     store: &mut Store,
     execution: &Execution,
@@ -25,7 +27,7 @@ pub(super) fn run(
     run_found(store, execution, spec, command, reply)
 }
 
-/// Like [`run`], for a command that has passed the checks of [`find`].
+/// Like [`run`], but for a command that already passed the checks in [`find`].
 pub(super) fn run_found(
     store: &mut Store,
     execution: &Execution,
@@ -75,18 +77,19 @@ pub(super) fn read(
     outcome.inspect_err(|_| discard(view, start, reply))
 }
 
-/// Removes the reply of a failed command from `start` on, and pays for it. The limits for replies do not
-/// see these bytes. So a script or a transaction could otherwise copy them again and again.
+/// Discards a failed command's partial reply from `start` onward and charges steps for it. These
+/// bytes do not count toward the reply size limits, so a script or transaction could otherwise copy
+/// them repeatedly for free.
 fn discard(view: View<'_>, start: usize, reply: &mut ReplyWriter) {
     const BYTES_PER_STEP: usize = 32;
     let bytes = reply.len_bytes() - start;
     reply.truncate(start);
-    // The command keeps its own error, even if no steps are left.
+    // Report the command's original error even if the step budget is exhausted.
     let _ = view.spend(bytes / BYTES_PER_STEP);
 }
 
-/// Writes the error of a command as its reply. Returns only the reasons that end the whole request: a
-/// limit, and a deadline that a read has passed.
+/// Writes a command's error as its reply. Propagates only the errors that abort the whole request:
+/// an exceeded limit, or a read that found a key past its expiration time.
 pub(super) fn write_error(outcome: Outcome, reply: &mut ReplyWriter) -> Outcome {
     match outcome {
         Err(Stop::Error(error)) => error.write(reply),

@@ -1,4 +1,4 @@
-//! The commands that set or show when a key expires (its deadline).
+//! Commands that set or report a key's expiration time (its *deadline*).
 
 use super::prelude::*;
 
@@ -33,7 +33,7 @@ pub(super) const COMMANDS: &[Spec] = &[
         .keys_at(READ),
 ];
 
-/// How a command writes a time: as a duration, or as the time since 1970.
+/// How a command expresses a time: as a duration or as a Unix timestamp, and in which unit.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) struct TimeForm {
     pub(super) unit_ms: i64,
@@ -46,15 +46,15 @@ impl TimeForm {
     pub(super) const UNIX_SECONDS: TimeForm = TimeForm { unit_ms: 1000, absolute: true };
     pub(super) const UNIX_MS: TimeForm = TimeForm { unit_ms: 1, absolute: true };
 
-    /// Converts a time to a deadline, which may be in the past. A duration begins at the log time
-    /// `now_ms`. Returns `None` if the number is too large.
+    /// Converts a time argument to an expiration time, which may be in the past. A duration is
+    /// relative to the log time `now_ms`. Returns `None` on overflow.
     pub(super) fn deadline(self, time: i64, now_ms: u64) -> Option<ExpiresAt> {
         let base_ms = if self.absolute { 0 } else { now_ms as i64 };
         let ms = time.checked_mul(self.unit_ms)?.checked_add(base_ms)?.max(1) as u64;
         Some(if self.absolute { ExpiresAt::at_wall_ms(ms) } else { ExpiresAt::at_log_ms(ms) })
     }
 
-    /// Converts a deadline that has not passed to a time in milliseconds.
+    /// Converts a future expiration time to a TTL or Unix timestamp in milliseconds.
     pub(super) fn shown_ms(self, view: View<'_>, expires: ExpiresAt) -> u64 {
         match self.absolute {
             true => expires.moment_ms(view.behind_ms()),
@@ -63,7 +63,7 @@ impl TimeForm {
     }
 }
 
-/// When a new deadline replaces the old one.
+/// The condition under which a new expiration time replaces the old one (`NX`, `XX`, `GT` or `LT`).
 #[derive(Clone, Copy)]
 pub(super) enum Condition {
     HasNone,
@@ -85,7 +85,7 @@ impl Condition {
         }
     }
 
-    /// A missing deadline counts as later than all others.
+    /// No expiration is treated as an infinite TTL.
     pub(super) fn holds(self, old: ExpiresAt, new: ExpiresAt, behind_ms: i64) -> bool {
         match self {
             Condition::HasNone => old.is_never(),
@@ -155,7 +155,7 @@ fn persist(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> O
     Ok(())
 }
 
-/// `TTL key`, and its relatives
+/// `TTL key` and its variants.
 fn ttl(
     mut args: Args<'_>,
     view: Access<View<'_>>,

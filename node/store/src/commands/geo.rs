@@ -1,5 +1,5 @@
-//! The commands on geographic positions. These are the members of a sorted set, whose scores encode
-//! the positions (`geo/position.rs`).
+//! Geospatial commands. Positions are stored as the members of a sorted set whose scores encode the
+//! coordinates (see `geo/position.rs`).
 
 mod position;
 mod query;
@@ -33,7 +33,7 @@ pub(super) const COMMANDS: &[Spec] = &[
         .keys_at(&[key(1, "OW update"), key(2, "RO access")]),
 ];
 
-/// Returns the keys of a form of `GEORADIUS` whose options begin at the position `FROM`.
+/// Returns the key specs of a `GEORADIUS` variant whose options start at position `FROM`.
 const fn radius_keys<const FROM: usize>() -> [Keys; 3] {
     let one = Find::Range { last: 0, step: 1 };
     let store = Begin::After {
@@ -53,7 +53,7 @@ const fn radius_keys<const FROM: usize>() -> [Keys; 3] {
     ]
 }
 
-/// Returns the position of the argument of the last option `wanted`.
+/// Returns the position of the argument that follows the last occurrence of the option `wanted`.
 fn destination_position(command: Command<'_>, from: usize, wanted: &[u8]) -> Option<usize> {
     let (mut args, mut position) = (command.words_after(from), None);
     while let Some(option) = args.keyword() {
@@ -96,7 +96,7 @@ fn geodist(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) 
     Ok(())
 }
 
-/// Reads `key [member …]`, and returns the position of each member.
+/// Parses `key [member …]` and returns the position of each member.
 fn positions(
     mut args: Args<'_>,
     view: Access<View<'_>>,

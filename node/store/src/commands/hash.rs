@@ -1,4 +1,4 @@
-//! The commands on hashes. A hash is a [`Collection`] whose elements are its fields.
+//! Hash commands. A hash is a [`Collection`] whose elements are its fields.
 
 pub(super) mod expiry;
 pub(super) mod payload;
@@ -13,7 +13,7 @@ const FAST: &str = "readonly fast @hash";
 const SLOW: &str = "readonly @hash";
 const READ: &[Keys] = &[key(1, "RO access")];
 const ANY_ORDER: &str = "nondeterministic_output_order";
-/// An increment treats a missing field like this one.
+/// The value that increment commands assume for a missing field.
 const ZERO: Field<'_> = Field { value: b"0", expires: ExpiresAt::NEVER };
 
 pub(super) const COMMANDS: &[Spec] = &[
@@ -35,14 +35,14 @@ pub(super) const COMMANDS: &[Spec] = &[
     read("hvals", 2, SLOW, hvals).keys_at(READ).tips(ANY_ORDER),
 ];
 
-/// Reads `key field`, and returns the value of the field.
+/// Parses `key field` and returns the field's value.
 fn field<'a>(mut args: Args<'_>, view: Access<View<'a>>) -> Outcome<Option<&'a [u8]>> {
     let [key, name] = args.words()?;
     let view = view.open()?;
     Ok(view.field(view.collection(key, Kind::Hash)?, name)?.map(|field| field.value))
 }
 
-/// Reads `key`, for a command that visits all fields.
+/// Parses `key`, returns the hash and charges the steps for visiting all of its fields.
 fn whole<'a>(mut args: Args<'_>, view: Access<View<'a>>) -> Outcome<Unexpired<'a>> {
     let view = view.open()?;
     let hash = view.unexpired(view.collection(args.word()?, Kind::Hash)?)?;
@@ -160,7 +160,8 @@ fn hrandfield(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWrite
     Ok(())
 }
 
-/// Reads `key field value [field value …]`, and sets the fields. Returns the number of new ones.
+/// Parses `key field value [field value …]` and sets the fields. Returns the number of fields
+/// added.
 fn set_fields(mut args: Args<'_>, db: Access<Db<'_>>) -> Outcome<usize> {
     let (key, fields) = (args.word()?, pairs(args)?);
     db.open()?.edit_fields(key, fields.clone().map(|[name, _]| name), "hset", |hash| {
@@ -215,7 +216,7 @@ fn hincrby(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> O
 /// `HINCRBYFLOAT key field increment`
 fn hincrbyfloat(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let ([key, name], by) = (args.words()?, float(args.word()?)?);
-    // Only an infinite number cannot be added to zero.
+    // Adding a number to zero fails only if the number is infinite.
     if by.plus(float(b"0")?).is_none() {
         return Err(error("ERR value is NaN or Infinity"));
     }

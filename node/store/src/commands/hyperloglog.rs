@@ -1,5 +1,6 @@
-//! The commands on HyperLogLogs, which estimate the number of distinct elements. A HyperLogLog is a
-//! string in the format of Redis, so `GET` and `SET` can move it between Redis and this store.
+//! HyperLogLog commands, which estimate the number of distinct elements. A HyperLogLog is a string
+//! in the same format as in Redis, so it can be copied between Redis and this store with `GET` and
+//! `SET`.
 
 mod format;
 mod registers;
@@ -22,10 +23,11 @@ pub(super) const COMMANDS: &[Spec] = &[
 
 /// The cost of one pass over all registers.
 const PASS_STEPS: usize = 256;
-/// For more elements than this, one pass over all registers is faster than a change for each element.
+/// Above this many elements, one pass over all registers is faster than updating them element by
+/// element.
 const SINGLY_MAX: usize = 8;
 
-/// The union of some HyperLogLogs.
+/// The union of several HyperLogLogs.
 #[derive(Default)]
 struct Union {
     registers: Registers,
@@ -46,7 +48,7 @@ impl Union {
     }
 }
 
-/// Replaces the string of `key`, and keeps its deadline.
+/// Replaces the string at `key` and keeps its expiration time.
 fn put(db: &mut Db<'_>, key: &[u8], value: &[u8]) -> Outcome {
     db.store.check_length(value.len())?;
     let expires = db.find(key).map_or(ExpiresAt::NEVER, Record::expires);
@@ -54,7 +56,7 @@ fn put(db: &mut Db<'_>, key: &[u8], value: &[u8]) -> Outcome {
     Ok(())
 }
 
-/// Also spends the steps to read all registers.
+/// Looks up the HyperLogLog at `key` and charges the steps for reading all registers.
 fn find<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Outcome<Option<Stored<'a>>> {
     db.view().spend(PASS_STEPS)?;
     db.string(key)?.map(|parts| Stored::parse(parts.value)).transpose()
@@ -76,7 +78,7 @@ fn pfadd(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Out
     Ok(())
 }
 
-/// Returns whether the string has changed.
+/// Adds the elements one at a time. Returns true if the string changed.
 fn add_singly(db: &mut Db<'_>, key: &[u8], elements: Args<'_>) -> Outcome<bool> {
     let mut is_changed = false;
     for seen in elements.map(Observation::of) {
@@ -91,14 +93,15 @@ fn add_singly(db: &mut Db<'_>, key: &[u8], elements: Args<'_>) -> Outcome<bool> 
     Ok(is_changed)
 }
 
-/// Returns whether the string has changed.
+/// Adds the elements in one pass over all registers. Returns true if the string changed.
 fn add_in_one_pass(
     db: &mut Db<'_>,
     key: &[u8],
     observations: impl Iterator<Item = Observation> + Clone,
 ) -> Outcome<bool> {
     let old = find(db, key)?;
-    // Most elements do not change a large HyperLogLog. Then there is no need to decode it.
+    // Most elements do not change a large HyperLogLog, in which case it does not need to be
+    // decoded.
     if let Some(old) = old.filter(|old| old.is_dense())
         && observations.clone().all(|seen| matches!(old.raise(seen), Ok(Raise::Needless)))
     {
@@ -117,7 +120,7 @@ fn add_in_one_pass(
     Ok(is_changed)
 }
 
-/// `PFCOUNT key [key …]`. Redis saves the count in the string. Here the command is only a read.
+/// `PFCOUNT key [key …]`. Redis caches the count in the string; here the command is read-only.
 fn pfcount(args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let (view, has_one_key) = (view.open()?, args.len() == 1);
     let mut union = Union::default();
@@ -135,7 +138,7 @@ fn pfcount(args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> O
     Ok(())
 }
 
-/// `PFMERGE destination [source …]`. The destination is a source too.
+/// `PFMERGE destination [source …]`. The destination is also one of the sources.
 fn pfmerge(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let (destination, mut db) = (args.clone().word()?, db.open()?);
     let mut union = Union::default();

@@ -1,7 +1,7 @@
-//! `INFO`: the state and the statistics of this node, with the names that Redis uses.
+//! `INFO`: this node's state and statistics, under the field names that Redis uses.
 //!
-//! Every node describes itself as a standalone master without replicas, because it serves reads and
-//! writes.
+//! Every node describes itself as a standalone master without replicas, because it serves both
+//! reads and writes.
 
 use std::fmt::Display;
 
@@ -15,7 +15,7 @@ use crate::state::{DatabaseStats, Store};
 pub(super) const COMMANDS: &[Spec] = &[answer("info", -1, "loading stale @dangerous", info)
     .tips("nondeterministic_output request_policy:all_shards response_policy:special")];
 
-/// What the sections show.
+/// The data that the sections are rendered from.
 struct Facts<'a> {
     stats: ServerStats,
     cluster: ClusterView,
@@ -40,7 +40,8 @@ const SECTIONS: [(&str, Section); 11] = [
     ("Keyspace", |facts| keyspace(&facts.stats.databases)),
 ];
 
-/// The fields that are equal on all nodes. A script can store them, so a change needs a new store version.
+/// The fields available to scripts, which are identical on all nodes. A script can write them to
+/// the store, so changing them requires a new store version.
 const SCRIPT_SECTIONS: [(&str, ScriptSection); 6] = [
     ("Server", |_| lines(&[("redis_version", &REDIS_VERSION), ("redis_mode", &"standalone")])),
     ("Memory", |store| {
@@ -89,7 +90,7 @@ fn lines(fields: &[(&str, &dyn Display)]) -> String {
     fields.iter().map(|(name, value)| format!("{name}:{value}\r\n")).collect()
 }
 
-/// Returns a size such as `1.50M`.
+/// Formats a size in human-readable form, such as `1.50M`.
 fn human(bytes: u64) -> String {
     let units = [(40, 'T'), (30, 'G'), (20, 'M'), (10, 'K')];
     match units.into_iter().find(|(bits, _)| bytes >> bits > 0) {
@@ -147,8 +148,9 @@ fn memory(Facts { stats, .. }: &Facts<'_>) -> String {
 
 fn persistence() -> String {
     lines(&[
-        // A node accepts clients only after it has read its disk. While it receives a snapshot,
-        // requests wait. With `loading:1`, ioredis would send no commands.
+        // A node accepts clients only after it has loaded its data from disk, and requests wait
+        // while it receives a snapshot. If it reported `loading:1`, ioredis would not send any
+        // commands.
         ("loading", &0),
         ("async_loading", &0),
         ("rdb_bgsave_in_progress", &0),
@@ -218,8 +220,9 @@ fn error_stats(facts: &Facts<'_>) -> String {
     errors.iter().map(|(code, count)| format!("errorstat_{code}:count={count}\r\n")).collect()
 }
 
-/// Many programs switch to a cluster client if they read 1, and lose `SELECT` and commands with several
-/// keys. Only the setting `redirect` needs such a client. Current cluster clients ignore the field.
+/// Many applications switch to a cluster client if they see 1, and then lose `SELECT` and multi-key
+/// commands. Only the `redirect` setting requires such a client. Current cluster clients ignore
+/// this field.
 fn cluster(facts: &Facts<'_>) -> String {
     lines(&[("cluster_enabled", &u8::from(facts.stats.settings.redirect))])
 }

@@ -1,6 +1,6 @@
-//! The `COMMAND` command. Client libraries use it to find the keys in the arguments of a command.
+//! The `COMMAND` command. Client libraries use it to locate the keys in a command's arguments.
 //!
-//! There is no `COMMAND DOCS`. If `redis-cli` gets an error for it, it shows its own help texts.
+//! `COMMAND DOCS` is not implemented. When it fails, `redis-cli` falls back to its built-in help.
 
 use super::{PATTERN_STEPS, find};
 use crate::resp::glob;
@@ -23,7 +23,7 @@ const SUBCOMMANDS: &[Spec] = &[
     help("command|help", FLAGS),
 ];
 
-/// `COMMAND`, or `COMMAND INFO [name …]`. The name of a subcommand is written as `client|id`.
+/// `COMMAND` or `COMMAND INFO [name …]`. A subcommand is named in the form `client|id`.
 fn info(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     if argv.len() <= 2 {
         return Ok(Reply::Array(super::COMMANDS.iter().map(info_of).collect()));
@@ -78,7 +78,7 @@ fn keys_of(command: Command<'_>) -> Result<(&'static Spec, Command<'_>), Reply> 
     if !spec.accepts(command.len()) {
         return Err(Reply::error("ERR Invalid number of arguments specified for command"));
     }
-    // For scripts, Redis does not check the number of keys here.
+    // For scripts, Redis does not validate the key count here.
     if !spec.runs_script && spec.keys.iter().any(|keys| keys.has_invalid_count(command)) {
         return Err(Reply::error("ERR Invalid arguments specified for command"));
     }

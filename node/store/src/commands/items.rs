@@ -1,25 +1,25 @@
-//! The parts that the commands on lists and sets share. An *item* is one string in a list or a set.
+//! Helpers shared by the list and set commands. An *item* is one string in a list or set.
 
 use super::prelude::*;
 use crate::resp::number::parse_u64;
 
-/// Parses an integer that is at least `min`. Returns the error `text` for everything else.
+/// Parses an integer that is at least `min`. Anything else fails with the error message `text`.
 pub(super) fn at_least(min: u64, argument: &[u8], text: &'static str) -> Outcome<usize> {
     let number = parse_u64(argument).filter(|number| *number >= min);
     Ok(number.ok_or(error(text))? as usize)
 }
 
-/// Parses the count of a pop, which may be zero.
+/// Parses the count argument of a pop command. Zero is allowed.
 pub(super) fn positive_count(argument: &[u8]) -> Outcome<usize> {
     at_least(0, argument, "ERR value is out of range, must be positive")
 }
 
-/// Spends the steps for reading one item.
+/// Charges the steps for reading one item.
 pub(super) fn pay(view: View<'_>, item: &[u8]) -> Outcome {
     view.spend(1 + item.len() / STEP_BYTES)
 }
 
-/// Copies items out of the store, so that a command can then change the store.
+/// Copies items out of the store so that the command can then modify it.
 pub(super) fn copies<'a>(
     view: View<'_>,
     items: impl IntoIterator<Item = &'a [u8]>,
@@ -33,7 +33,7 @@ pub(super) fn copies<'a>(
     Ok(copies)
 }
 
-/// Parses an integer whose sign has a meaning of its own, such as a direction.
+/// Parses a count whose sign carries a separate meaning, such as a direction.
 pub(super) fn signed_count(text: &[u8]) -> Outcome<i64> {
     let max = i64::MAX;
     match integer(text)? {

@@ -1,4 +1,4 @@
-//! The commands that work on keys with values of any type, and on whole databases.
+//! Generic commands that operate on keys of any type or on whole databases.
 
 use super::listing::{Scan, begin_scan_reply, matches};
 use super::prelude::*;
@@ -67,7 +67,7 @@ fn type_of(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) 
     Ok(())
 }
 
-/// `OBJECT REFCOUNT key`. The reply is 1 for each existing key, because keys share no values.
+/// `OBJECT REFCOUNT key`. Always 1 for an existing key, because keys never share values.
 fn refcount(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
     match view.open()?.find(args.word()?)? {
         Some(_) => reply.integer(1),
@@ -76,7 +76,8 @@ fn refcount(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter)
     Ok(())
 }
 
-/// `OBJECT FREQ key` and `OBJECT IDLETIME key`. A read changes nothing, so no node knows of all reads.
+/// `OBJECT FREQ key` and `OBJECT IDLETIME key`. Unsupported: reads are not replicated, so no node
+/// sees all accesses to a key.
 fn last_access(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
     if view.open()?.find(args.word()?)?.is_some() {
         return Err(error("ERR accesses to keys are not tracked, because keys are never evicted"));
@@ -85,11 +86,11 @@ fn last_access(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWrit
     Ok(())
 }
 
-/// `OBJECT ENCODING key`. The reply names the most similar encoding of Redis.
+/// `OBJECT ENCODING key`. Reports the closest Redis encoding.
 fn encoding(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
-    // A text of up to this length has the encoding `embstr`, as in Redis.
+    // Strings up to this length have the `embstr` encoding, as in Redis.
     const EMBEDDED_BYTES_MAX: usize = 44;
-    /// The price for reading all members of a small set.
+    /// The cost of reading all members of a small set.
     const STEPS: usize = 512;
     let view = view.open()?;
     view.spend(STEPS)?;
@@ -126,7 +127,7 @@ fn randomkey(_: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Ou
     Ok(())
 }
 
-/// `EXISTS key [key …]`, and `TOUCH`
+/// `EXISTS key [key …]` and `TOUCH`.
 fn exists(args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let (view, mut count) = (view.open()?, 0);
     for key in args {
@@ -136,14 +137,15 @@ fn exists(args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Ou
     Ok(())
 }
 
-/// `DEL key [key …]`, and `UNLINK`
+/// `DEL key [key …]` and `UNLINK`.
 fn del(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let mut db = db.open()?;
     reply.count(count_changes(args, |key| db.delete(key))?);
     Ok(())
 }
 
-/// Reads `[ASYNC | SYNC]`. They make no difference, because another thread frees the memory.
+/// Parses `[ASYNC | SYNC]`. The mode has no effect, because memory is always freed on a background
+/// thread.
 fn flush_mode(mut args: Args<'_>) -> Outcome {
     if !args.flag("async") {
         args.flag("sync");
@@ -215,8 +217,8 @@ fn renamenx(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outc
     Ok(())
 }
 
-/// Copies a key of the selected database to the key `to` in the database `target`. Returns false if
-/// `from` is missing, or if `to` exists and must not be replaced.
+/// Copies a key from the selected database to the key `to` in the database `target`. Returns false
+/// if `from` does not exist, or if `to` exists and must not be replaced.
 fn copy_key(
     db: &mut Db<'_>,
     from: &[u8],

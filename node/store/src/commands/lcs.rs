@@ -1,5 +1,6 @@
-//! Finds the longest common subsequence of two values, for `LCS`. If there are several, it is the
-//! same one as in Redis, because the table of lengths is read in the same order.
+//! The `LCS` command, which finds the longest common subsequence of two strings. If there are
+//! several, it returns the same one as Redis, because it backtracks through the length table in the
+//! same order.
 
 use super::prelude::*;
 
@@ -7,11 +8,11 @@ pub(super) const COMMANDS: &[Spec] =
     &[read("lcs", -3, "readonly @string", lcs).keys_at(&[keys(1, 1, 1, "RO access")])];
 
 const CELLS_PER_STEP: usize = 8;
-/// Maximum number of cells in the table of lengths, as in Redis.
+/// Maximum number of cells in the length table, as in Redis.
 const CELLS_MAX: usize = 128 << 20;
-const _: () = assert!(CELLS_MAX.isqrt() <= u16::MAX as usize, "each length must fit into 16 bits");
+const _: () = assert!(CELLS_MAX.isqrt() <= u16::MAX as usize, "every length must fit in 16 bits");
 
-/// Without `with_length` and `with_ranges`, the reply is the subsequence itself.
+/// If neither `with_length` nor `with_ranges` is set, the reply is the subsequence itself.
 #[derive(Default)]
 struct Query {
     with_length: bool,
@@ -55,7 +56,7 @@ fn lcs(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> O
     Ok(())
 }
 
-/// The reply is short, because the shorter value has fewer than 12 000 bytes.
+/// Builds the reply. It is always small, because the shorter value is under 12,000 bytes.
 fn answer(one: &[u8], other: &[u8], query: &Query) -> Reply {
     let steps = steps(one, other);
     let integer = |value: usize| Reply::Integer(value as i64);
@@ -65,7 +66,8 @@ fn answer(one: &[u8], other: &[u8], query: &Query) -> Reply {
     if !query.with_ranges {
         return Reply::bulk(steps.iter().rev().map(|[i, _]| one[*i]).collect::<Vec<u8>>());
     }
-    // A part is consecutive in both values. Its last step is its start.
+    // Each part is contiguous in both values. Positions are in reverse order, so a part's last
+    // element is its start.
     let parts = steps.chunk_by(|later, earlier| *later == earlier.map(|place| place + 1));
     let matches = parts.filter(|part| part.len() as i64 >= query.length_min).map(|part| {
         let (starts, length) = (part[part.len() - 1], part.len());
@@ -80,12 +82,13 @@ fn answer(one: &[u8], other: &[u8], query: &Query) -> Reply {
     Reply::map([("matches", matches), ("len", integer(steps.len()))])
 }
 
-/// Returns where the bytes of the subsequence are in the two values, from the last byte to the first.
+/// Returns the position in both values of each byte of the subsequence, from the last byte to the
+/// first.
 fn steps(one: &[u8], other: &[u8]) -> Vec<[usize; 2]> {
-    // The cell (i, j) of the table is the length of the longest common subsequence of `one[..=i]` and
-    // `other[..=j]`. It is at most the square root of `CELLS_MAX`.
-    // To save memory, keep only the last row, and one bit for each cell: whether the cell above it is
-    // larger than the cell on its left.
+    // Cell (i, j) of the table holds the length of the longest common subsequence of `one[..=i]`
+    // and `other[..=j]`, which is at most the square root of `CELLS_MAX`. To save memory, keep only
+    // the last row, plus one bit per cell that records whether the cell above it is larger than the
+    // cell to its left.
     let mut row = vec![0u16; other.len()];
     let mut goes_up = vec![0u8; (one.len() * other.len()).div_ceil(8)];
     for (i, byte) in one.iter().enumerate() {

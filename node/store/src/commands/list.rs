@@ -1,4 +1,4 @@
-//! The commands on lists. `list/chunks.rs` describes how a list is stored.
+//! List commands. `list/chunks.rs` describes how lists are stored.
 
 pub(super) mod chunks;
 mod labels;
@@ -55,7 +55,7 @@ fn list<'a>(view: View<'a>, key: &[u8]) -> Outcome<List<'a>> {
     Ok(List::of(view.collection(key, Kind::List)?))
 }
 
-/// Reads `LEFT | RIGHT`.
+/// Parses `LEFT | RIGHT`.
 fn end(args: &mut Args<'_>) -> Outcome<End> {
     match args.keyword().as_deref() {
         Some(b"left") => Ok(End::Left),
@@ -78,7 +78,7 @@ fn index_in(list: List<'_>, index: i64) -> Option<usize> {
     usize::try_from(index).ok().filter(|index| *index < list.len())
 }
 
-/// Returns the existing indexes from `start` to `stop`, including both.
+/// Returns the indexes from `start` to `stop` inclusive, clamped to the list.
 fn indexes_in(list: List<'_>, start: i64, stop: i64) -> Range<usize> {
     let len = list.len() as i64;
     let [start, stop] = [start, stop].map(|index| if index < 0 { index + len } else { index });
@@ -117,7 +117,7 @@ fn lrange(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -
 struct Search<'a> {
     wanted: &'a [u8],
     from: End,
-    /// The number of matches to ignore at the beginning.
+    /// The number of initial matches to skip.
     skipped: usize,
     matches_max: usize,
     visited_max: usize,
@@ -184,7 +184,7 @@ fn lpos(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> 
     let view = view.open()?;
     let list = list(view, key)?;
     if has_count {
-        // The reply begins with the number of matches. A second search needs no memory for them.
+        // The reply starts with the number of matches. Search twice to avoid buffering them.
         let mut count = 0;
         search.run(view, list, |_| count += 1)?;
         reply.array(count);
@@ -199,7 +199,7 @@ fn lpos(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> 
     Ok(())
 }
 
-/// Reads `key element [element …]`, and pushes the elements. Returns the new length.
+/// Parses `key element [element …]` and pushes the elements. Returns the new length.
 fn push(mut args: Args<'_>, db: &mut Db<'_>, end: End) -> Outcome<usize> {
     db.edit(args.word()?, Kind::List, push_event(end), |editor| {
         chunks::push(editor, end, args)?;
@@ -235,7 +235,7 @@ fn rpushx(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcom
     Ok(())
 }
 
-/// Removes up to `count` items, and writes them. With a count, they form an array.
+/// Removes up to `count` items and writes them to the reply, as an array if a count was given.
 fn pop_items(
     db: &mut Db<'_>,
     key: &[u8],
@@ -259,7 +259,7 @@ fn pop_items(
     })
 }
 
-/// Reads `key [count]`.
+/// Parses `key [count]`.
 fn pop(mut args: Args<'_>, db: Access<Db<'_>>, end: End, reply: &mut ReplyWriter) -> Outcome {
     if args.len() > 2 {
         return Err(wrong_number_of_arguments(&args));
@@ -308,7 +308,7 @@ fn brpop(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome
     pop_from_first(db.open()?, keys, End::Right, None, reply)
 }
 
-/// Pops from the first of these keys that exists. The reply begins with this key.
+/// Pops from the first of these keys that exists. The reply starts with the name of that key.
 fn pop_from_first(
     mut db: Db<'_>,
     mut keys: Args<'_>,
@@ -338,19 +338,20 @@ fn move_item(
         return Ok(());
     };
     reply.bulk(&item);
-    // The push comes first, so that a list with one item keeps its deadline when it is rotated.
+    // Push before popping, so that rotating a single-item list keeps its expiration time.
     db.edit(destination, Kind::List, push_event(to), |editor| chunks::push(editor, to, [item]))?;
     db.edit(source, Kind::List, pop_event(from), |editor| chunks::trim(editor, from, 1))
 }
 
-/// `LMOVE source destination LEFT | RIGHT LEFT | RIGHT`, and `BLMOVE`, which ends with a timeout.
+/// `LMOVE source destination LEFT | RIGHT LEFT | RIGHT`, and `BLMOVE`, which takes an additional
+/// timeout.
 fn lmove(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let (keys, ends) = (args.words()?, [end(&mut args)?, end(&mut args)?]);
     args.next().map(timeout_ms).transpose()?;
     move_item(db.open()?, keys, ends, reply)
 }
 
-/// `RPOPLPUSH source destination`, and `BRPOPLPUSH`, which ends with a timeout.
+/// `RPOPLPUSH source destination`, and `BRPOPLPUSH`, which takes an additional timeout.
 fn rpoplpush(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let keys = args.words()?;
     args.next().map(timeout_ms).transpose()?;
@@ -376,7 +377,7 @@ fn ltrim(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Out
     let (key, start, stop, mut db) = (args.word()?, args.integer()?, args.integer()?, db.open()?);
     let list = list(db.view(), key)?;
     let (len, kept) = (list.len(), indexes_in(list, start, stop));
-    // Redis has this event even if the list keeps all its items.
+    // Redis emits this event even if no items are removed.
     if len > 0 && kept.len() == len {
         db.notify(Class::List, "ltrim", key);
     }

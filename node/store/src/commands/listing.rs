@@ -1,4 +1,4 @@
-//! The parts that all commands share which list keys or the elements of a collection.
+//! Helpers shared by the commands that list keys or the elements of a collection.
 
 use std::collections::BTreeSet;
 
@@ -7,10 +7,11 @@ use super::prelude::*;
 use crate::keyspace::Unexpired;
 use crate::resp::glob;
 
-/// Maximum number of keys or elements that one call of a scan looks at.
+/// Maximum number of keys or elements that a single scan call examines.
 const SCAN_COUNT_MAX: usize = 10_000;
 
-/// Whether `pattern` matches `text`. The comparisons count as steps of the command.
+/// Returns true if `pattern` matches `text`. The comparisons are charged to the command's step
+/// budget.
 pub(super) fn matches(view: View<'_>, pattern: &[u8], text: &[u8]) -> Outcome<bool> {
     const COMPARISONS_PER_STEP: usize = 8;
     let allowed = view.budget().steps_left().saturating_mul(COMPARISONS_PER_STEP);
@@ -20,12 +21,12 @@ pub(super) fn matches(view: View<'_>, pattern: &[u8], text: &[u8]) -> Outcome<bo
     Ok(is_match)
 }
 
-/// The options of `SCAN` and its relatives.
+/// The options of `SCAN` and its variants.
 pub(super) struct Scan<'a> {
     pub(super) count: usize,
     pub(super) type_name: Option<&'a [u8]>,
     pub(super) pattern: &'a [u8],
-    /// False with the option `NOVALUES`.
+    /// False if `NOVALUES` was given.
     pub(super) with_values: bool,
 }
 
@@ -35,7 +36,7 @@ impl<'a> Scan<'a> {
         text.and_then(|text| text.parse().ok()).ok_or(error("ERR invalid cursor"))
     }
 
-    /// `kind` is `None` for a scan of keys.
+    /// `kind` is `None` when scanning keys.
     pub(super) fn parse(mut args: Args<'a>, kind: Option<Kind>) -> Outcome<Scan<'a>> {
         let mut scan = Scan { count: 10, type_name: None, pattern: b"*", with_values: true };
         while let Some(option) = args.keyword() {
@@ -55,15 +56,15 @@ impl<'a> Scan<'a> {
     }
 }
 
-/// Begins the reply of a scan. Its `count` strings must follow.
+/// Writes the start of a scan reply. The caller must then write `count` strings.
 pub(super) fn begin_scan_reply(reply: &mut ReplyWriter, cursor: u64, count: usize) {
     reply.array(2);
     reply.bulk(cursor.to_string());
     reply.array(count);
 }
 
-/// Reads `key cursor [MATCH pattern] [COUNT count]`. Returns the next cursor, and the elements whose
-/// names match. As in Redis, the options are checked only if the key exists.
+/// Parses `key cursor [MATCH pattern] [COUNT count]`. Returns the next cursor and the elements
+/// whose names match. As in Redis, the options are validated only if the key exists.
 pub(super) fn scan_elements<'a>(
     mut args: Args<'_>,
     view: Access<View<'a>>,
@@ -86,7 +87,8 @@ pub(super) fn scan_elements<'a>(
     Ok((cursor, wanted))
 }
 
-/// Reads `count [OPTION]` of `HRANDFIELD` and its relatives. Returns whether the option is there.
+/// Parses `count [OPTION]` for `HRANDFIELD` and similar commands. Returns the count and whether the
+/// option is present.
 pub(super) fn random_count(mut args: Args<'_>, option: &str) -> Outcome<(i64, bool)> {
     let count = signed_count(args.word()?)?;
     let has_option = args.flag(option);
@@ -97,8 +99,8 @@ pub(super) fn random_count(mut args: Args<'_>, option: &str) -> Outcome<(i64, bo
     Ok((count, has_option))
 }
 
-/// Chooses `count` different elements, or all. With a negative count, an element can be chosen several
-/// times. Each element has the same chance.
+/// Picks `count` distinct elements uniformly at random, or all of them if there are fewer. With a
+/// negative count, the same element can be picked more than once.
 pub(super) fn choose<'a>(
     view: View<'_>,
     collection: impl Into<Unexpired<'a>>,
@@ -115,7 +117,7 @@ pub(super) fn choose<'a>(
     } else if count < 0 {
         chosen.extend((0..wanted).filter_map(|_| collection.at(view.random_below(all))));
     } else {
-        // Floyd's algorithm needs one random number for each chosen rank.
+        // Floyd's sampling algorithm needs one random number per chosen rank.
         let mut ranks = BTreeSet::new();
         for last in all - wanted..all {
             view.budget().hold_map_entry()?;

@@ -1,17 +1,17 @@
-//! The 80-bit floating-point numbers of x86 (`long double` in C), computed with integers. Redis
-//! uses them for `INCRBYFLOAT`, and our nodes must compute the same digits on any machine. Results
-//! are rounded to the nearest number, or to the one with an even mantissa if two are equally near.
+//! A software implementation of x86 80-bit floating point (`long double` in C). Redis uses this
+//! type for `INCRBYFLOAT`, and nodes must compute the same digits on every machine, so it is
+//! emulated with integers. Results are rounded to nearest, ties to even.
 
 use num_bigint::{BigInt, Sign};
 
-/// Maximum length of a number's text. Redis rejects longer texts.
+/// Maximum length of a number in string form. Redis rejects longer strings.
 const TEXT_BYTES_MAX: usize = 5 * 1024 - 1;
-/// The lowest exponent of a number, because the smallest positive number is 2^-16445.
+/// The minimum exponent: the smallest positive number is 2^-16445.
 const EXPONENT_MIN: i32 = -16445;
 /// Results of 2^16384 or more are infinite.
 const EXPONENT_TOP: i32 = 16384;
 const MANTISSA_BITS: i32 = 64;
-/// The exponent of an infinite number.
+/// The exponent that marks an infinity.
 const INFINITE: i32 = i32::MAX;
 
 /// A finite number has the value `mantissa` × 2^`exponent`.
@@ -22,7 +22,7 @@ pub(super) struct LongDouble {
 }
 
 impl LongDouble {
-    /// Returns `None` for an invalid text, and for numbers that are too large or too close to zero.
+    /// Returns `None` for invalid input and for numbers that overflow or underflow.
     pub(super) fn parse(text: &[u8]) -> Option<LongDouble> {
         if text.len() > TEXT_BYTES_MAX {
             return None;
@@ -58,7 +58,7 @@ impl LongDouble {
         rounded.filter(|number| number.mantissa != 0)
     }
 
-    /// Adds two numbers and rounds the result. Returns `None` if it is infinite or not a number.
+    /// Adds two numbers and rounds the result. Returns `None` if it is infinite or NaN.
     pub(super) fn plus(self, other: LongDouble) -> Option<LongDouble> {
         if self.exponent == INFINITE || other.exponent == INFINITE {
             return None;
@@ -86,7 +86,7 @@ fn split_sign(text: &[u8]) -> (bool, &[u8]) {
     }
 }
 
-/// Parses an exponent. Limits it to ±1 000 000, which is already far too large for a number.
+/// Parses an exponent and clamps it to ±1,000,000, which is already far out of range.
 fn exponent(text: &[u8]) -> Option<i32> {
     let (negative, digits) = split_sign(text);
     if digits.is_empty() || !digits.iter().all(u8::is_ascii_digit) {
@@ -97,9 +97,10 @@ fn exponent(text: &[u8]) -> Option<i32> {
     Some(if negative { -value } else { value })
 }
 
-/// Rounds `value` × 10^`power` to the nearest number. Returns `None` if it is far out of range.
+/// Rounds `value` × 10^`power` to the nearest representable number. Returns `None` if it is far out
+/// of range.
 fn round_decimal(value: BigInt, power: i32) -> Option<LongDouble> {
-    // Even the longest `value` cannot bring such a power into the range of numbers.
+    // Not even the longest possible `value` can bring such a power back into range.
     if power.unsigned_abs() as usize > 2 * TEXT_BYTES_MAX {
         return None;
     }
@@ -108,8 +109,8 @@ fn round_decimal(value: BigInt, power: i32) -> Option<LongDouble> {
     if power >= 0 {
         return round(value * fives, power);
     }
-    // The quotient needs more bits than a mantissa. One further bit stands for the remainder, so
-    // that an inexact quotient is never exactly between two numbers.
+    // The quotient needs more bits than a mantissa has. An extra sticky bit represents the
+    // remainder, so that an inexact quotient is never mistaken for a tie.
     let shift = (bit_count(&fives) - bit_count(&value) + MANTISSA_BITS + 2).max(0);
     let dividend = value << shift;
     let quotient = &dividend / &fives;
@@ -117,7 +118,8 @@ fn round_decimal(value: BigInt, power: i32) -> Option<LongDouble> {
     round(quotient * 2 + remainder, power - shift - 1)
 }
 
-/// Rounds `value` × 2^`exponent` to the nearest number. Returns `None` if the result is infinite.
+/// Rounds `value` × 2^`exponent` to the nearest representable number. Returns `None` if the result
+/// is infinite.
 fn round(value: BigInt, exponent: i32) -> Option<LongDouble> {
     let dropped_bits = (bit_count(&value) - MANTISSA_BITS).max(EXPONENT_MIN - exponent);
     let (mantissa, exponent) = (shift_and_round(value, dropped_bits), exponent + dropped_bits);
@@ -126,8 +128,7 @@ fn round(value: BigInt, exponent: i32) -> Option<LongDouble> {
     is_finite.then_some(LongDouble { mantissa, exponent })
 }
 
-/// Divides `value` by 2^`by`, and rounds to the nearest integer, or to the even one if two are
-/// equally near. `by` may be negative.
+/// Divides `value` by 2^`by` and rounds to the nearest integer, ties to even. `by` may be negative.
 fn shift_and_round(value: BigInt, by: i32) -> BigInt {
     let Ok(half) = u64::try_from(by - 1) else { return value << -by };
     let is_between = value.trailing_zeros() == Some(half);

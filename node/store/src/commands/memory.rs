@@ -17,7 +17,8 @@ const SUBCOMMANDS: &[Spec] = &[
     read("memory|usage", -3, "readonly", usage).keys_at(&[key(2, "RO")]),
 ];
 
-/// `MEMORY USAGE key [SAMPLES count]`. The store counts all elements, so it needs no samples.
+/// `MEMORY USAGE key [SAMPLES count]`. The store accounts for every element, so it does not need to
+/// sample.
 fn usage(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let key = args.word()?;
     while !args.is_empty() {
@@ -32,7 +33,7 @@ fn usage(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) ->
     Ok(())
 }
 
-/// `MEMORY STATS`. The total is the resident memory of the process, which includes the log.
+/// `MEMORY STATS`. The total is the process's resident set size, which includes the log.
 fn stats(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
     let stats = context.server.stats();
     let (total_bytes, peak_bytes) = (stats.resident_bytes, stats.resident_peak_bytes);

@@ -1,5 +1,5 @@
-//! A command of the next store version. It exists only in builds for tests, which check that a
-//! cluster refuses it until its store version is raised.
+//! A command from the next store version. It exists only in test builds, to check that a cluster
+//! rejects it until its store version is raised.
 
 use super::prelude::*;
 use crate::state::STORE_VERSION_NEWEST;

@@ -1,5 +1,6 @@
-//! Publish and subscribe. A message goes through the log, so all subscribers see the same order. Each
-//! node delivers it to its own clients. `state/subscribers.rs` has the numbers of subscribers.
+//! Pub/Sub commands. Messages go through the log, so all subscribers see them in the same order.
+//! Each node delivers them to its own clients. Subscriber counts are kept in
+//! `state/subscribers.rs`.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +25,8 @@ const fn subscription(name: &'static str, topic: Topic, subscribes: bool) -> Spe
         .for_subscribers()
 }
 
-/// Unauthenticated clients may subscribe only to the events of Sentinel. The node checks their names.
+/// Unauthenticated clients may subscribe only to Sentinel events. The node checks the channel
+/// names.
 pub(super) const COMMANDS: &[Spec] = &[
     subscription("psubscribe", Topic::Pattern, true).for_unauthenticated(),
     Spec { publishes: true, ..write("publish", 3, PUBLISHES, publish) },
@@ -51,22 +53,22 @@ const PUBSUB: &[Spec] = &[
     }),
 ];
 
-/// The log command with which a node changes its numbers of subscribers, and renews their lease. No
-/// client can write it into the log, because a node never proposes the `SUBSCRIBE` of a client.
+/// The log command that a node uses to update its subscriber counts and renew their lease. A client
+/// cannot forge it, because a node never proposes a client's `SUBSCRIBE`.
 pub struct SubscriberUpdate(CommandBuf);
 
 impl SubscriberUpdate {
     pub const NAME: &[u8] = b"SUBSCRIBE";
-    /// The numbers of a node count for this long after its last update, in log time.
+    /// A node's subscriber counts stay valid for this long after its last update, in log time.
     pub const LEASE_MS: u64 = 30_000;
     const RESETS: &[u8] = b"reset";
 
-    /// If `resets` is true, the numbers of the node begin at zero.
+    /// If `resets` is true, the node's counts restart from zero.
     pub fn new(resets: bool) -> SubscriberUpdate {
         SubscriberUpdate(CommandBuf::of([Self::NAME, if resets { Self::RESETS } else { b"keep" }]))
     }
 
-    /// Counts one subscriber more or less.
+    /// Increments or decrements the subscriber count for `name`.
     pub fn push(&mut self, change: SubscriptionChange, name: &[u8]) {
         self.0.push(&[change.topic as u8, change.subscribes.into()]);
         self.0.push(name);
@@ -78,8 +80,8 @@ impl SubscriberUpdate {
 }
 
 impl Store {
-    /// Applies a [`SubscriberUpdate`] of a node. Returns false, and changes nothing for this node, if
-    /// the update builds on numbers whose lease has ended.
+    /// Applies a node's [`SubscriberUpdate`]. If the update is relative to counts whose lease has
+    /// expired, returns false and changes nothing for that node.
     pub fn update_subscribers(
         &mut self,
         applying: Applying,
@@ -119,7 +121,7 @@ impl Store {
                     }
                 },
             );
-            assert!(edited.is_ok(), "the numbers of subscribers are not in a hash");
+            assert!(edited.is_ok(), "the subscriber counts are not stored in a hash");
         }
         true
     }
@@ -130,7 +132,7 @@ fn publish(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outco
     send(Topic::Channel, args, db, reply)
 }
 
-/// `SPUBLISH shardchannel message`. Patterns do not apply to it.
+/// `SPUBLISH shardchannel message`. Pattern subscriptions do not match shard channels.
 fn spublish(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     send(Topic::ShardChannel, args, db, reply)
 }
@@ -150,7 +152,7 @@ fn send(topic: Topic, mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyW
     Ok(())
 }
 
-/// Returns the names that have a subscriber.
+/// Returns the channels or patterns that have at least one subscriber.
 fn names(view: View<'_>, topic: Topic) -> Outcome<BTreeSet<&[u8]>> {
     let mut names = BTreeSet::new();
     for [name, _] in numbers(view, topic).flat_map(Collection::iter) {

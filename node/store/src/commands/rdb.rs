@@ -1,8 +1,8 @@
-//! The numbers and strings of RDB, the format in which Redis saves values. A *payload* of `DUMP` has
-//! one value in this format, the RDB version as a u16, and a checksum as a u64.
+//! Integer and string encoding in RDB, the Redis serialization format. A `DUMP` *payload* consists
+//! of one RDB-encoded value, the RDB version (u16) and a checksum (u64).
 //!
-//! A payload comes from a client. So no number in it decides about an allocation, and each item costs
-//! steps.
+//! Payloads come from clients, so no allocation is sized by a length in the payload, and every item
+//! is charged to the step budget.
 
 pub(super) mod listpack;
 mod lzf;
@@ -18,16 +18,17 @@ use crate::state::Execution;
 
 /// The RDB version of Redis 7.0.
 const VERSION: u16 = 10;
-/// The newest RDB versions that we read. A version adds forms of values, but never changes a form.
+/// The newest RDB versions that we can read. New versions add value encodings but never change
+/// existing ones.
 const VERSION_OF_REDIS_8: u16 = 14;
 const VERSION_OF_VALKEY_9: u16 = 80;
 static CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
-/// In LZF, three bytes stand for at most 264.
+/// Maximum LZF expansion ratio: three bytes expand to at most 264.
 const EXPANSION_MAX: u64 = 88;
-/// One step pays for this many bytes, because a checksum or decompression is slower than a copy.
+/// Bytes processed per step. Checksumming and decompression are slower than copying.
 pub(super) const BYTES_PER_STEP: usize = 16;
 
-// The first bytes of long numbers, and of strings with a special encoding.
+// The leading bytes of large numbers and of specially encoded strings.
 const NUMBER_32: u8 = 0x80;
 const NUMBER_64: u8 = 0x81;
 const STRING_I8: u8 = 0xc0;
@@ -47,7 +48,7 @@ pub(super) fn decimal(number: i64) -> Cow<'static, [u8]> {
     Cow::Owned(number.to_string().into_bytes())
 }
 
-/// Reads a little-endian integer with a sign, which has 1 to 8 bytes.
+/// Reads a signed little-endian integer of 1 to 8 bytes.
 pub(super) fn signed(bytes: &[u8]) -> i64 {
     let mut all = [0; 8];
     all[8 - bytes.len()..].copy_from_slice(bytes);
@@ -56,7 +57,7 @@ pub(super) fn signed(bytes: &[u8]) -> i64 {
 
 pub(super) struct Reader<'a> {
     rest: &'a [u8],
-    /// From the number 22 on, Valkey has other forms than Redis.
+    /// Valkey and Redis assign different encodings to RDB types 22 and above.
     pub(super) is_from_valkey: bool,
     execution: &'a Execution<'a>,
 }
@@ -89,7 +90,7 @@ impl<'a> Reader<'a> {
         self.take(N as u64)?.try_into().map_err(|_| bad_format())
     }
 
-    /// Reads a length, or another number without a sign.
+    /// Reads a length or another unsigned integer.
     pub(super) fn number(&mut self) -> Outcome<u64> {
         Ok(match self.bytes()? {
             [short @ ..0x40] => short.into(),
@@ -125,7 +126,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Builds a payload. It never compresses.
+/// Builds a payload, always uncompressed.
 pub(super) struct Writer<'a> {
     payload: Vec<u8>,
     view: View<'a>,

@@ -1,4 +1,4 @@
-//! Commands of Redis that make no sense in this cluster. Each error says what to do instead.
+//! Redis commands that do not apply to this cluster. Each error message suggests an alternative.
 
 use crate::resp::Reply;
 use crate::spec::{CommandContext, Spec, answer, container, help, shown};
@@ -27,8 +27,9 @@ const MODULE: &[Spec] = &[
     help("module|help", "loading stale"),
 ];
 
-/// Returns the part of Redis 8 to which a command belongs, if this store leaves that part out. These
-/// commands are not in the table, because libraries ask `COMMAND` whether a server has them.
+/// Returns the Redis 8 feature that a command belongs to, if this store does not implement that
+/// feature. These commands are not in the table, because client libraries use `COMMAND` to detect
+/// whether a server supports them.
 pub(super) fn missing_feature(name: &str) -> Option<&'static str> {
     match name.to_ascii_lowercase().split_inclusive('.').next()? {
         "json." => Some("JSON documents"),

@@ -1,10 +1,10 @@
-//! The parts that the commands on sorted sets and on geographic positions share: they parse scores,
-//! and read and write members.
+//! Helpers shared by the sorted set and geospatial commands: parsing scores, and reading and
+//! writing members.
 
 use super::prelude::*;
 use crate::keyspace::{Editor, score};
 
-/// The name and the score of a member of a sorted set. A score is never NaN.
+/// The name and score of a sorted set member. A score is never NaN.
 pub(super) type Member<'a> = (&'a [u8], f64);
 
 pub(super) const NOT_A_FLOAT: &str = "ERR value is not a valid float";
@@ -17,12 +17,12 @@ pub(super) fn score_of(set: Collection<'_>, name: &[u8]) -> Option<f64> {
     set.get(name).map(score)
 }
 
-/// Returns the steps to look up the member with this name.
+/// Returns the cost in steps of looking up the member with this name.
 pub(super) fn steps_for(name: &[u8]) -> usize {
     TREE_STEPS + name.len() / STEP_BYTES
 }
 
-/// Parses the end of an interval, or a weight of `SORT`. Redis reads an empty text as zero there.
+/// Parses a range bound or a `SORT` weight. In both cases, Redis treats an empty string as zero.
 pub(super) fn parse_decimal(text: &[u8]) -> Option<f64> {
     if text.is_empty() {
         return Some(0.0);
@@ -30,19 +30,21 @@ pub(super) fn parse_decimal(text: &[u8]) -> Option<f64> {
     str::from_utf8(text).ok()?.parse().ok().filter(|number: &f64| !number.is_nan())
 }
 
-/// Parses a float in decimal or hexadecimal notation. A number out of range becomes infinite or zero.
+/// Parses a float in decimal or hexadecimal notation. An out-of-range number becomes infinity or
+/// zero.
 pub(super) fn parse_rounded(text: &[u8]) -> Option<f64> {
     let (number, length) = resp::float::parse_start(text)?;
     (length == text.len() && !number.is_nan()).then_some(number)
 }
 
-/// Parses an argument that must be a float. A number out of range also gets the error `message`.
+/// Parses a float argument. Fails with `message` if it is invalid or out of range.
 pub(super) fn double(text: &[u8], message: &'static str) -> Outcome<f64> {
     let number = parse_rounded(text).ok_or(error(message))?;
     if number.is_finite() && number != 0.0 {
         return Ok(number);
     }
-    // A true zero or infinity has only the digit 0 before its exponent.
+    // Detect overflow and underflow: a literal zero or infinity has no nonzero digit before its
+    // exponent.
     let is_hexadecimal = text.iter().any(|byte| byte.eq_ignore_ascii_case(&b'x'));
     let (radix, marker) = if is_hexadecimal { (16, b'p') } else { (10, b'e') };
     let mut mantissa = text.iter().take_while(|byte| !byte.eq_ignore_ascii_case(&marker));
@@ -65,13 +67,13 @@ pub(super) struct AddOptions {
     pub(super) only_existing: bool,
     pub(super) only_greater: bool,
     pub(super) only_less: bool,
-    /// Whether the reply also counts the members whose score has changed.
+    /// Whether the reply also counts members whose score changed (`CH`).
     pub(super) counts_changed: bool,
     pub(super) increments: bool,
 }
 
 impl AddOptions {
-    /// Skips the next argument if it is `NX`, `XX` or `CH`. Returns whether it was.
+    /// Consumes the next argument if it is `NX`, `XX` or `CH`. Returns true if it did.
     pub(super) fn take_common(&mut self, args: &mut Args<'_>) -> bool {
         if args.flag("nx") {
             self.only_new = true;
@@ -85,7 +87,7 @@ impl AddOptions {
         true
     }
 
-    /// Returns the score that a member gets, or `None` if the options forbid the change.
+    /// Returns the member's new score, or `None` if the options prevent the update.
     fn new_score(self, old: Option<f64>, given: f64) -> Outcome<Option<f64>> {
         let Some(old) = old else { return Ok((!self.only_existing).then_some(given)) };
         if self.only_new {
@@ -100,7 +102,7 @@ impl AddOptions {
     }
 }
 
-/// Adds or changes members, and writes the reply of `ZADD`.
+/// Adds or updates members and writes the `ZADD` reply.
 pub(super) fn add_members<'a>(
     mut db: Db<'_>,
     key: &[u8],
@@ -131,7 +133,7 @@ pub(super) fn add_members<'a>(
     })
 }
 
-/// Returns a new sorted set for [`Db::replace`], and replies with the number of its members.
+/// Builds a new sorted set for [`Db::replace`] and replies with its cardinality.
 pub(super) fn new_set<'a, 'm>(
     db: &Db<'a>,
     members: impl IntoIterator<Item = Member<'m>>,

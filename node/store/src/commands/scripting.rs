@@ -1,7 +1,7 @@
-//! Lua scripts and functions. The crate `lua` runs them.
+//! Lua scripts and functions, which are executed by the `lua` crate.
 //!
-//! The log contains the command, and every node runs the script. A script that exceeds a limit is
-//! undone. After an ordinary error its earlier writes stay, as in Redis.
+//! The log contains the command itself, and every node runs the script. A script that exceeds a
+//! limit is rolled back. After an ordinary error, its earlier writes are kept, as in Redis.
 
 mod calls;
 mod compiled;
@@ -78,7 +78,7 @@ const FUNCTION: &[Spec] = &[
         .tips("nondeterministic_output request_policy:all_shards response_policy:special"),
 ];
 
-/// The budget ends a script, so no script runs long enough to be killed.
+/// The step budget bounds every script, so none runs long enough to be killed.
 const fn kill(name: &'static str) -> Spec {
     answer(name, 2, "noscript allow_busy @scripting", |_, _| {
         Err(Reply::error("NOTBUSY No scripts in execution right now."))
@@ -96,7 +96,7 @@ impl Store {
     }
 }
 
-/// Parses `script numkeys [key …] [argument …]`. The script is a text or its SHA-1.
+/// Parses `script numkeys [key …] [argument …]`. The script is either the source or its SHA-1.
 fn parse(mut args: Args<'_>) -> Outcome<(&[u8], Arguments<'_>)> {
     let script = args.word()?;
     Ok((script, Arguments::new(args.integer()?, args)?))
@@ -131,7 +131,8 @@ fn evalsha(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outco
     run(Callee::script(&script), arguments, (Target::Writable(db.store), db.execution), reply)
 }
 
-/// `EVAL_RO script numkeys [key …] [argument …]`. It is a read, so it does not store the text.
+/// `EVAL_RO script numkeys [key …] [argument …]`. It is a read, so it does not add the script to
+/// the script cache.
 fn eval_ro(args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let (text, arguments) = parse(args)?;
     let View { store, execution } = view.open()?;

@@ -1,6 +1,8 @@
-//! The `SENTINEL` command, which gives clients the address of the master. The master is the leader.
-//! During an election, the master is this node, because every node serves all commands. A node that is
-//! cut off names no master, so that the client asks the next node.
+//! The `SENTINEL` command, which clients use to discover the master's address.
+//!
+//! The leader is reported as the master. During an election, a node reports itself, because every
+//! node serves all commands. A partitioned node reports no master, so that the client tries the
+//! next node.
 
 use super::cluster::node_name;
 use crate::resp::Reply;
@@ -22,7 +24,7 @@ const SUBCOMMANDS: &[Spec] = &[
     help("sentinel|help", "loading stale only_sentinel").for_unauthenticated(),
 ];
 
-/// Most clients ask for the master by this name. They can also use the name of the cluster.
+/// The master name that most clients ask for. The cluster name is also accepted.
 const USUAL_NAME: &str = "mymaster";
 const NO_SUCH_MASTER: &str = "ERR No such master with that name";
 
@@ -41,10 +43,10 @@ fn serving(cluster: &ClusterView) -> Option<&MemberView> {
     candidates.filter_map(|id| cluster.member(id)).find(|member| member.reachable)
 }
 
-/// Returns the texts of `+switch-master` for a change of the leader: one for each name of the master.
+/// Returns the `+switch-master` messages for a leader change, one for each master name.
 pub fn switch_master_texts(cluster: &ClusterView, former_id: u32, new_id: u32) -> Vec<String> {
     let Some(new) = cluster.member(new_id) else { return Vec::new() };
-    // The former leader may have been removed. Clients use only the new address.
+    // The previous leader may have been removed. Clients use only the new address.
     let former = cluster.member(former_id).unwrap_or(new);
     let addresses = format!("{} {} {} {}", former.host, former.port, new.host, new.port);
     names(cluster).into_iter().map(|name| format!("{name} {addresses}")).collect()

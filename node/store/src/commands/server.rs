@@ -1,4 +1,4 @@
-//! Commands about the server, such as `TIME`, `WAIT` and `CONFIG`.
+//! Server commands such as `TIME`, `WAIT` and `CONFIG`.
 
 use super::PATTERN_STEPS;
 use super::connection::REDIS_VERSION;
@@ -27,12 +27,12 @@ pub(super) const COMMANDS: &[Spec] = &[
         .tips("request_policy:all_shards response_policy:agg_min"),
 ];
 
-/// The only parameter that is a part of the replicated state.
+/// The only parameter that is part of the replicated state.
 const EVENTS: &str = "notify-keyspace-events";
 const GET_EVENTS: Spec = read("config|get", 3, "admin noscript loading stale", config_get_events);
 const SET_EVENTS: Spec = write("config|set", 4, "admin noscript loading stale", config_set_events);
 
-/// The parameters with which Redis evicts keys.
+/// The Redis parameters that control key eviction.
 const EVICTION: [&str; 7] = [
     "lazyfree-lazy-eviction",
     "lfu-decay-time",
@@ -68,7 +68,7 @@ fn time(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Repl
     Ok(Reply::Array(Reply::bulks([now.as_secs().to_string(), now.subsec_micros().to_string()])))
 }
 
-/// `LASTSAVE` is the current time, because every acknowledged write is saved.
+/// `LASTSAVE` returns the current time, because every acknowledged write is already durable.
 fn lastsave(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
     Ok(Reply::Integer(context.server.wall_clock().as_secs() as i64))
 }
@@ -78,8 +78,7 @@ fn role(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Repl
     Ok(Reply::Array(vec![Reply::bulk("master"), offset, Reply::Array(Vec::new())]))
 }
 
-/// `WAIT` never has to wait, because clients get the reply to a write only after a quorum has
-/// stored it.
+/// `WAIT` never blocks, because a write is acknowledged only after a quorum has stored it.
 fn wait(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     integer(argv[1])?;
     match parse_i64(argv[2]) {
@@ -89,8 +88,8 @@ fn wait(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply
     }
 }
 
-/// `WAITAOF numlocal numreplicas timeout`. The disks of a quorum count as one local disk
-/// and those of the replicas.
+/// `WAITAOF numlocal numreplicas timeout`. A write is on the disks of a quorum, which is reported
+/// as one local copy plus the replicas.
 fn waitaof(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     if !matches!(integer(argv[1])?, 0 | 1) {
         return Err(Reply::error("ERR value is out of range, value must between 0 and 1"));
@@ -148,9 +147,9 @@ fn config_get(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply,
     Ok(Reply::map(found))
 }
 
-/// `CONFIG SET parameter value [parameter value …]` changes only the parameters of `SLOWLOG`, at this
-/// node and until its restart. It accepts the current value of any other parameter, because some tools
-/// always set parameters.
+/// `CONFIG SET parameter value [parameter value …]` changes only the `SLOWLOG` parameters, on this
+/// node and until it restarts. Any other parameter can be set to its current value, because some
+/// tools set parameters unconditionally.
 fn config_set(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     let (pairs, []) = argv[2..].as_chunks::<2>() else { return Err(syntax_error()) };
     let parameters = parameters(context);
@@ -191,7 +190,8 @@ fn set_failed(name: &str, why: &str) -> Reply {
     Reply::error(format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}"))
 }
 
-/// `CONFIG GET notify-keyspace-events`. It is a read, so that it sees each earlier `CONFIG SET`.
+/// `CONFIG GET notify-keyspace-events`. It is a read, so that it observes every earlier
+/// `CONFIG SET`.
 fn config_get_events(_: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let flags = view.open()?.store.event_flags();
     reply.map(1);
@@ -200,7 +200,7 @@ fn config_get_events(_: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWrite
     Ok(())
 }
 
-/// `CONFIG SET notify-keyspace-events flags`. It is a write, so it holds for the whole cluster.
+/// `CONFIG SET notify-keyspace-events flags`. It is a write, so it applies to the whole cluster.
 fn config_set_events(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     const INVALID: &str = "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.";
     let [_, letters] = args.words()?;
@@ -210,7 +210,7 @@ fn config_set_events(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWr
     Ok(())
 }
 
-/// `CONFIG RESETSTAT`. The metrics for Prometheus stay.
+/// `CONFIG RESETSTAT`. Does not reset the Prometheus metrics.
 fn config_resetstat(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
     context.activity.totals = Totals::default();
     Ok(Reply::OK)

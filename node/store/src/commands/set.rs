@@ -1,4 +1,5 @@
-//! The commands on sets. A set is a [`Collection`] whose names are its members. The values are empty.
+//! Set commands. A set is a [`Collection`] whose element names are its members. The values are
+//! empty.
 
 use std::collections::BTreeSet;
 
@@ -40,14 +41,15 @@ pub(super) const COMMANDS: &[Spec] = &[
 ];
 
 type Members<'a> = Vec<&'a [u8]>;
-/// Computes a set from those with these keys.
+/// Computes a set from the sets at the given keys.
 type Operation = for<'a> fn(View<'a>, Args<'_>) -> Outcome<Members<'a>>;
 
 fn members(set: Collection<'_>) -> impl ExactSizeIterator<Item = &[u8]> {
     set.iter().map(|[member, _]| member)
 }
 
-/// Whether Redis would use the encoding `intset` for these members, and list them in ascending order.
+/// Returns true if Redis would use the `intset` encoding for these members, and therefore list them
+/// in ascending order.
 fn are_few_integers<'a>(mut members: impl ExactSizeIterator<Item = &'a [u8]>) -> bool {
     const INTEGERS_MAX: usize = 512;
     members.len() <= INTEGERS_MAX && members.all(|member| parse_i64(member).is_some())
@@ -58,7 +60,8 @@ pub(super) fn has_few_integers(set: Collection<'_>) -> bool {
     are_few_integers(members(set))
 }
 
-/// Writes the members without a header. Sorts a few integers, because programs rely on this order.
+/// Writes the members without a header. Small integer sets are sorted, because applications rely on
+/// that order.
 fn write_members(mut members: Members<'_>, reply: &mut ReplyWriter) {
     if are_few_integers(members.iter().copied()) {
         members.sort_by_cached_key(|member| parse_i64(member));
@@ -85,7 +88,7 @@ fn contains(view: View<'_>, set: Collection<'_>, member: &[u8]) -> Outcome<bool>
 /// `SADD key member [member …]`
 fn sadd(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     db.open()?.edit(args.word()?, Kind::Set, "sadd", |set| {
-        // `WATCH` must see no change if the member exists.
+        // Adding an existing member must not trigger `WATCH`.
         let add = |member| match set.view().get(member) {
             Some(_) => Ok(false),
             None => set.set(member, b""),
@@ -219,7 +222,7 @@ fn sets<'a>(view: View<'a>, keys: Args<'_>) -> Outcome<Vec<Collection<'a>>> {
     keys.map(|key| view.collection(key, Kind::Set)).collect()
 }
 
-/// Returns up to `count_max` members that all sets have.
+/// Returns up to `count_max` members of the intersection.
 fn common_members<'a>(view: View<'a>, keys: Args<'_>, count_max: usize) -> Outcome<Members<'a>> {
     let (mut sets, mut common) = (sets(view, keys)?, Vec::new());
     sets.sort_by_key(|set| set.len());
@@ -264,7 +267,8 @@ fn difference<'a>(view: View<'a>, keys: Args<'_>) -> Outcome<Members<'a>> {
         left.insert(member);
     }
     for other in others {
-        // Visiting the smaller side is fast both for many small sets and for a huge one.
+        // Iterate over the smaller side, which is fast both for many small sets and for one huge
+        // set.
         if other.len() < left.len() {
             for member in members(*other) {
                 pay_lookup(view, member)?;
@@ -313,7 +317,8 @@ fn sintercard(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWrite
     Ok(())
 }
 
-/// Reads `destination key [key …]`, and replaces the destination. Returns its number of members.
+/// Parses `destination key [key …]` and replaces the destination with the result. Returns its
+/// cardinality.
 fn store(
     mut args: Args<'_>,
     db: Access<Db<'_>>,

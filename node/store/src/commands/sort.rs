@@ -1,5 +1,5 @@
-//! `SORT` and `SORT_RO`. Texts are compared by their bytes, and not by a locale. The sort is stable, and
-//! a collection has the same order on all nodes, so all nodes get the same result.
+//! `SORT` and `SORT_RO`. Strings are compared bytewise, not by locale. The sort is stable and
+//! collections have the same order on all nodes, so all nodes get the same result.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -48,14 +48,14 @@ fn destination_position(command: Command<'_>) -> Option<usize> {
     position
 }
 
-/// The argument of `BY` or `GET`. It leads from an item to a string.
+/// The argument of `BY` or `GET`, which maps an item to a string.
 #[derive(Clone, Copy)]
 enum Pattern<'a> {
     /// `#`
     Item,
-    /// A pattern without `*` finds nothing.
+    /// A pattern without `*` never finds a value.
     Constant,
-    /// `prefix*suffix` names a string, and `prefix*suffix->field` names a field of a hash.
+    /// `prefix*suffix` refers to a string key, and `prefix*suffix->field` to a hash field.
     Key { prefix: &'a [u8], suffix: &'a [u8], field: Option<&'a [u8]> },
 }
 
@@ -73,7 +73,7 @@ impl<'a> Pattern<'a> {
         }
     }
 
-    /// A key of another type counts as missing.
+    /// A key of the wrong type is treated as missing.
     fn find<'v>(self, view: View<'v>, item: &'v [u8]) -> Outcome<Option<&'v [u8]>> {
         match self {
             Pattern::Item => Ok(Some(item)),
@@ -108,7 +108,7 @@ struct Sort<'a> {
     reading_option: Option<&'static str>,
 }
 
-/// An item with the values by which it is sorted: first the number, then the text.
+/// An item with its sort keys: `number` is compared first, then `text`.
 struct Weighted<'a> {
     item: &'a [u8],
     number: f64,
@@ -200,7 +200,7 @@ impl<'a> Sort<'a> {
         } else if self.destination.is_none() && has_few_integers(source) {
             items.sort_by_cached_key(|item| parse_i64(item));
         } else {
-            // A set has no order to keep. Redis sorts it like this for `STORE` and for scripts.
+            // A set has no order to preserve. Redis sorts it this way for `STORE` and in scripts.
             items = self.sorted(view, items, Pattern::Item, true)?;
         }
         items.truncate(window.end);
@@ -216,7 +216,7 @@ impl<'a> Sort<'a> {
         is_alpha: bool,
     ) -> Outcome<Vec<&'v [u8]>> {
         let comparisons_each = items.len().max(1).ilog2() as usize;
-        // The sort needs half as much again.
+        // Sorting needs 50% extra scratch space.
         view.budget().hold_items::<Weighted<'_>>(items.len() * 3 / 2)?;
         let mut all = Vec::with_capacity(items.len());
         for item in items {
@@ -237,7 +237,8 @@ impl<'a> Sort<'a> {
         Ok(all.into_iter().map(|weighted| weighted.item).collect())
     }
 
-    /// Returns the sorted items, or for each of them the strings that the `GET` patterns find.
+    /// Returns the sorted items or, if there are `GET` patterns, the strings that they look up for
+    /// each item.
     fn result<'v>(&self, view: View<'v>) -> Outcome<Vec<Option<&'v [u8]>>> {
         let items = self.items(view)?;
         if self.gets.is_empty() {

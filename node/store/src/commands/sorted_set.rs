@@ -1,5 +1,5 @@
-//! The commands on sorted sets. A sorted set is a [`Collection`] whose elements are its members. The
-//! value of an element is its score. This file has the commands on single members.
+//! Sorted set commands. A sorted set is a [`Collection`] whose elements are its members, with their
+//! scores as values. This file contains the commands that operate on individual members.
 
 mod combine;
 mod interval;

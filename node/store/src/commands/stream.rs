@@ -1,4 +1,4 @@
-//! The commands on streams. `layout.rs` explains how one collection holds a whole stream.
+//! Stream commands. `layout.rs` explains how a whole stream is stored in one collection.
 
 mod block;
 mod claim;
@@ -89,7 +89,7 @@ const fn keys_after_streams(from: usize) -> Keys {
     )
 }
 
-/// Returns the position of the first key. A group or a consumer may have the name `streams`.
+/// Returns the position of the first key. A group or consumer may itself be named `streams`.
 fn streams_position(command: Command<'_>) -> Option<usize> {
     let mut args = command.words_after(1);
     loop {

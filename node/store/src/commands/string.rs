@@ -1,4 +1,4 @@
-//! The commands on strings. `counter.rs` has those that treat a string as a number.
+//! String commands. Those that treat a string as a number are in `counter.rs`.
 
 use super::expiry::{TimeForm, invalid_time};
 use super::prelude::*;
@@ -56,7 +56,7 @@ fn get(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> O
     Ok(())
 }
 
-/// `MGET key [key …]`. A key of another type counts as missing.
+/// `MGET key [key …]`. A key of the wrong type is treated as missing.
 fn mget(args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let view = view.open()?;
     reply.array(args.len());
@@ -80,8 +80,8 @@ fn getrange(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter)
     Ok(())
 }
 
-/// Returns the bytes of `value` from `start` up to and including `end`. Negative positions count
-/// from the end of `value`.
+/// Returns the bytes of `value` from `start` to `end` inclusive. Negative positions count from the
+/// end of `value`.
 fn range(value: &[u8], start: i64, end: i64) -> &[u8] {
     let length = value.len() as i64;
     if length == 0 || (start < 0 && end < 0 && start > end) {
@@ -92,7 +92,7 @@ fn range(value: &[u8], start: i64, end: i64) -> &[u8] {
     if start > end { b"" } else { &value[start as usize..=end as usize] }
 }
 
-// ---- SET and its relatives --------------------------------------------------------------------
+// ---- SET and its variants ---------------------------------------------------------------------
 
 #[derive(Clone, Copy, Default, PartialEq)]
 enum Condition<'a> {
@@ -102,12 +102,13 @@ enum Condition<'a> {
     IfPresent,
     /// The key exists and has this value.
     IfEqual(&'a [u8]),
-    /// The key does not exist, or has another value.
+    /// The key does not exist or has a different value.
     IfDifferent(&'a [u8]),
 }
 
 impl Condition<'_> {
-    /// `record` is `None` if the key does not exist. Only a comparison needs a string.
+    /// `record` is `None` if the key does not exist. Only the value comparisons require the key to
+    /// hold a string.
     fn holds(self, record: Option<&Record>) -> Result<bool, WrongType> {
         let value = || record.map(|record| Ok(record.string()?.value)).transpose();
         Ok(match self {
@@ -128,7 +129,7 @@ struct Options<'a> {
     get: bool,
     keep_ttl: bool,
     persist: bool,
-    /// An option such as `EX 10`, whose number is not checked yet.
+    /// An expiration option such as `EX 10`. Its number has not been validated yet.
     time: Option<(TimeForm, &'a [u8])>,
 }
 
@@ -157,13 +158,15 @@ impl<'a> Options<'a> {
         if has_conflict { Err(syntax_error()) } else { Ok(parsed) }
     }
 
-    /// As in Redis, a client may repeat an option for the time, but not combine two of them.
+    /// As in Redis, a client may repeat an expiration option but may not combine two different
+    /// ones.
     fn set_time(&mut self, form: TimeForm, text: &'a [u8]) -> Outcome {
         let earlier = self.time.replace((form, text));
         if earlier.is_none_or(|earlier| earlier.0 == form) { Ok(()) } else { Err(syntax_error()) }
     }
 
-    /// Returns the deadline if an option sets one. `command` is the name for the error text.
+    /// Returns the expiration time if an option sets one. `command` is the name to use in the error
+    /// message.
     fn deadline(&self, command: &[u8], now_ms: u64) -> Outcome<Option<ExpiresAt>> {
         let Some((form, text)) = self.time else { return Ok(None) };
         let time = integer(text)?;
@@ -194,7 +197,7 @@ fn getset(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Ou
     set_with(db, [args.command_name(), args.word()?, args.word()?], options, reply)
 }
 
-/// `SETEX key seconds value`, and `PSETEX`
+/// `SETEX key seconds value` and `PSETEX`.
 fn setex(
     mut args: Args<'_>,
     db: Access<Db<'_>>,
@@ -213,7 +216,7 @@ fn set_with(
     reply: &mut ReplyWriter,
 ) -> Outcome {
     let Options { condition, get, keep_ttl, .. } = options;
-    // An invalid time must not get into the log.
+    // Validate before opening the store, so that an invalid time never reaches the log.
     options.deadline(command, 0)?;
     let mut db = db.open()?;
     let deadline = options.deadline(command, db.view().now_ms())?;
@@ -254,7 +257,7 @@ fn getex(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Out
         return Ok(());
     };
     reply.bulk(old.value);
-    // As in Redis, the client gets an error about the time only if the key exists.
+    // As in Redis, an invalid time is an error only if the key exists.
     let deadline = options.deadline(command, db.view().now_ms())?;
     if let Some(expires) = deadline.or(options.persist.then_some(ExpiresAt::NEVER)) {
         db.set_expires(key, expires)?;
@@ -269,7 +272,7 @@ fn mset(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome 
     Ok(())
 }
 
-/// `MSETNX key value [key value …]`, and `SETNX`
+/// `MSETNX key value [key value …]` and `SETNX`.
 fn msetnx(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let (pairs, mut db) = (pairs(args)?, db.open()?);
     let are_new = !pairs.clone().any(|[key, _]| db.exists(key));
@@ -292,7 +295,7 @@ fn msetex(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Ou
     if compares || options.get || options.persist {
         return Err(syntax_error());
     }
-    // An invalid time must not get into the log.
+    // Validate before opening the store, so that an invalid time never reaches the log.
     options.deadline(command, 0)?;
     let mut db = db.open()?;
     let deadline = options.deadline(command, db.view().now_ms())?;
@@ -305,7 +308,7 @@ fn msetex(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Ou
     for [key, value] in pairs {
         let kept = if options.keep_ttl { db.find(key).map(Record::expires) } else { None };
         db.put(natural(key, value, deadline.or(kept).unwrap_or(ExpiresAt::NEVER)))?;
-        // As in Redis, these events have another order than those of `SET`.
+        // As in Redis, these events are emitted in a different order than for `SET`.
         if deadline.is_some() {
             db.notify(Class::Generic, "expire", key);
         }
@@ -326,7 +329,7 @@ fn set_all<'a>(pairs: impl Iterator<Item = Element<'a>>, db: &mut Db<'_>) -> Out
     Ok(())
 }
 
-// ---- parts of a value -------------------------------------------------------------------------
+// ---- partial updates --------------------------------------------------------------------------
 
 /// `APPEND key value`
 fn append(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
@@ -365,7 +368,7 @@ fn setrange(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> 
     Ok(())
 }
 
-// ---- deletions that look at the value ---------------------------------------------------------
+// ---- deletions that inspect the value ---------------------------------------------------------
 
 /// `GETDEL key`
 fn getdel(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {

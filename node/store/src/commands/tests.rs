@@ -9,7 +9,8 @@ fn with_subcommands() -> impl Iterator<Item = &'static Spec> {
 fn names_are_unique_and_found() {
     assert!(COMMANDS.is_sorted_by(|one, other| one.name < other.name));
     for spec in COMMANDS.iter() {
-        let found = lookup(spec.name.to_uppercase().as_bytes()).expect("a command is found");
+        let found = lookup(spec.name.to_uppercase().as_bytes())
+            .expect("every command in the table can be looked up");
         assert_eq!(found.name, spec.name);
         let prefix = format!("{}|", spec.name);
         assert!(spec.subcommands.iter().all(|sub| sub.name.starts_with(&prefix)));
@@ -27,8 +28,8 @@ fn flags_denyoom_and_noscript_take_effect() {
     }
 }
 
-/// Validates each command with the smallest number of arguments that it allows. No function may
-/// panic, or reply without a store.
+/// Validates each command with the minimum number of arguments that it accepts. No handler may
+/// panic or reply without a store.
 #[test]
 fn the_shortest_call_is_validated() {
     for spec in with_subcommands() {
@@ -43,7 +44,7 @@ fn the_shortest_call_is_validated() {
     }
 }
 
-/// Every host that reaches the port can run these commands. Think twice before you add another.
+/// Any host that can reach the port can run these commands. Think twice before you add another.
 #[test]
 fn unauthenticated_clients_may_run_only_a_few_commands() {
     let open = with_subcommands().filter(|spec| spec.serves_unauthenticated).map(|spec| spec.name);

@@ -1,9 +1,9 @@
-//! The timeouts of blocking commands.
+//! Timeout parsing for blocking commands.
 
 use super::prelude::*;
 use super::scores::double;
 
-/// Parses a timeout in seconds. Returns milliseconds.
+/// Parses a timeout in seconds and returns it in milliseconds.
 pub(super) fn timeout_ms(seconds: &[u8]) -> Outcome<u64> {
     let ms = (double(seconds, "ERR timeout is not a float or out of range")? * 1_000.0).ceil();
     match ms {
@@ -13,7 +13,7 @@ pub(super) fn timeout_ms(seconds: &[u8]) -> Outcome<u64> {
     }
 }
 
-/// Reads `key [key …] timeout`, and returns the keys.
+/// Parses `key [key …] timeout` and returns the keys.
 pub(super) fn keys_before_timeout(mut args: Args<'_>) -> Outcome<Args<'_>> {
     let keys = args.take_command(args.len().saturating_sub(1)).ok_or_else(syntax_error)?;
     timeout_ms(args.word()?)?;

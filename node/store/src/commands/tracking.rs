@@ -1,5 +1,5 @@
-//! The subcommands of `CLIENT` for client-side caching. They only change the [`Tracking`] of their
-//! connection. The node remembers the keys and sends the invalidations (`data/tracking.rs`).
+//! The `CLIENT` subcommands for client-side caching. They only change the connection's [`Tracking`]
+//! state. The node tracks the keys and sends the invalidation messages (see `data/tracking.rs`).
 
 use std::sync::Arc;
 
@@ -7,7 +7,8 @@ use crate::resp::Reply;
 use crate::resp::number::integer;
 use crate::spec::{CommandContext, Tracking, TrackingMode, keyword, shown, syntax_error};
 
-/// Limits for the prefixes of one connection. A new prefix is compared with all others.
+/// Per-connection limits on prefixes, needed because each new prefix is compared with all the
+/// others.
 const PREFIXES_MAX: usize = 256;
 const PREFIX_BYTES_MAX: usize = 256;
 
@@ -58,7 +59,8 @@ fn read_options<'a>(
     Ok(options)
 }
 
-/// The target must have the same user. Otherwise each user could flood any connection.
+/// The target connection must belong to the same user. Otherwise any user could flood any
+/// connection.
 fn redirect_target(context: &CommandContext<'_>, id: &[u8]) -> Result<u64, Reply> {
     let id = integer(id)? as u64;
     let connections = context.server.connections();
@@ -74,7 +76,7 @@ fn redirect_target(context: &CommandContext<'_>, id: &[u8]) -> Result<u64, Reply
     }
 }
 
-/// The new options replace the former ones, but the prefixes are added.
+/// The new options replace the previous ones, except for prefixes, which accumulate.
 fn turn_on(former: Option<&Tracking>, options: &Options<'_>) -> Result<Tracking, Reply> {
     let mode = choose_mode(former.map(|former| former.mode), options)?;
     let mut prefixes = former.map_or(Vec::new(), |former| former.prefixes.to_vec());
@@ -178,7 +180,7 @@ pub(super) fn getredir(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Res
     Ok(Reply::Integer(shown_redirect(context.connection.tracking.as_ref())))
 }
 
-/// Returns the id of the target, 0 without `REDIRECT`, and -1 without tracking.
+/// Returns the target's client ID, 0 without `REDIRECT`, or -1 if tracking is off.
 pub(super) fn shown_redirect(tracking: Option<&Tracking>) -> i64 {
     tracking.map_or(-1, |tracking| tracking.redirect.unwrap_or(0) as i64)
 }

@@ -1,12 +1,14 @@
-//! The table entries of `MULTI` and its relatives, which `data/transactions.rs` handles. This file
-//! also decodes and executes a transaction, which is one command in the log.
+//! Transactions. This module defines the table entries for `MULTI` and the related commands, which
+//! `data/transactions.rs` handles. It also decodes and executes a transaction, which is a single
+//! command in the log.
 //!
-//! `data/clients/queue.rs` encodes the queued commands, and [`Transaction::head`] encodes
-//! what is before them. The command consists of `MULTI`, the number of watched keys, the watched
-//! keys, and the queued commands. Each watched key has its database before it, and behind it the last log
-//! slot that was applied when the client watched the key. Each queued command begins with the number of its
-//! arguments. The node never proposes the `MULTI` of a client, so a client cannot write such a
-//! command into the log.
+//! That command consists of `MULTI`, the number of watched keys, the watched keys and the queued
+//! commands. Each watched key is encoded as its database, the key, and the last log slot that had
+//! been applied when the client watched it. Each queued command is prefixed with its argument
+//! count. `data/clients/queue.rs` encodes the queued commands, and [`Transaction::head`] encodes
+//! everything before them.
+//!
+//! A client cannot forge such a command, because the node never proposes a client's `MULTI`.
 
 use rules::rule;
 
@@ -42,10 +44,10 @@ pub struct Watch<K> {
     pub slot: u64,
 }
 
-/// The reply to a queued command that needs no store, such as `PING`. It is not in the log.
+/// The reply to a queued local command, such as `PING`. Such commands are not written to the log.
 #[derive(Clone, Debug)]
 pub struct Answered {
-    /// The number of commands in the log that were queued before this one.
+    /// The number of logged commands that were queued before this one.
     pub position: usize,
     pub reply: Reply,
 }
@@ -59,7 +61,7 @@ pub struct Transaction<'a> {
 impl<'a> Transaction<'a> {
     pub const NAME: &'static [u8] = b"MULTI";
 
-    /// The reply to `EXEC` if none of the commands was executed.
+    /// The reply to `EXEC` if none of the commands were executed.
     pub fn discarded(because: &str) -> Reply {
         Reply::error(format!("EXECABORT Transaction discarded because of: {because}"))
     }
@@ -72,7 +74,7 @@ impl<'a> Transaction<'a> {
         log.note(EXEC.label(), (db, Command::decode(b"\x04\0\0\0exec")));
     }
 
-    /// Encodes the log command up to its queued commands.
+    /// Encodes the part of the log command that precedes the queued commands.
     pub fn head(watches: &[Watch<impl AsRef<[u8]>>]) -> CommandBuf {
         let mut head = CommandBuf::of([Transaction::NAME, watches.len().to_string().as_bytes()]);
         for Watch { db, key, slot } in watches {
@@ -113,11 +115,12 @@ impl<'a> Transaction<'a> {
     }
 }
 
-/// Executes all commands of a transaction in order, or none if a watched key was changed. Continues
-/// after the error of a command, as in Redis. After a limit, the caller undoes all commands.
+/// Executes all commands of a transaction in order, or none if a watched key was modified. As in
+/// Redis, execution continues after a command fails. If a limit is exceeded, the caller rolls back
+/// all commands.
 ///
-/// All nodes execute the reads too, because a read can reach a limit. Otherwise `LRANGE` and `DEL` could
-/// delete a list that their client never gets.
+/// Every node also executes the reads, because a read can exceed a limit. Otherwise `LRANGE`
+/// followed by `DEL` could delete a list that the client never receives.
 pub(super) fn execute(
     store: &mut Store,
     execution: &Execution,
@@ -125,7 +128,7 @@ pub(super) fn execute(
     answered: &[Answered],
     reply: &mut ReplyWriter,
 ) -> Outcome {
-    // Each queued command has at least two words.
+    // Each queued command takes at least two arguments: its count and its name.
     execution.budget().hold_items::<Command<'_>>(command.len() / 2)?;
     let Some(Transaction { watches, commands }) = Transaction::read(command) else {
         reply.error("ERR the log contains a transaction that cannot be read");
@@ -148,13 +151,13 @@ pub(super) fn execute(
     reply.array(commands.len() + answered.len());
     let mut answered = answered.iter().peekable();
     let mut compaction = store.keyspace.begin_compaction();
-    // Only the client's node has `answered`, so these replies must not count.
+    // Only the client's node has `answered`, so those replies must not count toward the size limit.
     let mut reply_bytes = 0;
     for (position, command) in commands.iter().enumerate() {
         while let Some(earlier) = answered.next_if(|it| it.position <= position) {
             earlier.reply.write(reply);
         }
-        // Many short commands certainly end, so they need no dry run.
+        // A sequence of short commands always terminates, so it needs no dry run.
         if rule!(TransactionGetsStepsAgain, store.version() >= 3) {
             execution.budget().refill(ORDINARY_STEPS);
         }
@@ -182,7 +185,8 @@ pub(super) fn execute(
     Ok(())
 }
 
-/// The rules may have changed since the commands were queued. This must not tear a transaction apart.
+/// Checks all permissions up front. The ACL rules may have changed since the commands were queued,
+/// and that must not leave a transaction partially executed.
 fn permit_all(view: View<'_>, commands: &[Command<'_>]) -> Outcome {
     if view.rights().are_all() {
         return Ok(());
@@ -216,7 +220,7 @@ mod tests {
     use crate::state::Applying;
 
     impl Transaction<'_> {
-        /// Encodes a whole log command.
+        /// Encodes a complete log command.
         pub fn write(watches: &[Watch<Vec<u8>>], commands: &[Vec<Vec<u8>>]) -> Vec<Vec<u8>> {
             let head = Transaction::head(watches);
             let mut argv = Vec::from_iter(head.as_command().words().map(<[u8]>::to_vec));
@@ -241,7 +245,7 @@ mod tests {
         apply(store, slot, time_ms, &words(line))
     }
 
-    /// Executes a transaction with one command in each line. It watches the key `k` since slot 10.
+    /// Executes a transaction with one command per line. It has watched the key `k` since slot 10.
     fn exec(store: &mut Store, slot: u64, time_ms: u64, lines: &[&str]) -> Reply {
         let commands: Vec<_> = lines.iter().map(|line| words(line)).collect();
         let watches = [Watch { db: 0, key: b"k".to_vec(), slot: 10 }];
@@ -280,9 +284,9 @@ mod tests {
         assert!(replies[4].is_error() && replies[5].is_error());
     }
 
-    /// PITFALLS 37: a transaction aborts if a watched key was changed in any way: by a write of the
-    /// same or another client, by expiry, or by `FLUSHALL`. Even a change by an earlier command in
-    /// the transaction's own log entry counts.
+    /// PITFALLS 37: a transaction aborts if a watched key was modified in any way: by a write from
+    /// the same or another client, by expiration, or by `FLUSHALL`. This includes a change made by
+    /// an earlier command in the same log entry as the transaction.
     #[test]
     fn any_touch_of_a_watched_key_aborts() {
         for touch in
@@ -297,7 +301,11 @@ mod tests {
         let mut store = Store::new();
         run(&mut store, 9, 1, "SET k v PX 100");
         assert_ne!(exec(&mut store, 11, 100, &["SET a 1"]), Reply::NullArray);
-        assert_eq!(exec(&mut store, 12, 101, &["SET a 2"]), Reply::NullArray, "its time has come");
+        assert_eq!(
+            exec(&mut store, 12, 101, &["SET a 2"]),
+            Reply::NullArray,
+            "the watched key expired"
+        );
     }
 
     #[test]
@@ -320,9 +328,8 @@ mod tests {
             run(&mut store, 11, 1, line);
             assert_ne!(exec(&mut store, 12, 1, &["SET a 1"]), Reply::NullArray, "{line}");
         }
-        // The watched key does not exist, so `FLUSHALL` does not change it, and the transaction is
-        // executed. In a hash slot with many keys, `FLUSHALL` would mark missing keys as changed
-        // too.
+        // The watched key does not exist, so `FLUSHALL` does not modify it and the transaction
+        // runs. In a hash slot with many keys, `FLUSHALL` would also mark missing keys as modified.
         let mut store = Store::new();
         run(&mut store, 9, 1, "SET a v");
         run(&mut store, 11, 1, "FLUSHALL");
@@ -348,7 +355,8 @@ mod tests {
         let commands = [words("SET a "), words("PING")];
         let argv = Transaction::write(&watches, &commands);
         let whole = CommandBuf::of(&argv);
-        let transaction = Transaction::read(whole.as_command()).expect("our own");
+        let transaction =
+            Transaction::read(whole.as_command()).expect("an encoded transaction can be decoded");
         assert_eq!(transaction.watches[0], Watch { db: 0, key: &b"k"[..], slot: 7 });
         assert_eq!(transaction.commands[0], CommandBuf::of(["SET", "a", ""]).as_command());
         for cut in 0..argv.len() {

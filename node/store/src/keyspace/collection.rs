@@ -1,11 +1,12 @@
-//! A collection is a map from names to strings, in the order of its [`Kind`]. The files in
-//! `commands/` build all Redis types from it, except strings. So undo, snapshots and the state hash
-//! need no code for each type.
+//! A collection is a map from names to strings, ordered according to its [`Kind`]. The files in
+//! `commands/` build every Redis type except strings on top of it, so undo, snapshots and the state
+//! hash need no type-specific code.
 //!
-//! A small collection is *packed* into the bytes of its record (`packed.rs`). A larger one has
-//! [`Trees`], and is never packed again. The *rank* of an element is the number of elements before it.
+//! A small collection is *packed* into the bytes of its record (`packed.rs`). A larger one is
+//! converted to [`Trees`], and never converted back. The *rank* of an element is the number of
+//! elements before it.
 //!
-//! A collection includes the expired fields of a hash. `unexpired.rs` hides them.
+//! A collection still contains the expired fields of a hash; `unexpired.rs` filters them out.
 
 use std::cmp::Ordering;
 use std::iter::Chain;
@@ -19,7 +20,7 @@ use super::packed;
 use super::table::{ENTRY_BYTES, Item, Place, Secret, Table, Totals};
 use super::tree::{self, Tree};
 
-/// The elements of a collection, for reading. A key that does not exist has an empty collection.
+/// A read-only view of a collection's elements. A missing key is treated as an empty collection.
 #[derive(Clone, Copy)]
 pub(crate) enum Collection<'a> {
     Packed(Kind, &'a [u8]),
@@ -36,19 +37,19 @@ pub(crate) struct Trees {
     secret: Secret,
     /// The elements without deadlines.
     pub(super) table: Table<SharedElement>,
-    /// The same elements in the order of their scores. Only a sorted set has it.
+    /// The same elements, ordered by score. Present only for a sorted set.
     by_score: Option<Tree<Place, SharedElement>>,
     /// `None` while no element has a deadline.
     expiring: Option<Box<ExpiringFields>>,
 }
 
-/// An iterator over some elements of a collection, in both directions.
+/// A double-ended iterator over a range of a collection's elements.
 pub(crate) struct Elements<'a>(Source<'a>);
 
 enum Source<'a> {
     Packed(std::vec::IntoIter<Element<'a>>),
     Tree(Entries<'a>),
-    /// The fields with deadlines, and the other fields.
+    /// The fields with deadlines, followed by the other fields.
     Both(Box<Chain<Entries<'a>, Entries<'a>>>),
 }
 
@@ -79,7 +80,7 @@ impl<'a> Collection<'a> {
         }
     }
 
-    /// True only if the key does not exist, because a key is removed with its last element.
+    /// True only if the key does not exist, because a key is deleted along with its last element.
     pub(crate) fn is_empty(self) -> bool {
         self.len() == 0
     }
@@ -92,8 +93,8 @@ impl<'a> Collection<'a> {
         }
     }
 
-    /// Returns how many elements at the beginning of a list weigh at most `weight` together, and the
-    /// rest of `weight`.
+    /// Returns the number of leading elements of a list whose total weight is at most `weight`, and
+    /// the remainder of `weight`.
     pub(crate) fn find_weight(self, mut weight: usize) -> (usize, usize) {
         let bytes = match self {
             Collection::Packed(_, bytes) => bytes,
@@ -127,7 +128,8 @@ impl<'a> Collection<'a> {
         }
     }
 
-    /// Returns the deadlines of the elements from `rank` on. The elements behind them have none.
+    /// Returns the deadlines of the elements starting at `rank`. Ends at the first element without
+    /// a deadline, because no later element has one.
     pub(crate) fn deadlines_from(self, rank: usize) -> impl Iterator<Item = ExpiresAt> + use<'a> {
         let (bytes, tree) = match self {
             Collection::Packed(_, bytes) => (bytes, None),
@@ -170,9 +172,9 @@ impl<'a> Collection<'a> {
         }
     }
 
-    /// Returns the number of elements at the beginning for which `is_before` is true. It must be
-    /// false for all later ones: otherwise the result depends on the shape of the tree, which differs
-    /// between nodes. The time is logarithmic.
+    /// Returns the number of leading elements for which `is_before` is true, in logarithmic time.
+    /// The predicate must be false for all later elements. Otherwise the result depends on the
+    /// shape of the tree, which differs between nodes.
     pub(crate) fn partition_point(self, is_before: impl Fn(Element<'_>) -> bool) -> usize {
         match self {
             Collection::Packed(_, bytes) => {
@@ -184,8 +186,9 @@ impl<'a> Collection<'a> {
         }
     }
 
-    /// Returns the number of elements whose names are not higher than `name`. The collection must be
-    /// ordered by name. This is faster than [`Self::partition_point`], because it loads few elements.
+    /// Returns the number of elements whose names are less than or equal to `name`. The collection
+    /// must be ordered by name. Faster than [`Self::partition_point`], because it dereferences few
+    /// elements.
     pub(crate) fn rank_behind(self, name: &[u8]) -> usize {
         let Collection::Trees(trees) = self else {
             return self.partition_point(|[own, _]| own <= name);
@@ -194,8 +197,9 @@ impl<'a> Collection<'a> {
         trees.in_order().rank_of(Place::in_order_of(name), compare)
     }
 
-    /// Returns the next cursor, and about `count` elements from `cursor` on. A packed collection
-    /// returns all its elements, as in Redis. Not for kinds that are ordered by name.
+    /// Returns the next cursor, and about `count` elements starting at `cursor`. A packed
+    /// collection returns all its elements, as in Redis. Not supported for kinds that are ordered
+    /// by name.
     pub(crate) fn scan(self, cursor: u64, count: usize) -> (u64, Vec<(Element<'a>, ExpiresAt)>) {
         match self {
             Collection::Packed(_, bytes) => (0, packed::with_deadlines(bytes).collect()),
@@ -247,7 +251,8 @@ impl Trees {
         let (other_next, more) =
             expiring.by_name().scan(cursor, count, SharedElement::memory_bytes);
         found.extend(more);
-        // A field has the same place in both tables. So the scan finds it even if it moves between them.
+        // A field has the same position in both tables, so the scan finds it even if it moves
+        // between them.
         let Some(next) = [next, other_next].into_iter().filter(|next| *next != 0).min() else {
             return (0, found);
         };
@@ -255,7 +260,7 @@ impl Trees {
         (next, found)
     }
 
-    /// Returns the element that had the same name.
+    /// Inserts an element. Returns the previous element with the same name, if any.
     pub(super) fn put(&mut self, element: SharedElement) -> Option<SharedElement> {
         let place = self.place_of(element.key());
         let moved = self.remove_expiring(place, element.key());
@@ -290,7 +295,7 @@ impl Trees {
         Some(old)
     }
 
-    /// Drops the elements, but keeps their sums. See [`Table::keep_only_sums`].
+    /// Drops the elements, but keeps their totals. See [`Table::keep_only_sums`].
     pub(super) fn keep_only_sums(&mut self) {
         self.table.keep_only_sums();
         self.by_score = None;

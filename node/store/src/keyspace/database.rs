@@ -1,4 +1,4 @@
-//! One database of Redis: its records, and the indexes of their deadlines.
+//! One Redis database: its records, and the indexes of their deadlines.
 
 use super::collection::Trees;
 use super::deadlines::Deadlines;
@@ -10,14 +10,14 @@ use super::table::{Place, Table};
 pub(crate) struct Database {
     pub(crate) table: Table<Record>,
     pub(crate) deadlines: Deadlines,
-    /// The earliest deadlines of the fields of each hash.
+    /// Indexes each hash by its earliest field deadlines.
     pub(crate) field_deadlines: Deadlines,
-    /// The number of fields with deadlines, and the number of their hashes.
+    /// The number of fields with deadlines, and the number of hashes that contain them.
     pub(crate) expiring_fields: usize,
     pub(crate) expiring_hashes: usize,
 }
 
-/// What a database knows about the deadlines of the fields of one record.
+/// A summary of the field deadlines in one record.
 #[derive(Clone, Copy, Default, PartialEq)]
 struct FieldSummary {
     /// The earliest deadline in log time, and the earliest in wall time.
@@ -46,7 +46,7 @@ impl Database {
             + self.field_deadlines.memory_bytes()
     }
 
-    /// Returns the record that had the same key.
+    /// Inserts a record. Returns the previous record with the same key, if any.
     pub(super) fn put(&mut self, place: Place, record: Record) -> Option<Record> {
         let expires = record.expires();
         let fields = FieldSummary::of(&record);
@@ -63,7 +63,7 @@ impl Database {
         Some(old)
     }
 
-    /// Changes the large collection of an existing key in place.
+    /// Modifies an existing key's large collection in place.
     pub(super) fn edit_trees<T>(
         &mut self,
         place: Place,
@@ -99,13 +99,13 @@ impl Database {
         }
     }
 
-    /// Returns the log time of the earliest deadline of a key or a field.
+    /// Returns the earliest deadline of any key or field, in log time.
     pub(crate) fn first_deadline_ms(&self, behind_ms: i64) -> Option<u64> {
         let of_keys = self.deadlines.first_ms(behind_ms);
         of_keys.into_iter().chain(self.field_deadlines.first_ms(behind_ms)).min()
     }
 
-    /// Like [`Database::first_due`], for the hash whose field has expired first.
+    /// Like [`Database::first_due`], but returns the hash with the earliest expired field.
     pub(crate) fn first_due_hash(&self, time_ms: u64, behind_ms: i64) -> Option<&[u8]> {
         let (expires, place) = self.field_deadlines.first(behind_ms)?;
         if !expires.has_passed(time_ms, behind_ms) {
@@ -117,7 +117,7 @@ impl Database {
         Some(due.expect("each deadline in the index belongs to a hash").key())
     }
 
-    /// Returns the key that has expired first, if any key has expired at the log time `time_ms`.
+    /// Returns the key with the earliest deadline, if that has passed at log time `time_ms`.
     pub(super) fn first_due(&self, time_ms: u64, behind_ms: i64) -> Option<&[u8]> {
         let (expires, place) = self.deadlines.first(behind_ms)?;
         if !expires.has_passed(time_ms, behind_ms) {

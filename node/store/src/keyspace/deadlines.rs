@@ -1,4 +1,5 @@
-//! An index of deadlines: the places of keys that expire or whose fields expire, in the order of their deadlines.
+//! The expiry index: the positions of keys that expire, or whose fields expire, ordered by
+//! deadline.
 
 use std::cmp::Ordering;
 
@@ -12,8 +13,8 @@ impl Key for (ExpiresAt, Place) {
     }
 }
 
-/// One tree for deadlines in log time and one for those in wall time, because the difference
-/// between these clocks changes. Two keys with the same deadline and place have two entries.
+/// Deadlines in log time and in wall time are kept in separate trees, because the offset between
+/// the two clocks varies. Two keys with the same deadline and position have separate entries.
 #[derive(Clone, Default)]
 pub(crate) struct Deadlines([Tree<(ExpiresAt, Place), ()>; 2]);
 
@@ -26,7 +27,8 @@ impl Deadlines {
         ENTRY_BYTES * self.len()
     }
 
-    /// Called when the key at `place` gets another record. `None` stands for no record.
+    /// Updates the index when the record at `place` is replaced. `None` means that there is no
+    /// record.
     pub(crate) fn replace(&mut self, place: Place, old: Option<ExpiresAt>, new: Option<ExpiresAt>) {
         if old == new {
             return;
@@ -51,12 +53,12 @@ impl Deadlines {
         firsts.map(|(first, ())| *first).min_by_key(|(expires, _)| expires.log_ms(behind_ms))
     }
 
-    /// Returns the log time of the earliest deadline.
+    /// Returns the earliest deadline, in log time.
     pub(crate) fn first_ms(&self, behind_ms: i64) -> Option<u64> {
         self.first(behind_ms).map(|(expires, _)| expires.log_ms(behind_ms))
     }
 
-    /// Estimates the mean time from the log time `time_ms` to the deadlines, from evenly spread samples.
+    /// Estimates the average TTL at log time `time_ms`, from evenly spaced samples.
     pub(crate) fn mean_left_ms(&self, time_ms: u64, behind_ms: i64) -> u64 {
         const SAMPLES: usize = 32;
         let mut sum_ms = 0;
@@ -71,7 +73,7 @@ impl Deadlines {
         (sum_ms / (SAMPLES * self.len().max(1)) as u128) as u64
     }
 
-    /// Returns the log time of the first deadline that has not passed at the log time `time_ms`.
+    /// Returns the earliest deadline that has not yet passed at `time_ms`. Both are in log time.
     pub(crate) fn next_ms(&self, time_ms: u64, behind_ms: i64) -> Option<u64> {
         let after_ms = time_ms.saturating_add(1);
         let wall_after_ms = after_ms.saturating_add_signed(behind_ms);

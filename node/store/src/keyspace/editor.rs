@@ -1,4 +1,5 @@
-//! Changes the elements of one collection, and counts the work and the memory of each change.
+//! Modifies the elements of one collection, and charges the work and memory of each change to the
+//! request's budget.
 
 use super::collection::{Collection, Trees};
 use super::element::SharedElement;
@@ -9,13 +10,13 @@ use super::record::{Form, Parts, Record};
 use super::table::Secret;
 use crate::budget::{Budget, Limit, TREE_STEPS};
 
-/// About the memory of an element without its bytes: its header, and its entries in the trees and the undo.
+/// Approximate per-element overhead: its header, and its entries in the trees and the undo log.
 const ELEMENT_BYTES: usize = 64;
-/// About the further memory of a field with a deadline.
+/// Approximate additional memory for a field with a deadline.
 const DEADLINE_BYTES: usize = 32;
-/// The memory of a [`Former`] without its element.
+/// The memory of a [`Former`], excluding its element.
 const FORMER_BYTES: usize = 16;
-/// One step pays for a search through this many bytes of a packed collection.
+/// One step covers searching this many bytes of a packed collection.
 const PACKED_BYTES_PER_STEP: usize = 64;
 
 pub(crate) struct Editor<'a> {
@@ -27,15 +28,15 @@ pub(crate) struct Editor<'a> {
 }
 
 enum Target<'a> {
-    /// A copy of the packed collection. A new record replaces the old one at the end.
+    /// A copy of the packed collection. When the edit finishes, a new record replaces the old one.
     Packed(Vec<u8>),
-    /// The same, after the collection has become too large for packing.
+    /// That copy, after it has outgrown the packed encoding.
     Unpacked(Trees),
-    /// The trees of the record, and a list of the former elements for the undo.
+    /// The record's own trees, and the list of old elements for the undo log.
     InPlace(&'a mut Trees, &'a mut Vec<Former>),
 }
 
-/// An element before a change.
+/// The state of an element before a change.
 #[derive(Clone)]
 pub(super) enum Former {
     /// There was no element with this name.
@@ -66,7 +67,7 @@ impl<'a> Editor<'a> {
         packed: &[u8],
         budget: &'a Budget,
     ) -> Editor<'a> {
-        /// With this much room, most commands need no second allocation.
+        /// With this much spare capacity, most commands avoid a reallocation.
         const SPARE_BYTES: usize = 256;
         let mut copy = Vec::with_capacity(packed.len() + SPARE_BYTES);
         copy.extend_from_slice(packed);
@@ -82,7 +83,7 @@ impl<'a> Editor<'a> {
         Editor { kind, secret, target: Target::InPlace(trees, formers), has_changed: false, budget }
     }
 
-    /// Returns the elements with all changes so far.
+    /// Returns the elements, including all changes made so far.
     pub(crate) fn view(&self) -> Collection<'_> {
         match &self.target {
             Target::Packed(bytes) => Collection::Packed(self.kind, bytes),
@@ -105,7 +106,7 @@ impl<'a> Editor<'a> {
         Ok(self.put([name, field.value], field.expires))
     }
 
-    /// Changes the deadline of a field, if the field exists.
+    /// Sets the deadline of a field, if the field exists.
     pub(crate) fn set_deadline(&mut self, name: &[u8], expires: ExpiresAt) -> Result<(), Limit> {
         self.budget.for_command(|| {
             let Some(value) = self.view().get(name) else { return Ok(()) };
@@ -119,7 +120,7 @@ impl<'a> Editor<'a> {
         self.budget.change(bytes)?;
         self.budget.spend(match &self.target {
             Target::Packed(packed) => packed.len() / PACKED_BYTES_PER_STEP,
-            // Scores and deadlines have a second tree.
+            // Scores and deadlines are indexed in a second tree.
             _ if self.kind == Kind::SortedSet || self.view().has_deadlines() => TREE_STEPS,
             _ => 0,
         })
@@ -168,8 +169,8 @@ impl<'a> Editor<'a> {
         Ok(existed)
     }
 
-    /// Returns the record that replaces a packed collection. `None` if nothing has changed, or if no
-    /// element is left.
+    /// Returns the record that replaces a packed collection, or `None` if nothing changed or the
+    /// collection is now empty.
     pub(crate) fn into_record(self, key: &[u8], expires: ExpiresAt) -> Option<Record> {
         match self.target {
             _ if self.view().is_empty() => None,

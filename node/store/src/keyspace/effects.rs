@@ -1,5 +1,6 @@
-//! What finished commands mean for the clients that wait: changed keys, and published messages. This
-//! is not a part of the state. A change that is undone has no effect.
+//! The side effects of completed commands that waiting clients must be notified of: modified keys
+//! and published messages. They are not part of the replicated state. A change that is undone
+//! produces no effects.
 
 use super::table::Place;
 
@@ -7,24 +8,24 @@ use super::table::Place;
 const KEYS_MAX: usize = 16_384;
 const NAMES_BYTES_MAX: usize = 1 << 20;
 
-/// Identifies a key without its bytes. Very rarely, two keys have the same id.
+/// Identifies a key without storing its name. Collisions are possible but very rare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KeyId {
     pub(super) db: u8,
     pub(super) place: Place,
 }
 
-/// The keys that commands have changed or read. A key can occur several times.
+/// The keys that commands have modified or read. May contain duplicates.
 #[derive(Clone, Debug, Default)]
 pub struct KeyList {
     ids: Vec<KeyId>,
-    /// The name for each id. Empty in a list without names.
+    /// The key name for each id. Empty if names are not recorded.
     names: Vec<Box<[u8]>>,
     names_bytes: usize,
     are_all: bool,
 }
 
-/// What the store remembers about changed keys.
+/// What the store records about modified keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Recording {
     #[default]
@@ -33,7 +34,7 @@ pub enum Recording {
     IdsAndNames,
 }
 
-/// The names to which a client can subscribe. Each kind has its own names.
+/// The kind of a Pub/Sub subscription. Each kind has its own namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Topic {
     Channel = 0,
@@ -41,7 +42,7 @@ pub enum Topic {
     ShardChannel = 2,
 }
 
-/// A message of `PUBLISH` or `SPUBLISH`, or a keyspace event.
+/// A message from `PUBLISH` or `SPUBLISH`, or a keyspace event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Publication {
     pub topic: Topic,
@@ -49,10 +50,10 @@ pub struct Publication {
     pub payload: Box<[u8]>,
     /// The subscribed patterns that match the channel.
     pub patterns: Vec<Box<[u8]>>,
-    /// False if the store has counted no subscriber. Only a subscriber that is moving to another node gets
-    /// such a message.
+    /// False if the store counted no subscribers. Such a message is delivered only to subscribers
+    /// that are being rerouted to another node.
     pub is_heard: bool,
-    /// Whether `payload` is empty because an unheard message was too long.
+    /// Whether `payload` was dropped because the message had no subscribers and was too long.
     pub lacks_payload: bool,
 }
 
@@ -61,9 +62,9 @@ pub(crate) struct Effects {
     pub(crate) recording: Recording,
     pub(crate) changed: KeyList,
     pub(crate) messages: Vec<Publication>,
-    /// Whether `messages` lacks keyspace events.
+    /// Whether keyspace events were dropped from `messages`.
     pub(crate) has_lost_events: bool,
-    /// Whether `messages` may lack unheard messages.
+    /// Whether messages without subscribers may have been dropped from `messages`.
     pub(crate) has_lost_unheard: bool,
 }
 
@@ -73,7 +74,7 @@ impl Topic {
 
 impl Publication {
     pub(crate) fn memory_bytes(&self) -> usize {
-        /// About the memory of a message or a pattern without its bytes.
+        /// Approximate overhead per message part or pattern, excluding its bytes.
         const PART_BYTES: usize = 64;
         let parts = [&self.channel, &self.payload].into_iter().chain(&self.patterns);
         parts.map(|part| PART_BYTES + part.len()).sum()
@@ -89,7 +90,8 @@ impl KeyList {
         self.names.iter().map(|name| &name[..])
     }
 
-    /// Whether the list stands for all keys, because of a command such as `FLUSHDB` or because of its limits.
+    /// Whether the list represents all keys, either because of a command such as `FLUSHDB` or
+    /// because it overflowed.
     pub fn are_all(&self) -> bool {
         self.are_all
     }

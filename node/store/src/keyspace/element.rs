@@ -1,5 +1,6 @@
-//! One element of a large collection, in a single allocation: the length of its name as a
-//! little-endian u32, its name, its value, and its deadline if it has one. Copies share the memory.
+//! One element of a large collection, stored in a single allocation: the name length as a
+//! little-endian u32, the name, the value, and the deadline if there is one. Clones share the
+//! allocation.
 
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -9,17 +10,18 @@ use super::pointer::{Pointer, Target};
 use super::table::{ENTRY_BYTES, Item, Totals};
 use super::tree::Value;
 
-/// This bit of the length marks a chunk of a list.
+/// This bit in the length field marks a list chunk.
 const HAS_WEIGHT: u32 = 1 << 31;
-/// This bit of the length marks a field with a deadline.
+/// This bit in the length field marks a hash field with a deadline.
 const HAS_DEADLINE: u32 = 1 << 30;
 
-/// The *weight* of a chunk of a list is the first byte of its value: the number of its items.
+/// The *weight* of a list chunk is the number of items in it, stored in the first byte of its
+/// value.
 pub(super) fn weight([_, value]: Element<'_>) -> usize {
     value.first().map_or(0, |count| (*count).into())
 }
 
-/// The pointer always leads to bytes, and never to a number.
+/// The pointer always points to bytes, never to a `u64`.
 #[derive(Clone)]
 pub(super) struct SharedElement(Pointer<u64>);
 

@@ -1,8 +1,8 @@
-//! The time at which a key or a field of a hash expires (its deadline).
+//! The expiration time (*deadline*) of a key or a hash field.
 //!
-//! There are two kinds of deadlines, with different clocks (see DESIGN §3). `EX 10` counts in *log
-//! time*, and `EXAT 1700000000` counts in wall time. A deadline is never converted to the other
-//! clock. So `EXPIRETIME` returns exactly the time of `EXPIREAT`, even after several elections.
+//! There are two kinds of deadlines, on different clocks (see DESIGN §3). `EX 10` is measured in
+//! *log time*, and `EXAT 1700000000` in wall time. A stored deadline is never converted to the
+//! other clock, so `EXPIRETIME` returns exactly what `EXPIREAT` set, even after several elections.
 
 /// A deadline in milliseconds; 0 means that the key does not expire.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,7 +34,7 @@ impl ExpiresAt {
         self.0 & WALL != 0
     }
 
-    /// Returns true if the deadline has passed at the log time `time_ms`. `behind_ms` is wall time
+    /// Returns true if the deadline has passed at log time `time_ms`. `behind_ms` is wall time
     /// minus log time.
     pub(crate) fn has_passed(self, time_ms: u64, behind_ms: i64) -> bool {
         !self.is_never() && self.log_ms(behind_ms) <= time_ms

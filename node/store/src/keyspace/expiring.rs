@@ -1,17 +1,17 @@
-//! The fields of a large hash that have deadlines. They are apart from the other fields, so the first
-//! deadline in a hash moves only one field.
+//! The fields of a large hash that have deadlines. They are stored separately from the other
+//! fields, so setting the first deadline in a hash moves only that one field.
 
 use super::element::SharedElement;
 use super::table::{ENTRY_BYTES, Item, Place, Table, Totals};
 use super::tree::Tree;
 
-/// About the memory of [`ExpiringFields`] without any field.
+/// Approximate memory of an empty [`ExpiringFields`].
 const EMPTY_BYTES: usize = 192;
 
 #[derive(Clone, Default)]
 pub(super) struct ExpiringFields {
     by_name: Table<SharedElement>,
-    /// The same fields. The place of each is its deadline.
+    /// The same fields, keyed by deadline.
     by_deadline: Tree<Place, SharedElement>,
 }
 
@@ -24,7 +24,7 @@ impl ExpiringFields {
         &self.by_deadline
     }
 
-    /// The caller has removed the field with the same name.
+    /// The caller must first remove any field with the same name.
     pub(super) fn insert(&mut self, place: Place, field: SharedElement) {
         self.by_name.put(place, field.clone());
         let deadline = Place(field.expires().0);

@@ -1,8 +1,8 @@
-//! Stores in which slot of the log each key was last created, written or removed. `EXEC` needs this
-//! for the keys that were watched with `WATCH`. The table is a part of the replicated state.
+//! The `WATCH` table: records the log slot in which each key was last created, written or deleted.
+//! `EXEC` uses it to detect changes to watched keys. The table is part of the replicated state.
 //!
-//! To keep the table small, several keys share an entry, called a bucket. So a transaction sometimes
-//! aborts because another key in the same bucket was changed.
+//! To keep the table small, several keys share one entry, called a bucket. A transaction therefore
+//! occasionally aborts because another key in the same bucket was modified.
 //!
 //! Each database has its own *section* of the table, of at most 0.5 MiB. In store version 2, all
 //! databases share the first section.
@@ -18,21 +18,23 @@ use super::record::Record;
 use super::table::{Place, Table};
 
 const BUCKETS: usize = 1 << 16;
-/// This bucket counts for all keys of its section. It holds the slot of the last `SWAPDB`, or of a flush of many keys.
+/// A bucket that applies to every key in its section. It holds the slot of the last `SWAPDB`, or of
+/// the last flush of many keys.
 const ALL_KEYS: usize = BUCKETS;
-/// The buckets are allocated in pages of this size, so that a small store needs little memory.
+/// Buckets are allocated in pages of this many, so that a small store needs little memory.
 const PAGE: usize = 256;
 const SECTION_PAGES: usize = ALL_KEYS / PAGE + 1;
 const SECTION_BUCKETS: usize = SECTION_PAGES * PAGE;
 
 #[derive(Clone, Default)]
 pub(crate) struct KeyVersions {
-    /// The log slot that is being applied. 0 while a snapshot is loaded, which changes no key.
+    /// The log slot being applied. It is 0 while a snapshot is loading, so that loading marks no
+    /// key as modified.
     pub(crate) slot: u64,
-    /// For each bucket, the log slot of the last change, or 0. A copy of the store shares the pages.
+    /// The log slot of each bucket's last change, or 0. Pages are shared with copies of the store.
     pages: Vec<Option<Arc<[u64; PAGE]>>>,
     has_section_per_database: bool,
-    /// The sum of the hashes of all buckets, for the state hash. It may wrap around.
+    /// The wrapping sum of all bucket hashes, for the state hash.
     sum: u128,
 }
 
@@ -44,7 +46,7 @@ impl KeyVersions {
     pub(crate) fn set_store_version(&mut self, version: u32) {
         let was_shared = !self.has_section_per_database;
         self.has_section_per_database = rule!(WatchIgnoresOtherDatabases, version >= 3);
-        // The new sections lack the earlier changes, so all their keys count as changed.
+        // The new sections have no record of earlier changes, so treat all their keys as modified.
         if rule!(WatchSurvivesNewStoreVersion, was_shared && self.has_section_per_database)
             && let Some(newest) = self.changes_in(0).into_iter().map(|(_, slot)| slot).max()
         {
@@ -67,12 +69,12 @@ impl KeyVersions {
         last(self.bucket_of(db, key)).max(last(self.section_start(db) + ALL_KEYS)).unwrap_or(0)
     }
 
-    /// Begins to load the memory that [`KeyVersions::touch`] needs for this key.
+    /// Prefetches the memory that [`KeyVersions::touch`] needs for this key.
     pub(super) fn prefetch(&self, db: u8, key: Place) {
         let bucket = self.bucket_of(db, key);
         if let Some(Some(page)) = self.pages.get(bucket / PAGE) {
             prefetch(&raw const page[bucket % PAGE], 1);
-            // The reference counts lie before the page.
+            // The `Arc` reference counts are stored just before the page.
             prefetch(Arc::as_ptr(page).wrapping_byte_sub(1), 1);
         }
     }
@@ -83,8 +85,8 @@ impl KeyVersions {
         }
     }
 
-    /// Marks all keys in `table` as changed. If there are many, also marks the missing keys, because
-    /// this is faster.
+    /// Marks all keys in `table` as modified. For a large table it marks the entire database,
+    /// including missing keys, because that is faster.
     pub(crate) fn touch_table(&mut self, db: u8, table: &Table<Record>) {
         const ONE_BY_ONE_MAX: usize = 128;
         match table.len() {
@@ -110,7 +112,7 @@ impl KeyVersions {
         }
     }
 
-    /// Returns each bucket of a section that has a change, and the log slot of this change.
+    /// Returns each modified bucket in a section, with the log slot of its last change.
     fn changes_in(&self, section: usize) -> Vec<(u32, u64)> {
         let pages = (0..).step_by(PAGE).zip(&self.pages);
         let pages = pages.skip(section * SECTION_PAGES).take(SECTION_PAGES);
@@ -121,13 +123,15 @@ impl KeyVersions {
             .collect()
     }
 
-    /// Returns the changes of each section up to the last used one. A snapshot always has the first one.
+    /// Returns the changes in each section, up to the last one in use. A snapshot always includes
+    /// the first section.
     pub(crate) fn save(&self) -> impl Iterator<Item = Vec<(u32, u64)>> {
         let section_count = self.pages.len().div_ceil(SECTION_PAGES).max(1);
         (0..section_count).map(move |section| self.changes_in(section))
     }
 
-    /// Adds an item of [`KeyVersions::save`]. Returns `None` if a bucket does not exist.
+    /// Loads one item produced by [`KeyVersions::save`]. Returns `None` if a bucket is out of
+    /// range.
     pub(crate) fn load(&mut self, saved: Vec<(u32, u64)>) -> Option<()> {
         let last = self.section_start(DATABASES - 1) + ALL_KEYS;
         for (bucket, slot) in saved {
@@ -137,7 +141,7 @@ impl KeyVersions {
     }
 }
 
-/// Returns the hash of one bucket. A bucket without changes has the hash 0.
+/// Returns the hash of one bucket. An unmodified bucket hashes to 0.
 fn weight(bucket: usize, slot: u64) -> u128 {
     let both = (bucket as u128) << 64 | u128::from(slot);
     if slot == 0 { 0 } else { xxh3_128(&both.to_le_bytes()) }
@@ -158,7 +162,7 @@ mod tests {
         key_versions.set(ALL_KEYS, 500);
         let mut loaded = KeyVersions::default();
         for section in key_versions.save() {
-            loaded.load(section).expect("its own bytes");
+            loaded.load(section).expect("a saved section loads");
         }
         assert_eq!(loaded.sum(), key_versions.sum());
         assert!(loaded.save().eq(key_versions.save()));

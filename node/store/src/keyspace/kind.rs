@@ -7,7 +7,7 @@ use super::expires::ExpiresAt;
 /// The name and the value of an element.
 pub(crate) type Element<'a> = [&'a [u8]; 2];
 
-/// The value and the deadline of an element. Only the fields of a hash can have deadlines.
+/// The value and the deadline of an element. Only hash fields can have deadlines.
 #[derive(Clone, Copy)]
 pub(crate) struct Field<'a> {
     pub(crate) value: &'a [u8],
@@ -26,8 +26,8 @@ pub(crate) enum Kind {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Order {
-    /// The order of insertion while the collection is packed, and then the order of the hashes.
-    /// But fields with deadlines come first (`unexpired.rs`).
+    /// Insertion order while the collection is packed, and hash order after that. In both cases,
+    /// fields with deadlines come first (`unexpired.rs`).
     Any,
     ByName,
     /// By the [`score`] in the value, then by name.
@@ -69,12 +69,12 @@ impl Order {
     }
 }
 
-/// Reads the value of an element of a sorted set. It holds the bytes of `f64::to_le_bytes`.
+/// Decodes the value of a sorted set element, which is the score in `f64::to_le_bytes` format.
 pub(crate) fn score(value: &[u8]) -> f64 {
     f64::from_le_bytes(value.try_into().unwrap_or_default())
 }
 
-/// Returns a number that increases with the score. The scores 0 and -0 are equal.
+/// Maps a score to an integer that sorts in the same order. The scores 0 and -0 are equal.
 pub(super) fn score_key(value: &[u8]) -> u64 {
     let bits = (score(value) + 0.0).to_bits();
     if bits >> 63 == 1 { !bits } else { bits | 1 << 63 }

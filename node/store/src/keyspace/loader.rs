@@ -1,4 +1,5 @@
-//! Adds the records of a snapshot to a keyspace. This cannot be undone, and `WATCH` does not see it.
+//! Loads the records of a snapshot into a keyspace. Loading cannot be undone, and is invisible to
+//! `WATCH`.
 
 use super::Keyspace;
 use super::collection::Trees;
@@ -7,11 +8,11 @@ use super::expires::ExpiresAt;
 use super::kind::{Element, Kind};
 use super::record::Record;
 
-/// A record with a large collection, whose elements are still being loaded.
+/// A record with a large collection whose elements are still being loaded.
 pub(crate) struct IncompleteRecord(Record);
 
 impl IncompleteRecord {
-    /// Returns `None` if the element cannot have a deadline.
+    /// Returns `None` if the element has a deadline but is not a hash field.
     pub(crate) fn add(&mut self, element: Element<'_>, expires: ExpiresAt) -> Option<()> {
         let trees = self.trees();
         if trees.kind != Kind::Hash && !expires.is_never() {
@@ -21,7 +22,7 @@ impl IncompleteRecord {
         Some(())
     }
 
-    /// Drops the elements so far, but keeps their sums.
+    /// Drops the elements loaded so far, but keeps their totals.
     pub(crate) fn keep_only_sums(&mut self) {
         self.trees().keep_only_sums();
     }
@@ -36,7 +37,7 @@ impl IncompleteRecord {
 }
 
 impl Keyspace {
-    /// Returns `None` if `kind` is not the number of a [`Kind`].
+    /// Returns `None` if `kind` is not a valid [`Kind`] number.
     pub(crate) fn begin_collection(
         &self,
         key: &[u8],
@@ -52,7 +53,7 @@ impl Keyspace {
         self.database_mut(db).put(place, record);
     }
 
-    /// Counts a record for the state hash, without keeping it.
+    /// Includes a record in the state hash without storing it.
     pub(crate) fn load_sums(&mut self, db: u8, record: &Record) {
         self.database_mut(db).table.add_to_sums(record);
     }

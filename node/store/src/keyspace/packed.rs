@@ -1,6 +1,7 @@
-//! A small collection as one block of bytes: the number of elements as a u8, then the name and the
-//! value of each element. Each string begins with its length: one byte below 128, otherwise two.
-//! A field with a deadline has [`DEADLINE`] and a little-endian u64 before its name.
+//! The packed encoding, which stores a small collection in one block of bytes: the element count as
+//! a u8, then the name and value of each element. Each string is prefixed with its length, which
+//! takes one byte if it is below 128 and two otherwise. A field with a deadline has [`DEADLINE`]
+//! and a little-endian u64 before its name.
 
 use std::ops::Range;
 
@@ -9,9 +10,9 @@ use super::kind::{Element, Order};
 
 const ELEMENTS_MAX: usize = 128;
 const BYTES_MAX: usize = 4 << 10;
-/// Marks the first byte of a length that has two bytes.
+/// Marks the first byte of a two-byte length.
 const TWO_BYTES: u8 = 0x80;
-/// No length begins with this byte.
+/// Marks a deadline. No length starts with this byte.
 const DEADLINE: u8 = 0xff;
 const DEADLINE_BYTES: usize = 9;
 
@@ -19,7 +20,7 @@ pub(super) fn len(packed: &[u8]) -> usize {
     packed.first().map_or(0, |count| (*count).into())
 }
 
-/// Returns each element with its position in the block. Ends at damaged bytes.
+/// Returns each element with its byte range in the block. Stops at corrupt bytes.
 fn located(packed: &[u8]) -> impl Iterator<Item = (Element<'_>, Range<usize>)> {
     let mut rest = packed.get(1..).unwrap_or_default();
     std::iter::from_fn(move || {
@@ -36,7 +37,7 @@ pub(super) fn elements(packed: &[u8]) -> impl Iterator<Item = Element<'_>> {
     located(packed).map(|(element, _)| element)
 }
 
-/// Returns the deadline of the element that begins at the byte `start`.
+/// Returns the deadline of the element at byte offset `start`.
 fn deadline_at(packed: &[u8], start: usize) -> ExpiresAt {
     match packed.get(start..).and_then(<[u8]>::first_chunk::<DEADLINE_BYTES>) {
         Some([DEADLINE, deadline @ ..]) => ExpiresAt(u64::from_le_bytes(*deadline)),
@@ -85,8 +86,8 @@ fn position(packed: &[u8], name: &[u8]) -> Option<Range<usize>> {
     located(packed).find(|(element, _)| element[0] == name).map(|(_, position)| position)
 }
 
-/// Adds or replaces an element, and returns whether it is new. Returns `None`, and changes nothing, if
-/// the block would be too large.
+/// Adds or replaces an element, and returns whether it is new. If the block would become too large,
+/// returns `None` and leaves it unchanged.
 pub(super) fn set(
     packed: &mut Vec<u8>,
     order: Order,

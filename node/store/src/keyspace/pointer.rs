@@ -1,5 +1,6 @@
-//! A shared pointer to either some bytes or a `T`, in a single machine word. Records take most of
-//! the memory of a node. With `enum { Arc<[u8]>, Arc<T> }`, each key would need 20 bytes more.
+//! A reference-counted, tagged pointer to either bytes or a `T`, in a single machine word. Records
+//! account for most of a node's memory, and `enum { Arc<[u8]>, Arc<T> }` would need 20 more bytes
+//! per key.
 
 #![expect(unsafe_code, reason = "the standard library has no such pointer")]
 
@@ -10,9 +11,9 @@ use std::ptr::NonNull;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// Invariant: if the lowest bit is set, the other bits are a result of `Arc::<T>::into_raw`.
-/// Otherwise the pointer leads to a [`Header`] and its bytes, which never change. In both cases,
-/// this value owns one count of the references.
+/// Invariant: if the lowest bit is set, the remaining bits came from `Arc::<T>::into_raw`.
+/// Otherwise the pointer points to a [`Header`] followed by its bytes, which are immutable. In both
+/// cases, this value owns one reference.
 pub(super) struct Pointer<T>(NonNull<u8>, PhantomData<Arc<T>>);
 
 pub(super) enum Target<'a, T> {
@@ -20,7 +21,7 @@ pub(super) enum Target<'a, T> {
     Value(&'a T),
 }
 
-/// Its size is a part of the counted memory, so its layout is fixed.
+/// Its size is included in the accounted memory, so its layout is fixed.
 #[repr(C)]
 struct Header {
     references: AtomicU32,
@@ -35,28 +36,28 @@ unsafe impl<T: Send + Sync> Sync for Pointer<T> {}
 
 fn layout(length: usize) -> Layout {
     Layout::from_size_align(size_of::<Header>() + length, align_of::<Header>())
-        .expect("the length fits into a `u32`")
+        .expect("the length fits in a `u32`")
 }
 
-/// Returns the memory that an allocation of `length` bytes really takes. The allocator has four
-/// sizes from each power of two to the next.
+/// Returns the memory that an allocation of `length` bytes actually uses. The allocator has four
+/// size classes between consecutive powers of two.
 pub(super) fn allocated_bytes(length: usize) -> usize {
     let step = (length.next_power_of_two() / 8).max(16);
     length.next_multiple_of(step)
 }
 
-/// Returns the memory behind a pointer to `length` bytes.
+/// Returns the size of the allocation for a pointer to `length` bytes.
 pub(super) fn memory_bytes(length: usize) -> usize {
     allocated_bytes(size_of::<Header>() + length)
 }
 
-/// Tells the processor that these bytes will be read soon. The address need not be valid.
+/// Hints to the CPU that these bytes will be read soon. The address does not have to be valid.
 #[inline]
 pub(super) fn prefetch<T>(start: *const T, bytes: usize) {
     const CACHE_LINE_BYTES: usize = 64;
     for line in 0..bytes.div_ceil(CACHE_LINE_BYTES) {
         let address = start.cast::<i8>().wrapping_add(line * CACHE_LINE_BYTES);
-        // SAFETY: the instruction is only a hint. It never faults, and changes nothing.
+        // SAFETY: the instruction is only a hint. It never faults and has no side effects.
         unsafe {
             #[cfg(target_arch = "x86_64")]
             std::arch::x86_64::_mm_prefetch(address, std::arch::x86_64::_MM_HINT_T0);
@@ -71,14 +72,14 @@ impl<T> Pointer<T> {
         prefetch(self.0.as_ptr(), bytes);
     }
 
-    /// Points to a copy of all `parts`, one after the other.
+    /// Allocates the concatenation of `parts`.
     pub(super) fn to_bytes(parts: &[&[u8]]) -> Pointer<T> {
         let length: usize = parts.iter().map(|part| part.len()).sum();
         let header = Header {
             references: AtomicU32::new(1),
-            length: length.try_into().expect("no value has 4 GiB"),
+            length: length.try_into().expect("values are shorter than 4 GiB"),
         };
-        // SAFETY: the layout is not empty. It has room for the header and all parts.
+        // SAFETY: the layout has a nonzero size, with room for the header and all parts.
         unsafe {
             let start = NonNull::new(alloc::alloc(layout(length)))
                 .unwrap_or_else(|| alloc::handle_alloc_error(layout(length)));
@@ -117,7 +118,7 @@ impl<T> Pointer<T> {
         match self.arc() {
             // SAFETY: `self` keeps the value alive.
             Ok(arc) => Target::Value(unsafe { &*Arc::as_ptr(&arc) }),
-            // SAFETY: `to_bytes` has written these bytes, and `self` keeps them alive.
+            // SAFETY: `to_bytes` initialized these bytes, and `self` keeps them alive.
             Err(header) => Target::Bytes(unsafe {
                 let start = self.0.as_ptr().add(size_of::<Header>());
                 std::slice::from_raw_parts(start, header.length as usize)
@@ -125,7 +126,8 @@ impl<T> Pointer<T> {
         }
     }
 
-    /// Returns the value, after copying it if it is shared. Returns `None` for bytes.
+    /// Returns the value for modification, cloning it first if it is shared. Returns `None` for
+    /// bytes.
     pub(super) fn value_mut(&mut self) -> Option<&mut T>
     where
         T: Clone,
@@ -134,7 +136,8 @@ impl<T> Pointer<T> {
         if Arc::get_mut(&mut arc).is_none() {
             *self = Pointer::to_value(T::clone(&arc));
         }
-        // SAFETY: no other pointer leads to the value, and `self` is borrowed as long as the result.
+        // SAFETY: this is the only pointer to the value, and `self` stays borrowed for the lifetime
+        // of the result.
         Some(unsafe { &mut *Arc::as_ptr(&*self.arc().ok()?).cast_mut() })
     }
 
@@ -152,7 +155,7 @@ impl<T> Clone for Pointer<T> {
             Ok(arc) => Pointer::of_arc(Arc::clone(&arc)),
             Err(header) => {
                 let references = header.references.fetch_add(1, Ordering::Relaxed);
-                assert!(references < u32::MAX / 2, "a record has too many copies");
+                assert!(references < u32::MAX / 2, "a record has too many references");
                 Pointer(self.0, PhantomData)
             }
         }
@@ -165,7 +168,8 @@ impl<T> Drop for Pointer<T> {
             Ok(arc) => drop(ManuallyDrop::into_inner(arc)),
             Err(header) => {
                 if header.references.fetch_sub(1, Ordering::AcqRel) == 1 {
-                    // SAFETY: this was the last reference. `to_bytes` has used the same layout.
+                    // SAFETY: this was the last reference. `to_bytes` allocated with the same
+                    // layout.
                     unsafe { alloc::dealloc(self.0.as_ptr(), layout(header.length as usize)) };
                 }
             }

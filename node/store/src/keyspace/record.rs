@@ -1,12 +1,12 @@
-//! A record: a key with its deadline and its value, which is a string or a [`Collection`]. Copies of
-//! a record share its memory.
+//! A record: a key with its deadline and its value, which is a string or a [`Collection`]. Clones
+//! of a record share its memory.
 //!
-//! A *short* record has a string or a packed collection, and is one block of bytes that never changes:
+//! A *short* record holds a string or a packed collection in one immutable block of bytes:
 //! ```text
 //! key length u16, form and `EXPIRES` u8, deadline u64 (only with `EXPIRES`), key, value
 //! ```
-//! All other records are *long*. They are changed in place, and a change costs time only for the
-//! changed part.
+//! All other records are *long*. They are modified in place, in time proportional to the size of
+//! the change.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -21,19 +21,19 @@ use super::table::{ENTRY_BYTES, Item, Totals};
 use super::tree;
 use super::unexpired::Unexpired;
 
-/// Maximum length of the key and the value of a short record together.
+/// Maximum combined length of the key and the value in a short record.
 pub(crate) const SHORT_BYTES_MAX: usize = 4 << 10;
 const EXPIRES: u8 = 0x80;
 /// The state hash of a long string is a sum over blocks of this length.
 const BLOCK_BYTES: usize = 1 << 10;
 
-/// What the bytes of a value mean. For a string, this decides `OBJECT ENCODING`, which in Redis can
-/// depend on the command that set the value.
+/// How to interpret the bytes of a value. For a string, this determines `OBJECT ENCODING`, which in
+/// Redis can depend on the command that set the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
-    /// `int` for a number, `embstr` for a short text, `raw` for a long text.
+    /// `int` for a number, `embstr` for a short string, `raw` for a long string.
     Natural,
-    /// A text, even if the value looks like a number. `INCRBYFLOAT` creates such values.
+    /// Never `int`, even if the value looks like a number. `INCRBYFLOAT` creates such values.
     Text,
     /// `raw`, even if the value is short. `APPEND` and `SETRANGE` create such values.
     Raw,
@@ -41,7 +41,7 @@ pub(crate) enum Form {
 }
 
 impl Form {
-    /// Records and snapshots store this number. It is below 8.
+    /// The number stored in records and snapshots. Always less than 8.
     pub(crate) fn number(self) -> u8 {
         match self {
             Form::Natural => 0,
@@ -74,7 +74,7 @@ pub(crate) fn natural<'a>(key: &'a [u8], value: &'a [u8], expires: ExpiresAt) ->
     Parts { key, value, form: Form::Natural, expires }
 }
 
-/// The value of a key has another type than a command needs.
+/// The key holds a different type of value than the command expects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct WrongType;
 
@@ -108,7 +108,7 @@ pub(crate) enum Value<'a> {
 fn sum_of_blocks(bytes: &[u8], range: Range<usize>) -> u128 {
     let blocks = bytes.chunks(BLOCK_BYTES).enumerate().take(range.end.div_ceil(BLOCK_BYTES));
     let blocks = blocks.skip(range.start / BLOCK_BYTES);
-    // A seed would make the hash of a whole block slower.
+    // Hashing the entire block with a seed would be slower.
     let hash = |(at, block)| xxh3_128_with_seed(&xxh3_128(block).to_le_bytes(), at as u64);
     blocks.map(hash).fold(0, u128::wrapping_add)
 }
@@ -120,7 +120,7 @@ fn short_parts(bytes: &[u8]) -> Parts<'_> {
         _ => (0, rest),
     };
     let (key, value) = rest.split_at(u16::from_le_bytes([low, high]).into());
-    let form = Form::with_number(flags & !EXPIRES).expect("`Record::new` has written a form");
+    let form = Form::with_number(flags & !EXPIRES).expect("`Record::new` writes a valid form");
     Parts { key, value, form, expires: ExpiresAt(expires) }
 }
 
@@ -145,7 +145,8 @@ impl Record {
         Record(Pointer::to_value(Long { key: key.into(), expires, value }))
     }
 
-    /// Returns a record with the same value. A long value is shared, and not copied.
+    /// Returns a record with the same value under this key and deadline. A long value is shared,
+    /// not copied.
     pub(crate) fn with(&self, key: &[u8], expires: ExpiresAt) -> Record {
         match (self.0.target(), self.content()) {
             (_, Ok(parts)) if parts.value.len() <= SHORT_BYTES_MAX => {
@@ -170,17 +171,17 @@ impl Record {
         }
     }
 
-    /// Returns the fields if this is a hash in which some field has a deadline.
+    /// Returns the fields if this is a hash with at least one field deadline.
     pub(crate) fn expiring_hash(&self) -> Option<Collection<'_>> {
         self.collection(Kind::Hash).ok().filter(|hash| hash.has_deadlines())
     }
 
-    /// Whether the key or all its fields have expired at the log time `time_ms`.
+    /// Whether the key, or all of its fields, have expired at log time `time_ms`.
     pub(crate) fn has_expired(&self, time_ms: u64, behind_ms: i64) -> bool {
         let has_passed = |expires: ExpiresAt| expires.has_passed(time_ms, behind_ms);
         has_passed(self.expires())
             || self.expiring_hash().is_some_and(|hash| {
-                // The first field mostly saves the searches.
+                // Checking the first field usually avoids the searches.
                 hash.deadlines_from(0).next().is_some_and(has_passed)
                     && Unexpired::new(hash, time_ms, behind_ms).len() == 0
             })
@@ -238,7 +239,7 @@ impl Record {
         }
     }
 
-    /// Sets the length of a string, and then writes `written` at `offset`. Added bytes are zeros.
+    /// Resizes a string to `length`, padding with zeros, and then writes `written` at `offset`.
     pub(crate) fn write_at(&mut self, length: usize, offset: usize, written: &[u8], form: Form) {
         let old = self.string().expect("the caller has checked the type");
         if old.key.len() + length.min(old.value.len()) <= SHORT_BYTES_MAX {
@@ -259,7 +260,8 @@ impl Record {
             false => offset.min(bytes.len())..length.max(bytes.len()),
         };
         *sum = sum.wrapping_sub(sum_of_blocks(bytes, changed.clone()));
-        // Use all the memory that `memory_bytes` counts, so that a growing string is rarely moved.
+        // Reserve all the memory that `memory_bytes` accounts for, so that a growing string is
+        // rarely reallocated.
         bytes.shrink_to(allocated_bytes(length));
         if length > bytes.capacity() {
             bytes.reserve_exact(allocated_bytes(length) - bytes.len());
@@ -288,7 +290,7 @@ impl Record {
         )
     }
 
-    /// The memory of this record. It depends only on the content, and not on the build.
+    /// The accounted memory of this record. It depends only on the content, not on the build.
     pub(crate) fn memory_bytes(&self) -> usize {
         const LONG: usize = 208;
         match self.0.target() {
@@ -303,7 +305,8 @@ impl Record {
         }
     }
 
-    /// Whether dropping this record may leave its value in memory, because a copy needs it.
+    /// Whether the value may stay in memory after this record is dropped, because a copy still
+    /// references it.
     pub(crate) fn may_be_shared(&self) -> bool {
         self.0.is_shared()
             || match self.0.target() {
@@ -349,7 +352,7 @@ mod tests {
         assert_eq!(record.memory_bytes(), new.memory_bytes());
     }
 
-    /// The lengths are near the limits of short records and of blocks.
+    /// Uses lengths near the short-record limit and near block boundaries.
     #[test]
     fn changed_string_equals_a_new_one_and_its_copy_stays() {
         let mut random = SmallRng::seed_from_u64(1);

@@ -1,20 +1,21 @@
-//! A table holds records by their keys: all keys of a database, or the elements of one collection.
+//! A table maps keys to records. It holds either all keys of a database or the elements of one
+//! collection.
 //!
-//! The records are ordered by their [`Place`], then by their keys. So all nodes have the same order,
-//! and a place stays valid if records are added or removed. The cursor of `SCAN` is a place.
+//! Records are ordered by [`Place`], then by key. The order is therefore the same on all nodes, and
+//! a position stays valid when records are added or removed. A `SCAN` cursor is a position.
 
 use std::hash::Hasher;
 
 use super::tree::{Key, Tree, Value};
 use crate::resp::hash_slot;
 
-/// The position of a record, which is computed from its key. A hash has 53 bits, because some client
-/// languages have no exact numbers with more bits.
+/// A record's position in the sort order, computed from its key. Hash-based positions have 53 bits,
+/// because some client languages cannot represent larger integers exactly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Place(pub(crate) u64);
 
 const PLACE_BITS: u32 = 53;
-/// The place of a key of the store begins with the 14 bits of its hash slot. These bits follow.
+/// The position of a top-level key is its 14-bit hash slot, followed by this many hash bits.
 const BITS_IN_HASH_SLOT: u32 = PLACE_BITS - 14;
 
 impl Key for Place {
@@ -28,21 +29,22 @@ impl Place {
         Place(u64::from(hash_slot) << BITS_IN_HASH_SLOT)
     }
 
-    /// Returns a place that keeps the order of names: their first eight bytes.
+    /// Returns a position that preserves the lexicographic order of names: their first eight bytes.
     pub(crate) fn in_order_of(name: &[u8]) -> Place {
         Place(u64::from_be_bytes(std::array::from_fn(|at| name.get(at).copied().unwrap_or(0))))
     }
 }
 
-/// The key of the hash function. It is the same on all nodes, but clients do not know it. So they
-/// cannot construct many keys with the same place, which would make each access slow.
+/// The secret key of the hash function. It is the same on all nodes but unknown to clients, so they
+/// cannot craft many keys with the same position, which would slow down every access (hash
+/// flooding).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Secret(pub(crate) u64);
 
 impl Secret {
-    /// Uses SipHash, because the cursors of `SCAN` show hashes, and must not reveal the secret.
+    /// Uses SipHash, because `SCAN` cursors expose hashes, which must not reveal the secret.
     fn hash(self, bytes: &[u8]) -> u64 {
-        #[expect(deprecated, reason = "its replacement may change with each release of Rust")]
+        #[expect(deprecated, reason = "its replacement may change between Rust releases")]
         let mut hasher = std::hash::SipHasher::new_with_keys(self.0, !self.0);
         hasher.write(bytes);
         hasher.finish()
@@ -57,10 +59,10 @@ impl Secret {
     }
 }
 
-/// Memory of the tree for each record. An entry takes 16 bytes, and about two thirds are used.
+/// Tree memory per record. An entry takes 16 bytes, and nodes are about two-thirds full.
 pub(crate) const ENTRY_BYTES: usize = 24;
 
-/// A record of a table.
+/// A record in a table.
 pub(crate) trait Item: Value {
     fn key(&self) -> &[u8];
     fn totals(&self) -> Totals;
@@ -81,10 +83,10 @@ impl<R: Item> Default for Table<R> {
 /// Sums over all records of a table.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Totals {
-    /// This sum may wrap around.
+    /// A wrapping sum.
     pub(crate) state_hash: u128,
     pub(crate) memory_bytes: usize,
-    /// The number of entries in the tree, and in the trees of collections.
+    /// The number of entries in the tree, including those in the trees of nested collections.
     pub(crate) entry_count: usize,
 }
 
@@ -117,17 +119,17 @@ impl<R: Item> Table<R> {
         self.tree.get(place, |record| record.key().cmp(key))
     }
 
-    /// Returns the number of records before this place.
+    /// Returns the number of records before this position.
     pub(crate) fn rank(&self, place: Place) -> usize {
         self.tree.rank(place)
     }
 
-    /// Returns the records in their order, without the first `rank` ones.
+    /// Iterates over the records in order, skipping the first `rank`.
     pub(crate) fn iter_from(&self, rank: usize) -> impl Iterator<Item = &(Place, R)> {
         self.tree.iter_from(rank)
     }
 
-    /// Returns the record that had the same key.
+    /// Inserts a record. Returns the previous record with the same key, if any.
     pub(crate) fn put(&mut self, place: Place, record: R) -> Option<R> {
         self.add_to_sums(&record);
         let old = self.tree.insert(place, record, |old, new| old.key().cmp(new.key()))?;
@@ -141,7 +143,7 @@ impl<R: Item> Table<R> {
         Some(old)
     }
 
-    /// Changes the value of an existing record in place.
+    /// Modifies the value of an existing record in place.
     pub(crate) fn edit<T>(
         &mut self,
         place: Place,
@@ -155,7 +157,8 @@ impl<R: Item> Table<R> {
         result
     }
 
-    /// Drops the records, but keeps their sums. A snapshot can be checked with little memory then.
+    /// Drops the records but keeps their totals, so that a snapshot can be verified with little
+    /// memory.
     pub(crate) fn keep_only_sums(&mut self) {
         self.tree = Tree::default();
     }
@@ -164,9 +167,9 @@ impl<R: Item> Table<R> {
         self.totals.replace(Totals::default(), record.totals());
     }
 
-    /// Returns about `count` records from the place `cursor` on, and the cursor for the next call,
-    /// which is 0 at the end. So a record that exists during all calls is returned exactly once.
-    /// Stops earlier if the records have many bytes by the function `bytes_of`.
+    /// Returns the next cursor, which is 0 at the end, and about `count` records starting at
+    /// position `cursor`. A record that exists throughout the iteration is returned exactly once.
+    /// Stops early if the records are large, as measured by `bytes_of`.
     pub(crate) fn scan(
         &self,
         cursor: u64,
@@ -176,7 +179,7 @@ impl<R: Item> Table<R> {
         const BYTES_MAX: usize = 1 << 20;
         let (mut found, mut bytes, mut last) = (Vec::new(), 0, None);
         for (place, record) in self.iter_from(self.rank(Place(cursor))) {
-            // A cursor cannot point between two records with the same place.
+            // A cursor cannot point between two records with the same position.
             if (found.len() >= count || bytes >= BYTES_MAX) && last != Some(place) {
                 return (place.0, found);
             }
@@ -188,11 +191,11 @@ impl<R: Item> Table<R> {
     }
 }
 
-/// Drops large tables on another thread, because this takes 0.1 s for a million records.
+/// Drops large tables on a background thread, because dropping a million records takes 0.1 s.
 pub(crate) fn free(memory_bytes: usize, tables: impl Send + 'static) {
     const LARGE_BYTES: usize = 1 << 20;
     if memory_bytes > LARGE_BYTES {
-        // If no thread can be started, the tables are dropped here.
+        // If the thread cannot be spawned, the tables are dropped here.
         let _ = std::thread::Builder::new().name("free".into()).spawn(move || drop(tables));
     }
 }

@@ -1,12 +1,12 @@
-//! A B-tree whose copies share their nodes. A copy costs one pointer. A change copies the nodes on
-//! its path if another tree shares them, and changes them in place otherwise.
+//! A copy-on-write B-tree. A clone copies one pointer and shares all nodes. A modification copies
+//! the nodes on its path if another tree shares them, and otherwise updates them in place.
 //!
-//! Several entries can have the same key. The caller orders them with a function `compare`, which
-//! says whether a value is before, equal to or after the wanted one. Any number of entries can have
-//! the same key: a binary search finds one of them.
+//! Any number of entries can have the same key. The caller orders them with a `compare` function,
+//! which reports whether a value is before, equal to or after the one being looked up, and a binary
+//! search finds the match.
 //!
-//! The *rank* of an entry is the number of entries before it. The shape of a tree depends on earlier
-//! changes, but no function shows the shape. So trees with the same entries behave alike.
+//! The *rank* of an entry is the number of entries before it. A tree's shape depends on its
+//! history, but no method exposes the shape, so trees with the same entries behave identically.
 
 mod search;
 
@@ -18,26 +18,27 @@ use std::sync::Arc;
 use self::search::Wanted;
 use super::pointer::prefetch;
 
-/// A node is divided when it has this number of entries or children. Tests use a small number, so
-/// that their trees are deep.
+/// A node is split when it reaches this many entries or children. Tests use a small number to get
+/// deep trees.
 const WIDTH_MAX: usize = if cfg!(test) { 8 } else { 256 };
-/// An iterator begins to load the value that it will return this many calls later.
+/// An iterator prefetches the value that it will return this many calls later.
 const AHEAD: usize = 8;
-/// So much of a value is loaded in advance. The processor itself notices that more is read.
+/// How many bytes of a value to prefetch. The CPU's hardware prefetcher handles the rest.
 const AHEAD_BYTES: usize = 192;
 
 pub(crate) trait Key: Ord + Copy {
-    /// A number that does not decrease if the key increases. It is used only for guesses.
+    /// A number that is monotonically non-decreasing in the key. Used only to guess where a key is
+    /// in a node.
     fn number(self) -> u64;
 }
 
 pub(crate) trait Value: Clone {
-    /// The tree adds up the weights of its values. Either all of them are 0, or none.
+    /// The tree maintains the sum of its values' weights. Either all weights are 0, or none is.
     fn weight(&self) -> usize {
         0
     }
 
-    /// Begins to load the first bytes that this value points to into the cache of the processor.
+    /// Prefetches the first bytes that this value points to into the CPU cache.
     fn prefetch(&self, _bytes: usize) {}
 }
 
@@ -52,13 +53,14 @@ pub(crate) struct Tree<K, V: Value> {
 
 enum Node<K, V: Value> {
     Leaf(Vec<(K, V)>),
-    /// Each child with the key at which its range begins. The first child has no lower limit. Entries
-    /// with this key can also be in earlier children. No child is empty.
+    /// Each child, with the key at which its range starts. The first child has no lower bound.
+    /// Entries with a child's start key can also be in earlier children. No child is empty.
     Branch(Vec<(K, Tree<K, V>)>),
 }
 
 impl<K, V: Value> Node<K, V> {
-    /// A copy or a drop changes a counter in each value. The processor would wait for one after the other.
+    /// Cloning or dropping a node updates a reference count in each value. Without prefetching, the
+    /// CPU would stall on one cache miss after another.
     fn prefetch_values(&self) {
         if let Node::Leaf(entries) = self {
             for (_, value) in entries {
@@ -84,7 +86,7 @@ impl<K, V: Value> Drop for Node<K, V> {
     }
 }
 
-/// Iterates over some entries, in both directions.
+/// A double-ended iterator over a range of entries.
 pub(crate) struct Iter<'a, K, V: Value> {
     tree: &'a Tree<K, V>,
     front: slice::Iter<'a, (K, V)>,
@@ -117,7 +119,8 @@ impl<K: Key, V: Value> Tree<K, V> {
         self.weight
     }
 
-    /// Returns how many entries at the beginning weigh at most `weight` together, and the rest of `weight`.
+    /// Returns the number of leading entries whose total weight is at most `weight`, and the
+    /// remainder of `weight`.
     pub(crate) fn find_weight(&self, weight: usize) -> (usize, usize) {
         match &*self.node {
             _ if weight >= self.weight => (self.len, weight - self.weight),
@@ -161,8 +164,8 @@ impl<K: Key, V: Value> Tree<K, V> {
         }
     }
 
-    /// Loads the entries with these keys into the cache of the processor. All searches descend together,
-    /// so that they wait for the memory at the same time.
+    /// Prefetches the entries with these keys into the CPU cache. All searches descend in lockstep,
+    /// so that their cache misses overlap.
     pub(crate) fn prefetch(&self, keys: impl Iterator<Item = K>) {
         let mut searches = Vec::from_iter(keys.map(|key| (&*self.node, Wanted::new(key))));
         while !searches.is_empty() {
@@ -211,8 +214,8 @@ impl<K: Key, V: Value> Tree<K, V> {
         }
     }
 
-    /// Returns the number of entries at the beginning for which `is_before` is true. It must be false
-    /// for all later ones.
+    /// Returns the number of leading entries for which `is_before` is true. The predicate must be
+    /// false for all later entries.
     pub(crate) fn partition_point(&self, is_before: &impl Fn(&(K, V)) -> bool) -> usize {
         match &*self.node {
             Node::Leaf(entries) => entries.partition_point(is_before),
@@ -228,7 +231,7 @@ impl<K: Key, V: Value> Tree<K, V> {
         self.rank_of(key, |_| Ordering::Greater)
     }
 
-    /// Returns the rank that the wanted entry has, or would have.
+    /// Returns the rank that the matching entry has, or would have.
     pub(crate) fn rank_of(&self, key: K, compare: impl Fn(&V) -> Ordering) -> usize {
         let (mut tree, mut wanted, mut before) = (self, Wanted::new(key), 0);
         loop {
@@ -252,12 +255,13 @@ impl<K: Key, V: Value> Tree<K, V> {
         Iter { tree: self, front: [].iter(), ranks, back: [].iter() }
     }
 
-    /// Returns the entries in their order, beginning at `rank`.
+    /// Iterates over the entries in order, starting at `rank`.
     pub(crate) fn iter_from(&self, rank: usize) -> Iter<'_, K, V> {
         self.range(rank..self.len)
     }
 
-    /// Calls `visit` with all values in their order, until it fails. Drops each leaf after its visit.
+    /// Calls `visit` on each value in order, stopping at the first error. Drops each leaf once it
+    /// has been visited.
     pub(crate) fn consume<E>(self, visit: &mut impl FnMut(&V) -> Result<(), E>) -> Result<(), E> {
         let Node::Branch(children) = &*self.node else {
             return self.iter_from(0).try_for_each(|(_, value)| visit(value));
@@ -267,7 +271,7 @@ impl<K: Key, V: Value> Tree<K, V> {
         children.into_iter().try_for_each(|(_, child)| child.consume(visit))
     }
 
-    /// Returns the leaf of the entry at `rank`, and the index of this entry in the leaf.
+    /// Returns the leaf that contains the entry at `rank`, and the entry's index in that leaf.
     fn leaf_of(&self, rank: usize) -> (&[(K, V)], usize) {
         let children = match &*self.node {
             Node::Leaf(entries) => return (entries, rank),
@@ -277,8 +281,8 @@ impl<K: Key, V: Value> Tree<K, V> {
         children[at].1.leaf_of(rank)
     }
 
-    /// Adds an entry, or replaces an equal one and returns its value. `compare` gets an old value,
-    /// then the new one.
+    /// Inserts an entry, or replaces an equal one and returns its value. `compare` receives an
+    /// existing value, then the new one.
     pub(crate) fn insert(
         &mut self,
         key: K,
@@ -293,7 +297,7 @@ impl<K: Key, V: Value> Tree<K, V> {
         old
     }
 
-    /// Also returns the upper part of this node, if the node was divided.
+    /// Also returns the upper part of this node, if the node was split.
     fn insert_below(
         &mut self,
         mut wanted: Wanted<K>,
@@ -348,7 +352,7 @@ impl<K: Key, V: Value> Tree<K, V> {
                 let at = wanted.child(children, &compare);
                 let old = children[at].1.remove_below(wanted, compare)?;
                 if children[at].1.len == 0 {
-                    // The range of this branch must still begin at the same key.
+                    // This branch's range must still start at the same key.
                     let begin = children[0].0;
                     children.remove(at);
                     if let Some((first, _)) = children.first_mut() {
@@ -408,8 +412,9 @@ impl<K: Key, V: Value> DoubleEndedIterator for Iter<'_, K, V> {
     }
 }
 
-/// Lays the items end to end, each with its `size`, and finds the item at `position`. Returns its index
-/// and the position in it. `total` is the sum of all sizes, and must be higher than `position`.
+/// Treats the items as consecutive spans of length `size`, and finds the one that contains
+/// `position`. Returns its index and the offset within it. `total` is the sum of all sizes, and
+/// must be greater than `position`.
 fn locate<T>(
     items: &[T],
     position: usize,
@@ -436,20 +441,20 @@ fn len_of<K, V: Value>(children: &[(K, Tree<K, V>)]) -> usize {
     children.iter().map(|(_, child)| child.len).sum()
 }
 
-/// Inserts an item. If the node is full then, removes and returns its upper part.
+/// Inserts an item. If that fills the node, splits off and returns its upper part.
 fn insert_or_divide<K, T>(items: &mut Vec<(K, T)>, at: usize, item: (K, T)) -> Option<Vec<(K, T)>> {
-    // A copied node has no spare capacity. Doubling it would exceed the size of a full node.
+    // A cloned node has no spare capacity, and doubling it would exceed the size of a full node.
     items.reserve_exact((items.len() + 1).next_power_of_two() - items.len());
     items.insert(at, item);
     if items.len() < WIDTH_MAX {
         return None;
     }
-    // A snapshot is loaded in the order of the keys. Its nodes must not all stay half empty.
+    // Snapshots are loaded in key order, so an even split would leave every node half empty.
     let border = if at + 1 == items.len() { WIDTH_MAX / 4 * 3 } else { WIDTH_MAX / 2 };
     Some(items.split_off(border))
 }
 
-/// Joins the child `upper` with the child before it, if they fit into one node.
+/// Merges the child `upper` into its predecessor, if both fit in one node.
 fn join<K: Key, V: Value>(children: &mut Vec<(K, Tree<K, V>)>, upper: usize) {
     if children[upper - 1].1.width() + children[upper].1.width() >= WIDTH_MAX {
         return;

@@ -1,8 +1,8 @@
-//! Keeps the changes of one command or transaction, so that they can be undone. So a command that
-//! returns an error never has to clean up.
+//! The undo log. It records the changes made by one command or transaction so that they can be
+//! rolled back. A command that returns an error therefore never has to clean up.
 //!
-//! A copy of the whole store would be simpler. But each write would then copy its path in the tree,
-//! and `APPEND` would copy the whole string.
+//! Cloning the entire store would be simpler, but then every write would copy its path in the tree,
+//! and `APPEND` would copy the entire string.
 
 mod compaction;
 
@@ -15,9 +15,9 @@ use super::record::{Form, Record, Value};
 use super::table::{Place, free};
 use super::{DATABASES, Keyspace};
 
-/// The list of changes keeps memory for this many changes between two commands.
+/// The undo log keeps capacity for this many changes between commands.
 const CAPACITY_KEPT: usize = 64;
-/// About the memory of one [`Change`] in its list.
+/// Approximate memory of one [`Change`] in the undo log.
 pub(crate) const CHANGE_BYTES: usize = 96;
 
 #[derive(Clone)]
@@ -37,7 +37,8 @@ pub(super) enum Change {
         key: Box<[u8]>,
         old: ExpiresAt,
     },
-    /// A string was changed in place. It had this length and form, and these bytes at `offset`.
+    /// A string was modified in place. It previously had this length and form, and these bytes at
+    /// `offset`.
     Written {
         key: Box<[u8]>,
         length: usize,
@@ -45,12 +46,12 @@ pub(super) enum Change {
         bytes: Box<[u8]>,
         form: Form,
     },
-    /// Elements of a large collection were changed in place, in this order.
+    /// Elements of a large collection were modified in place, in this order.
     Elements {
         key: Box<[u8]>,
         formers: Vec<Former>,
     },
-    /// A record has moved to this key, which did not exist.
+    /// A record was moved to this key, which did not exist before.
     Renamed {
         key: Box<[u8]>,
         from: Box<KeyName>,
@@ -60,13 +61,13 @@ pub(super) enum Change {
         other: u8,
     },
     Published(Box<Publication>),
-    /// The message of a keyspace event, or a message without a subscriber.
+    /// A keyspace event, or a message without subscribers.
     Event(Box<Publication>),
     LostEvent,
 }
 
 impl Change {
-    /// Returns `None` if the change does not concern a single key.
+    /// Returns `None` if the change does not apply to a single key.
     fn key(&self) -> Option<&[u8]> {
         match self {
             Change::Inserted(key)
@@ -83,7 +84,7 @@ impl Change {
         }
     }
 
-    /// The memory of this change, with the old values that it keeps.
+    /// The memory of this change, including the old values that it retains.
     fn memory_bytes(&self) -> usize {
         let kept_bytes = match self {
             Change::Inserted(key) | Change::Expires { key, .. } => key.len(),
@@ -96,7 +97,7 @@ impl Change {
             Change::Cleared(old) => old.memory_bytes(),
             Change::Swapped { .. } => 0,
             Change::Published(message) => message.memory_bytes(),
-            // Events have their own limit, because they must not make a write fail.
+            // Events have a separate limit, because they must never cause a write to fail.
             Change::Event(_) | Change::LostEvent => return 0,
         };
         CHANGE_BYTES + kept_bytes
@@ -105,11 +106,11 @@ impl Change {
 
 #[derive(Clone, Default)]
 pub(super) struct Undo {
-    /// The memory of the data before the first change. `None` if changes are not recorded.
+    /// The memory of the data before the first change. `None` while changes are not being recorded.
     bytes_before: Option<usize>,
     /// The memory of `changes` and of their old values.
     old_bytes: usize,
-    /// Each change with its database, and the place of its key.
+    /// Each change, with its database and the position of its key.
     changes: Vec<(u8, Place, Change)>,
 }
 
@@ -127,7 +128,7 @@ impl Keyspace {
         self.undo.bytes_before.is_some()
     }
 
-    /// Records all changes from now on. Returns the number of those that are recorded already.
+    /// Starts recording changes. Returns the number of changes already recorded.
     pub(crate) fn begin_changes(&mut self) -> usize {
         if !self.records_changes() {
             self.undo.bytes_before = Some(self.memory_bytes());
@@ -140,13 +141,14 @@ impl Keyspace {
         self.undo.changes.len()
     }
 
-    /// How much more memory the data and the undo take than the data before the recorded changes.
+    /// How much more memory the data and the undo log use now than the data used before the
+    /// recorded changes.
     pub(crate) fn changed_bytes(&self) -> usize {
         let bytes = self.memory_bytes() + self.undo.old_bytes;
         self.undo.bytes_before.map_or(0, |before| bytes.saturating_sub(before))
     }
 
-    /// Makes the recorded changes final, and ends the recording.
+    /// Commits the recorded changes, and stops recording.
     pub(crate) fn keep_changes(&mut self) {
         let mut changes = std::mem::take(&mut self.undo).changes;
         for (db, place, change) in changes.drain(..) {
@@ -156,7 +158,7 @@ impl Keyspace {
         self.undo.changes = changes;
     }
 
-    /// Undoes all changes except the first `kept_count` ones.
+    /// Undoes all changes except the first `kept_count`.
     pub(crate) fn undo_changes(&mut self, kept_count: usize) {
         while self.recorded_count() > kept_count
             && let Some((db, place, change)) = self.undo.changes.pop()
@@ -190,10 +192,10 @@ impl Keyspace {
         }
     }
 
-    /// Does the part of a change that cannot be undone: marks the key as changed for `WATCH`, and
-    /// frees the old value.
+    /// Performs the irreversible part of a change: marks the key as modified for `WATCH`, and frees
+    /// the old value.
     fn complete(&mut self, db: u8, place: Place, change: Change) {
-        // A message copies no part of the tree.
+        // A message does not copy any tree nodes.
         self.change_count += u64::from(!matches!(change, Change::Published(_) | Change::Event(_)));
         if let Change::Renamed { from, .. } = &change {
             let id = self.key_id(from.db, &from.key);

@@ -1,9 +1,10 @@
-//! Hides the expired fields of a hash while they are still in memory. The fields have this order:
+//! Filters out hash fields that have expired but are still in memory. Fields are stored in this
+//! order:
 //! ```text
 //! | deadlines in log time | deadlines in wall time | no deadline |
 //! | expired |  unexpired  | expired |         unexpired          |
 //! ```
-//! So three searches find all unexpired fields, even among a million expired ones.
+//! Three searches therefore locate all unexpired fields, even among a million expired ones.
 
 use std::ops::Range;
 
@@ -11,7 +12,7 @@ use super::collection::Collection;
 use super::expires::ExpiresAt;
 use super::kind::Element;
 
-/// The elements of a collection that have not expired at some time.
+/// The elements of a collection that have not expired as of a given time.
 #[derive(Clone)]
 pub(crate) struct Unexpired<'a> {
     all: Collection<'a>,
@@ -54,13 +55,14 @@ impl<'a> Unexpired<'a> {
         self.all.range(self.front.clone()).chain(self.all.range(self.back.clone()))
     }
 
-    /// Returns the deadlines in the order of [`Self::iter`]. The elements behind them have none.
+    /// Returns the deadlines in the order of [`Self::iter`]. Ends at the first element without a
+    /// deadline, because no later element has one.
     pub(crate) fn deadlines(&self) -> impl Iterator<Item = ExpiresAt> + use<'a> {
         let front = self.all.deadlines_from(self.front.start).take(self.front.len());
         front.chain(self.all.deadlines_from(self.back.start))
     }
 
-    /// Returns the hidden elements.
+    /// Returns the expired elements.
     pub(crate) fn expired(&self) -> impl Iterator<Item = Element<'a>> + use<'a> {
         self.all.range(0..self.front.start).chain(self.all.range(self.front.end..self.back.start))
     }

@@ -1,7 +1,7 @@
-//! The ACL categories of commands. They decide which requests apply refuses, so a command may change
-//! its categories only with a new store version.
+//! ACL command categories. They determine which requests are rejected when the log is applied, so
+//! changing a command's categories requires a new store version.
 
-/// In the order of Redis.
+/// In the same order as in Redis.
 const NAMES: [&str; 21] = [
     "keyspace",
     "read",
@@ -26,7 +26,7 @@ const NAMES: [&str; 21] = [
     "scripting",
 ];
 
-/// A set of categories. It has one bit for each name.
+/// A set of categories, with one bit for each name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Categories(u32);
 

@@ -1,4 +1,4 @@
-//! One function checks the arguments of a command, executes it, and writes its reply:
+//! A single function validates a command's arguments, executes the command and writes its reply:
 //! ```text
 //! /// `SCARD key`
 //! fn scard(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
@@ -7,13 +7,13 @@
 //!     Ok(())
 //! }
 //! ```
-//! The node calls this function twice. When the command arrives, [`Access::open`] ends the function.
-//! So the code before this call validates the command, and an invalid command never gets into the
-//! log. The second call gets the store.
+//! The node calls this function twice. The first call happens when the command arrives, and returns
+//! early at [`Access::open`]. The code before that point thus validates the command, and an invalid
+//! command never reaches the log. The second call gets the store.
 
 use crate::state::{Outcome, Stop};
 
-/// The access of a command to the store.
+/// A command's access to the store.
 pub struct Access<T>(Option<T>);
 
 impl<T> Access<T> {
@@ -24,7 +24,8 @@ impl<T> Access<T> {
         Access(Some(store))
     }
 
-    /// Returns the store. Check the arguments first.
+    /// Returns the store, or an early-exit error during validation. Validate the arguments before
+    /// calling this.
     pub(crate) fn open(self) -> Outcome<T> {
         self.0.ok_or(Stop::Valid)
     }

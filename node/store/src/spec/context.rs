@@ -1,4 +1,4 @@
-//! The data for commands that do not use the store, such as `PING` or `INFO`.
+//! Connection and server state for commands that do not use the store, such as `PING` or `INFO`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ pub struct AuthenticatedUser {
 }
 
 impl AuthenticatedUser {
-    /// The user of a connection without a login, at a node with `clients = "open"`.
+    /// The user for a connection that has not sent credentials, on a node with `clients = "open"`.
     pub fn default_user() -> AuthenticatedUser {
         AuthenticatedUser { name: "default".to_owned(), login: LoginId::OPEN }
     }
@@ -31,7 +31,7 @@ pub struct ConnectionState {
     pub protocol: Protocol,
     /// The selected database.
     pub db: u8,
-    /// `None` until the client has logged in.
+    /// `None` until the client has authenticated.
     pub identity: Option<AuthenticatedUser>,
     pub name: String,
     pub library_name: String,
@@ -42,9 +42,10 @@ pub struct ConnectionState {
     pub watched_count: usize,
     /// `None` unless the client is behind a gateway.
     pub link_kind: Option<LinkKind>,
-    /// The address of the client behind a link. Only its gateway vouches for it, so the log uses `address`.
+    /// The address of the client behind a gateway. Only the gateway vouches for it, so log output
+    /// uses `address` instead.
     pub program_address: Option<String>,
-    /// Whether the client waits for a key, as in `BLPOP`.
+    /// Whether the client is blocked on a key, as in `BLPOP`.
     pub is_blocked: bool,
     /// The number of subscriptions for each [`Topic`](crate::Topic).
     pub subscription_counts: [usize; 3],
@@ -54,11 +55,11 @@ pub struct ConnectionState {
     pub is_monitor: bool,
     /// Whether the client has sent `CLIENT REPLY OFF`.
     pub wants_no_replies: bool,
-    /// The number of next requests that get no reply, because of `CLIENT REPLY SKIP`.
+    /// The number of upcoming requests whose replies are suppressed by `CLIENT REPLY SKIP`.
     pub skipped_replies: u8,
     pub opened_ms: u64,
     pub last_command_ms: u64,
-    /// Full name of the last command that the client has sent, such as `client|list`.
+    /// The full name of the client's most recent command, such as `client|list`.
     pub last_command: &'static str,
 }
 
@@ -66,33 +67,33 @@ pub struct ConnectionState {
 #[derive(Clone, Debug)]
 pub struct Tracking {
     pub mode: TrackingMode,
-    /// The id of the connection that gets the invalidations instead of this one.
+    /// The id of the connection that receives the invalidation messages instead of this one.
     pub redirect: Option<u64>,
-    /// Whether that connection has missed an invalidation, because it was closed.
+    /// Whether that connection missed an invalidation message because it was closed.
     pub is_redirect_broken: bool,
-    /// The option `NOLOOP`.
+    /// The `NOLOOP` option.
     pub skips_own_writes: bool,
     /// Whether `CLIENT CACHING` applies to the next command.
     pub has_caching_command: bool,
-    /// The prefixes of `BCAST`. Copies of the connection share them.
+    /// The `BCAST` prefixes, shared between clones of the connection state.
     pub prefixes: Arc<[Vec<u8>]>,
 }
 
-/// For which keys a client gets invalidations.
+/// Which keys a client receives invalidation messages for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TrackingMode {
-    /// The keys of all its reads.
+    /// All keys that it reads.
     Default,
-    /// The keys of its reads behind `CLIENT CACHING YES`.
+    /// The keys that it reads right after `CLIENT CACHING YES`.
     OptIn,
-    /// The keys of its reads, except behind `CLIENT CACHING NO`.
+    /// The keys that it reads, except right after `CLIENT CACHING NO`.
     OptOut,
-    /// All keys that begin with one of its prefixes.
+    /// All keys that start with one of its prefixes.
     Broadcast,
 }
 
 impl ConnectionState {
-    /// If `open` is true, the client counts as logged in.
+    /// If `open` is true, the client starts out authenticated as the default user.
     pub fn new(id: u64, address: String, local_address: String, open: bool, now_ms: u64) -> Self {
         ConnectionState {
             id,
@@ -106,11 +107,12 @@ impl ConnectionState {
         }
     }
 
-    /// Whether this client has not logged in. Such a client is *unauthenticated*.
-    /// It gets only a small share of the node's memory, time and connections, because anybody who
-    /// reaches the port can be such a client. With the setting `clients = "open"`,
-    /// there are no unauthenticated clients: everybody may read and write all data, so a limit for
-    /// connections without login would protect nothing.
+    /// Whether this client has not authenticated yet.
+    ///
+    /// An unauthenticated client gets only a small share of the node's memory, time and
+    /// connections, because anyone who can reach the port can connect as one. With
+    /// `clients = "open"`, no client is unauthenticated: anyone may read and write all data, so
+    /// such a limit would protect nothing.
     pub fn is_unauthenticated(&self) -> bool {
         self.identity.is_none()
     }
@@ -123,7 +125,7 @@ impl ConnectionState {
         self.identity.as_ref().map_or("default", |identity| &identity.name)
     }
 
-    /// Whether the client gets data without a request.
+    /// Whether the server pushes data to the client unsolicited.
     pub fn is_listener(&self) -> bool {
         self.is_subscriber() || self.is_monitor || self.tracking.is_some()
     }
@@ -132,7 +134,8 @@ impl ConnectionState {
         self.subscription_counts != [0; 3]
     }
 
-    /// Whether the client could not tell the reply to an ordinary command from a message.
+    /// Whether the client would be unable to distinguish the reply to an ordinary command from a
+    /// Pub/Sub message.
     pub fn expects_only_messages(&self) -> bool {
         self.is_subscriber() && self.protocol == Protocol::Resp2
     }
@@ -146,12 +149,13 @@ impl ConnectionState {
         self.program_address = kind.program_address(&self.address);
     }
 
-    /// Returns `addr` of `CLIENT LIST`.
+    /// Returns the `addr` field of `CLIENT LIST`.
     pub(crate) fn shown_address(&self) -> &str {
         self.program_address.as_ref().unwrap_or(&self.address)
     }
 
-    /// Returns `laddr` of `CLIENT LIST`. For a program behind a gateway, it is the gateway's end of the link.
+    /// Returns the `laddr` field of `CLIENT LIST`. For a client behind a gateway, this is the
+    /// gateway's end of the upstream connection.
     pub(crate) fn shown_local_address(&self) -> &str {
         if self.program_address.is_some() { &self.address } else { &self.local_address }
     }
@@ -165,15 +169,17 @@ impl ConnectionState {
         }
     }
 
-    /// Call this once for each request. Returns whether the client wants its reply.
+    /// Returns whether the client wants a reply to the next request. Call this exactly once per
+    /// request.
     pub fn wants_next_reply(&mut self) -> bool {
         let is_skipped = self.skipped_replies > 0;
         self.skipped_replies = self.skipped_replies.saturating_sub(1);
         !is_skipped && !self.wants_no_replies
     }
 
-    /// Call this once for each request. Returns whether the client may cache its reply. `CLIENT CACHING`
-    /// applies to a whole transaction, and other subcommands of `CLIENT` do not use it up.
+    /// Returns whether the client may cache the reply to the next request. Call this exactly once
+    /// per request. `CLIENT CACHING` applies to an entire transaction, and other `CLIENT`
+    /// subcommands do not reset it.
     pub fn may_cache_next_reply(&mut self, is_in_transaction: bool) -> bool {
         let Some(tracking) = &mut self.tracking else { return false };
         let may_cache = match tracking.mode {
@@ -191,29 +197,29 @@ impl ConnectionState {
 pub struct MemberView {
     pub id: u32,
     pub host: String,
-    /// Port for clients.
+    /// The client port.
     pub port: u16,
     pub peer_port: u16,
-    /// Whether this node currently receives messages from the member. For this node itself: whether
-    /// clients should use it.
+    /// Whether this node is currently receiving messages from the member. For this node itself,
+    /// whether clients should use it.
     pub reachable: bool,
 }
 
-/// The cluster, as far as this node knows.
+/// This node's view of the cluster.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterView {
-    /// The id of the cluster, as hexadecimal digits.
+    /// The cluster id, in hexadecimal.
     pub uuid: String,
     pub name: String,
     pub own_id: u32,
-    /// The leader or the last known leader is the first one. The others are sorted by id. But this node is
-    /// the last one if clients should not use it.
+    /// The leader, or the last known leader, comes first, and the others are sorted by id. However,
+    /// this node comes last if clients should not use it.
     pub members: Vec<MemberView>,
-    /// `None` if there is no leader now.
+    /// `None` if there is currently no leader.
     pub leader: Option<u32>,
     /// Round of the highest ballot. It increases with every election.
     pub round: u64,
-    /// Number of slots chosen so far, which is shown as the replication offset.
+    /// The number of slots chosen so far, reported as the replication offset.
     pub chosen_slots: u64,
 }
 
@@ -222,13 +228,13 @@ impl ClusterView {
         self.members.iter().find(|member| member.id == id)
     }
 
-    /// The port for clients of this node.
+    /// This node's client port.
     pub(crate) fn own_port(&self) -> u16 {
         self.member(self.own_id).map_or(0, |own| own.port)
     }
 }
 
-/// The values that `INFO` and `CONFIG` show.
+/// The values that `INFO` and `CONFIG` report.
 #[derive(Debug, Default)]
 pub struct ServerStats {
     pub settings: Behaviour,
@@ -237,51 +243,52 @@ pub struct ServerStats {
     pub scripts: ScriptCounts,
     pub event_flags: EventFlags,
     pub process_id: u32,
-    /// The memory and the processor time of the process.
+    /// The process's memory usage and CPU time.
     pub resident_bytes: u64,
     pub resident_peak_bytes: u64,
     pub user_seconds: f64,
     pub system_seconds: f64,
-    /// The operating system and the processor.
+    /// The operating system and CPU architecture.
     pub system: String,
     pub connection_count: usize,
     pub blocked_count: usize,
     pub subscriber_count: usize,
-    /// The number of clients that watch keys.
+    /// The number of clients with watched keys.
     pub watcher_count: usize,
-    /// The number of names that the clients of this node have subscribed to, for each topic.
+    /// For each topic, the number of channels or patterns that this node's clients are subscribed
+    /// to.
     pub subscribed_names: [usize; 3],
     pub tracking: TrackingStats,
     pub clients_bytes: usize,
-    /// Number of connections that were closed because all connections together took too much
-    /// memory.
+    /// The number of connections that were closed because total client memory exceeded its limit.
     pub clients_evicted: u64,
     pub uptime: Duration,
 }
 
-/// The numbers of clients with `CLIENT TRACKING`, and of the names that they track.
+/// Counts of the clients with `CLIENT TRACKING` enabled, and of the keys and prefixes that they
+/// track.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TrackingStats {
     pub clients: usize,
     pub keys: usize,
-    /// Like `keys`, but a key counts once for each of its clients.
+    /// Like `keys`, but each key is counted once per client that tracks it.
     pub items: usize,
     pub prefixes: usize,
 }
 
-/// The information about the node and the cluster that commands need for their replies.
+/// The node and cluster information that commands need for their replies.
 pub trait ServerView {
     fn cluster(&self) -> ClusterView;
-    /// The users, as far as this node has applied the log.
+    /// The users, as of the last log entry that this node applied.
     fn users(&self) -> Arc<Users>;
-    /// Whether a client without a login has all rights.
+    /// Whether clients have full permissions without authenticating.
     fn is_open(&self) -> bool;
-    /// All client connections, in the order of their ids.
+    /// All client connections, sorted by id.
     fn connections(&self) -> Vec<ConnectionState>;
-    /// Time since 1970, which is only shown to clients.
+    /// The time since the Unix epoch. Used only in replies to clients.
     fn wall_clock(&self) -> Duration;
     fn stats(&self) -> ServerStats;
-    /// Number of followers that are known to have accepted the last write of this connection.
+    /// The number of followers known to have accepted this connection's last write.
     fn followers_with_last_write(&self) -> usize;
 }
 
@@ -291,7 +298,7 @@ pub struct CommandContext<'a> {
     pub activity: &'a mut Activity,
     /// The ids of the connections that the caller must close after the command.
     pub killed: Vec<u64>,
-    /// The id of a blocked connection whose waiting the caller must end, and the reply for it.
+    /// The id of a blocked connection that the caller must unblock, and the reply to send to it.
     pub unblocked: Option<(u64, Reply)>,
     pub has_failed_login: bool,
 }

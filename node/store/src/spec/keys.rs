@@ -1,51 +1,52 @@
-//! Where a command has its keys: the *key specifications* of Redis.
+//! Redis *key specifications*, which describe which arguments of a command are keys.
 
 use crate::resp::Command;
 use crate::resp::number::parse_u64;
 use crate::rights::KeyAccess;
 
-/// Returns the flags of a key specification for a call with these arguments.
+/// Returns the flags of a key specification for an invocation with these arguments.
 type AccessOf = fn(Command<'_>) -> &'static str;
 
-/// One group of keys in the arguments of a command.
+/// One group of keys in a command's arguments.
 #[derive(Clone, Copy, Debug)]
 pub struct Keys {
     pub begin: Begin,
     pub find: Find,
-    /// The flags of the key specification in Redis, for example `RO access`.
+    /// The Redis key specification flags, for example `RO access`.
     pub access: &'static str,
-    /// Set if the flags depend on the arguments of a call.
+    /// Set if the flags depend on the arguments.
     pub access_of: Option<AccessOf>,
     pub notes: &'static str,
 }
 
-/// Where the group begins. The name of the command has the position 0.
+/// Where the group starts (`begin_search` in Redis). The command name is at position 0.
 #[derive(Clone, Copy, Debug)]
 pub enum Begin {
     At(usize),
-    /// Behind an option such as `STREAMS`. Clients search `keyword` from the position `from` on. The node
-    /// calls `position`, which reads the options as the command does. Otherwise a repeated option, or a
-    /// name that looks like one, could hide a key from the rules of a user.
+    /// After an option such as `STREAMS`. Clients search for `keyword` starting at position `from`.
+    /// The node calls `position` instead, which parses the options the same way as the command.
+    /// Otherwise a repeated option, or a name that looks like one, could hide a key from the ACL
+    /// check.
     After {
         keyword: &'static str,
         from: usize,
         position: fn(Command<'_>) -> Option<usize>,
     },
-    /// Only the command itself can find these keys, as for the patterns of `SORT`.
+    /// Only the command itself can determine these keys, as with `SORT` patterns.
     Unknown,
 }
 
-/// Which arguments of the group are keys.
+/// Which arguments in the group are keys (`find_keys` in Redis).
 #[derive(Clone, Copy, Debug)]
 pub enum Find {
-    /// The last key is `last` positions behind the first. If `last` is negative, it counts from the
-    /// end of the arguments: -1 is the last one. The distance between two keys is `step`.
+    /// The last key is `last` positions after the first. A negative `last` counts from the end of
+    /// the arguments, so -1 is the last argument. Consecutive keys are `step` positions apart.
     Range { last: i32, step: usize },
     /// The first half of the remaining arguments.
     Half,
-    /// The group begins with the number of its keys.
+    /// The group starts with its key count.
     Counted,
-    /// The group begins with the number of its keys. A value follows each key.
+    /// The group starts with its key count, and each key is followed by a value.
     CountedPairs,
     /// For [`Begin::Unknown`]: the function returns the position of the only key.
     By(fn(Command<'_>) -> Option<usize>),
@@ -60,7 +61,8 @@ impl Keys {
         self.access_of.map_or(self.access, |access_of| access_of(command)).split_ascii_whitespace()
     }
 
-    /// Returns what the rules of a user must allow for these keys, or `None` if they are channels.
+    /// Returns the access that a user's ACL rules must grant for these keys, or `None` if they are
+    /// channels.
     pub(crate) fn needed_access(&self, command: Command<'_>) -> Option<KeyAccess> {
         let mut needed = KeyAccess { reads: false, writes: false };
         for flag in self.flags(command) {
@@ -74,7 +76,8 @@ impl Keys {
         Some(needed)
     }
 
-    /// Whether the group begins with a number of keys that does not fit the arguments.
+    /// Whether the group starts with a key count that is zero, invalid, or larger than the number
+    /// of remaining arguments.
     pub(crate) fn has_invalid_count(&self, command: Command<'_>) -> bool {
         let (Begin::At(position), Find::Counted) = (self.begin, self.find) else { return false };
         let mut words = command.words_after(position);

@@ -1,12 +1,13 @@
-//! Keyspace events: messages about changed keys, as in Redis. `write.rs` says which events a command
-//! gets without asking.
+//! Redis keyspace notifications: Pub/Sub messages about modified keys. `write.rs` lists the events
+//! that are published automatically on a command's behalf.
 //!
-//! An event is published like the message of a `PUBLISH`. But it must never change the outcome of a
-//! write, and the removal of an expired key cannot fail. So events have their own limits for steps and
-//! memory. Beyond them, events are *lost*, and the nodes close their subscribers.
+//! An event is published like a `PUBLISH` message. However, it must never change the outcome of a
+//! write, and removing an expired key cannot fail. Events therefore have their own step and memory
+//! limits. Beyond those, events are *lost*, and the nodes disconnect their subscribers.
 //!
-//! A message or an event without a subscriber is *unheard*. The nodes keep it for subscribers that are
-//! moving. It must not change an outcome either, so it has a further limit.
+//! Nodes also retain *unmatched* messages and events, which have no subscribers, for the benefit of
+//! subscribers that are being rerouted. These must not change an outcome either, so they have a
+//! separate limit.
 
 use std::fmt;
 
@@ -19,25 +20,27 @@ use crate::activity::CallLog;
 use crate::budget::Budget;
 use crate::keyspace::{ExpiresAt, Kind, Publication, Record, SUBSCRIBERS, Topic, natural};
 
-/// The most work for the events of one log entry.
+/// Maximum number of steps for the events of one log entry.
 const STEPS_MAX: usize = 1 << 25;
-/// The most memory for the unheard messages of one command. Beyond half of it, they lose their payloads.
+/// Maximum memory per command for messages without subscribers. Beyond half of it, their payloads
+/// are dropped.
 const UNHEARD_BYTES_MAX: usize = 4 << 20;
-/// About the memory of an unheard message without its bytes.
+/// Approximate overhead per message without subscribers, excluding its bytes.
 const UNHEARD_BYTES: usize = 256;
 
-/// The key of the [`EventFlags`] in the hidden database of the subscribers.
+/// The key of the [`EventFlags`] in the hidden subscribers database.
 const FLAGS_KEY: &[u8] = b"notify-keyspace-events";
 
-/// The letters of the flags, in the order in which Redis shows them. The position is the bit.
+/// The flag characters, in the order in which Redis prints them. A character's index is its bit
+/// number.
 const LETTERS: &[u8] = b"g$lshzxetdnKEm";
-/// The flags for which `A` stands: those before `n`.
+/// The flags that `A` is an alias for: those before `n`.
 const ALL_BITS: u16 = (1 << Class::New as u16) - 1;
-/// `K` asks for a message on the channel of the key, and `E` for one on the channel of the event.
+/// `K` enables messages on the key's channel, and `E` enables them on the event's channel.
 const KEYSPACE_BIT: u16 = 1 << 11;
 const KEYEVENT_BIT: u16 = 1 << 12;
 
-/// A group of events that one flag switches on. The number is its position in [`LETTERS`].
+/// A class of events, enabled by one flag. The discriminant is the flag's index in [`LETTERS`].
 #[derive(Clone, Copy)]
 pub(crate) enum Class {
     Generic = 0,
@@ -63,12 +66,12 @@ impl From<Kind> for Class {
     }
 }
 
-/// The value of the parameter `notify-keyspace-events`.
+/// The value of the `notify-keyspace-events` parameter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EventFlags(u16);
 
 impl EventFlags {
-    /// Returns `None` if a letter is not a flag.
+    /// Returns `None` if a character is not a valid flag.
     pub(crate) fn parse(letters: &[u8]) -> Option<EventFlags> {
         let mut bits = 0;
         for letter in letters {
@@ -99,7 +102,7 @@ impl fmt::Display for EventFlags {
         let mut first = 0;
         if self.0 & ALL_BITS == ALL_BITS {
             out.write_str("A")?;
-            // Redis shows no `n` behind an `A`, although the flag has its effect.
+            // Redis does not print `n` after `A`, although the flag is still in effect.
             first = Class::New as usize + 1;
         }
         for (bit, letter) in LETTERS.iter().enumerate().skip(first) {
@@ -113,13 +116,13 @@ impl fmt::Display for EventFlags {
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct Events {
-    /// A copy of the record [`FLAGS_KEY`], so that a write needs no lookup.
+    /// A cached copy of the [`FLAGS_KEY`] record, so that writes need no lookup.
     pub(super) flags: EventFlags,
-    /// The steps that the events of this log entry have needed so far.
+    /// The steps used so far by this log entry's events.
     pub(super) entry_steps: usize,
-    /// The memory of the events of this command so far.
+    /// The memory used so far by this command's events.
     pub(super) command_bytes: usize,
-    /// The same for its unheard messages.
+    /// The memory used so far by this command's messages without subscribers.
     pub(super) unheard_bytes: usize,
 }
 
@@ -135,14 +138,14 @@ impl Store {
         self.events.flags = flags;
     }
 
-    /// Call this when the records of a snapshot are loaded.
+    /// Call this after loading the records of a snapshot.
     pub(super) fn load_event_flags(&mut self) {
         let saved = self.keyspace.find(SUBSCRIBERS, FLAGS_KEY).and_then(|it| it.string().ok());
         let bits = saved.and_then(|parts| parts.value.try_into().ok());
         self.events.flags = EventFlags(bits.map_or(0, u16::from_le_bytes));
     }
 
-    /// Publishes the event `name` for a key of the database `db`, if its class is switched on.
+    /// Publishes the event `name` for a key in database `db`, if its class is enabled.
     #[inline]
     pub(crate) fn notify(&mut self, db: u8, class: Class, name: &str, key: &[u8]) {
         if self.events.flags.has(class) {

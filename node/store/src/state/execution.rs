@@ -1,4 +1,4 @@
-//! The state of one command while it runs, and the reasons why it can end early.
+//! The state of a running command, and the reasons why it can stop early.
 
 use std::cell::Cell;
 
@@ -10,31 +10,32 @@ use crate::budget::{Budget, Limit};
 use crate::keyspace::WrongType;
 use crate::resp::Reply;
 
-/// How a command helps to empty a full store.
+/// How a command helps to drain a full store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Consumption {
     None,
     /// Like `DEL` or `LTRIM`. Some producers do this too.
     Deletes,
-    /// The command takes or acknowledges a job.
+    /// The command dequeues or acknowledges a job.
     Takes,
 }
 
-/// What all commands of a transaction or a script share. A single command is a request too.
+/// The state shared by all commands in a transaction or a script. A single command is also a
+/// request.
 pub(crate) struct Request<'a> {
     pub(crate) budget: Budget,
     pub(crate) login: LoginId,
     log: &'a CallLog,
-    /// Whether a command that may add data has changed something.
+    /// Whether a command that may add data has modified anything.
     pub(crate) has_added: Cell<bool>,
-    /// The highest value of the commands that have changed something.
+    /// The highest `Consumption` among the commands that have modified anything.
     pub(crate) consumption: Cell<Consumption>,
 }
 
 pub(crate) struct Execution<'a> {
     /// The selected database.
     pub(crate) db: Cell<u8>,
-    /// For a write, the log time. For a read, the time by the leader's clock.
+    /// The log time for a write, or the leader's clock for a read.
     pub(crate) now_ms: u64,
     seed: Cell<u64>,
     pub(crate) is_in_script: bool,
@@ -43,15 +44,16 @@ pub(crate) struct Execution<'a> {
 
 pub(crate) type Outcome<T = ()> = Result<T, Stop>;
 
-/// Why the function of a command has ended early. The store undoes its changes and its reply.
+/// Why a command handler returned early. The store rolls back its changes and discards its reply.
 #[derive(Debug)]
 pub enum Stop {
-    /// The error for the client.
+    /// An error reply for the client.
     Error(Reply),
-    /// The call only had to validate the arguments, and they are valid.
+    /// The call was only meant to validate the arguments, and they are valid.
     Valid,
     PastDeadline,
-    /// Only `entry_points.rs` turns this into a reply. So no transaction and no script can go on behind it.
+    /// Only `entry_points.rs` converts this into a reply, so neither a transaction nor a script can
+    /// continue after it.
     Limit(Limit),
 }
 
@@ -72,7 +74,8 @@ impl<'a> Execution<'a> {
         Execution { db: db.into(), now_ms, seed: seed.into(), is_in_script: false, request }
     }
 
-    /// Returns the execution of a command inside this script. It has its own selected database.
+    /// Returns the execution state for a command called from this script. It has its own selected
+    /// database.
     pub(crate) fn inner(&self, db: u8) -> Execution<'a> {
         Execution {
             is_in_script: true,
@@ -98,7 +101,7 @@ impl<'a> Execution<'a> {
     }
 }
 
-/// Returns the error of a command. `text` must begin with an error code, as in `ERR no such key`.
+/// Creates a command error. `text` must start with an error code, as in `ERR no such key`.
 pub(crate) fn error(text: impl Into<std::borrow::Cow<'static, str>>) -> Stop {
     Stop::Error(Reply::error(text))
 }

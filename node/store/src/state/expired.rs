@@ -1,24 +1,29 @@
-//! Removes expired keys from memory. No command sees these keys, so this work can wait. It must not
-//! delay clients, even if a million keys have the same deadline. But it must keep up with the writers.
+//! Active expiration: removes expired keys from memory. These keys are already invisible to
+//! commands, so the work can be deferred. It must not delay clients, even if a million keys have
+//! the same deadline, but it must keep up with writers.
 //!
-//! So it takes a small share of log time, and each write removes keys in proportion to what it adds.
-//! An expired field of a hash counts like a key. A hash without other fields is removed as a whole.
+//! It therefore uses a small share of the elapsed log time, and each write also removes keys in
+//! proportion to what it adds. An expired hash field counts as one key. A hash whose fields have
+//! all expired is removed as a whole.
 
 use super::{Class, Store, StoreStats};
 use crate::budget::Budget;
 use crate::keyspace::{Collection, DATABASES, Kind, Unexpired};
 
-/// So many keys are removed for each millisecond of log time. This takes about a tenth of the time.
+/// The number of keys removed per millisecond of log time. This uses about a tenth of the elapsed
+/// time.
 const KEYS_PER_MS: u64 = 200;
-/// A longer time between two entries counts as this time. The leader proposes time marks as often.
+/// Longer gaps between two entries are capped at this value. The leader proposes time marks at the
+/// same interval.
 const PASSED_MS_MAX: u64 = 10;
-/// Each entry removes this many keys more, even if no time has passed.
+/// Each entry removes this many additional keys, even if no time has passed.
 pub(super) const KEYS_PER_ENTRY: usize = 8;
-/// A write removes one key for each deadline that it adds, and one for this many added bytes.
+/// A write removes one key for each deadline that it adds, and one for every this many bytes that
+/// it adds.
 const BYTES_PER_KEY: usize = 256;
 
 impl Store {
-    /// Sets log time, unless it is later already, and removes some expired keys.
+    /// Advances log time, unless it is already later, and removes some expired keys.
     pub(super) fn pass_time(&mut self, time_ms: u64) {
         if time_ms > self.time_ms {
             let passed_ms = (time_ms - self.time_ms).min(PASSED_MS_MAX);
@@ -27,12 +32,12 @@ impl Store {
         }
     }
 
-    /// Returns the argument for [`Store::replace_expired`]. `None` if no key has expired.
+    /// Returns the argument for [`Store::replace_expired`], or `None` if no key has expired.
     pub(crate) fn stats_if_expired(&self) -> Option<StoreStats> {
         self.has_expired_keys().then(|| self.stats())
     }
 
-    /// Removes expired keys in exchange for the data that a write has added.
+    /// Removes expired keys in proportion to the data that a write added.
     pub(crate) fn replace_expired(&mut self, before: Option<StoreStats>) {
         let Some(before) = before else { return };
         let after = self.stats();
@@ -47,7 +52,7 @@ impl Store {
     }
 
     pub(super) fn remove_expired(&mut self, mut count_max: usize) {
-        // With more events, the nodes would have to close their subscribers.
+        // More events than this would force the nodes to disconnect their subscribers.
         let event_bytes_max = self.reply_bytes_max() / 2;
         for db in self.keyspace.used_below(DATABASES) {
             while count_max > 0
@@ -69,7 +74,7 @@ impl Store {
         }
     }
 
-    /// Removes a key if the key or all its fields have expired. Returns whether it has done so.
+    /// Removes a key if it has expired, or if all its fields have. Returns whether it was removed.
     pub(super) fn remove_if_expired(&mut self, db: u8, key: &[u8]) -> bool {
         let first_ms = self.keyspace.database(db).first_deadline_ms(self.behind_ms);
         if first_ms.is_none_or(|ms| ms > self.time_ms) {
@@ -91,15 +96,16 @@ impl Store {
         true
     }
 
-    /// Whether any expired field of this database is still in memory.
+    /// Whether any expired field in this database is still in memory.
     pub(super) fn has_expired_fields(&self, db: u8) -> bool {
         let first_ms = self.keyspace.database(db).field_deadlines.first_ms(self.behind_ms);
         first_ms.is_some_and(|ms| ms <= self.time_ms)
     }
 
-    /// Removes some expired fields of a key, and returns their number. Call [`Store::remove_if_expired`] first.
+    /// Removes up to `count_max` expired fields of a key, and returns how many. Call
+    /// [`Store::remove_if_expired`] first.
     pub(super) fn remove_expired_fields(&mut self, db: u8, key: &[u8], count_max: usize) -> usize {
-        /// One call copies about this many bytes of names at most.
+        /// One call copies at most about this many bytes of field names.
         const NAMES_BYTES_MAX: usize = 256 << 10;
         let Some(hash) = self.keyspace.find(db, key).and_then(|it| it.expiring_hash()) else {
             return 0;
@@ -117,12 +123,12 @@ impl Store {
                 hash.remove(name).expect("the budget has no limit");
             }
         });
-        edited.expect("the key has a hash");
+        edited.expect("the key holds a hash");
         self.note_expired_fields(db, key, names.len());
         names.len()
     }
 
-    /// Call this after the removal of `count` expired fields.
+    /// Call this after removing `count` expired fields.
     pub(super) fn note_expired_fields(&mut self, db: u8, key: &[u8], count: usize) {
         if count > 0 {
             self.expired_field_count += count as u64;
@@ -130,7 +136,7 @@ impl Store {
         }
     }
 
-    /// Call this after the removal of an expired key.
+    /// Call this after removing an expired key.
     fn note_expired(&mut self, db: u8, key: &[u8]) {
         self.expired_count += 1;
         self.notify(db, Class::Expired, "expired", key);

@@ -1,4 +1,4 @@
-//! Applies random log entries to a store. No entry may stop a node, and all nodes must reach the
+//! Applies random log entries to a store. No entry may crash a node, and all nodes must reach the
 //! same state.
 
 use rand::rngs::SmallRng;
@@ -8,18 +8,18 @@ use super::*;
 use crate::commands::{COMMANDS, Transaction, Watch};
 use crate::resp::{Protocol, Reply};
 
-/// A log entry with one command: its slot, its time stamp and its arguments.
+/// A log entry with one command: its slot, its timestamp and its arguments.
 struct Entry {
     slot: u64,
     time_ms: u64,
     argv: Vec<Vec<u8>>,
 }
 
-/// Creates an entry with a random command, which sometimes does not exist. The arguments are
-/// keywords, extreme numbers, keys or random bytes. In most cases, their number is correct.
+/// Creates an entry with a random command, occasionally an unknown one. The arguments are keywords,
+/// extreme numbers, keys or random bytes. The argument count is usually valid.
 fn entry(random: &mut SmallRng, slot: u64, time_ms: &mut u64) -> Entry {
     *time_ms += random.random_range(0..3) * random.random_range(0..40);
-    // The time stamp may be lower than that of an earlier entry.
+    // The timestamp may be lower than that of an earlier entry.
     let stamp_ms = time_ms.saturating_sub(random.random_range(0..2) * 30);
     let spec = &COMMANDS[random.random_range(0..COMMANDS.len())];
     let mut argv = vec![spec.name.as_bytes().to_vec()];
@@ -109,7 +109,7 @@ fn applying(entry: &Entry) -> Applying {
     Applying { slot: entry.slot, time_ms: entry.time_ms, seed: entry.slot }
 }
 
-/// Takes a snapshot while `entries` are applied, and returns a store that is loaded from this
+/// Takes a snapshot while `entries` are being applied, and returns a store loaded from that
 /// snapshot.
 fn through_snapshot(store: &mut Store, entries: &[Entry], replies: &mut Vec<Vec<u8>>) -> Store {
     let copy = store.clone();
@@ -117,8 +117,8 @@ fn through_snapshot(store: &mut Store, entries: &[Entry], replies: &mut Vec<Vec<
     tests::reloaded(&copy)
 }
 
-/// PITFALLS 40 and 67: no log entry causes a panic. A store that was loaded from a snapshot gives
-/// the same replies to all later entries, whenever the snapshot was taken.
+/// PITFALLS 40 and 67: no log entry causes a panic. A store loaded from a snapshot returns the same
+/// replies to all later entries, regardless of when the snapshot was taken.
 #[test]
 fn every_node_answers_the_same_log_alike() {
     for seed in 0..60 {
@@ -160,8 +160,8 @@ fn every_node_answers_the_same_log_alike() {
     }
 }
 
-/// PITFALLS 84: a read changes nothing, with any arguments and at any time. A write that returns an
-/// error changes nothing except the time.
+/// PITFALLS 84: a read never modifies the store, whatever its arguments and time. A write that
+/// returns an error changes nothing except the time.
 #[test]
 fn reads_and_errors_change_nothing() {
     for seed in 0..20 {

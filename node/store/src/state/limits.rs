@@ -1,8 +1,9 @@
-//! The limits for the data. The leader writes them into each entry, and all nodes check them when
-//! they apply the entry. So all nodes refuse the same commands, even if their settings differ.
+//! The store's resource limits. The leader writes them into each entry, and every node enforces
+//! them when it applies that entry. All nodes therefore reject the same commands, even if their
+//! settings differ.
 //!
-//! A request does not compute in advance what it needs. It runs with a [`Budget`], and it is undone
-//! if it exceeds a limit. `node/clients/limits.md` has the table of all limits.
+//! A request does not calculate its needs in advance. It runs with a [`Budget`], and is rolled back
+//! if it exceeds a limit. `node/clients/limits.md` lists all limits.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use rules::rule;
@@ -13,25 +14,27 @@ use crate::budget::{Budget, Limit};
 use crate::keyspace::SCRIPTS;
 use crate::resp::longer_than;
 
-/// Maximum length of a value in bytes. It is the same as in Redis.
+/// Maximum length of a value in bytes, the same as in Redis.
 const STRING_BYTES_MAX: usize = 512 << 20;
-/// Maximum length of the reply to a read, because a reply is built in memory (PITFALLS 42). All replies
-/// of a transaction count together: a short transaction can read a long value many times.
+/// Maximum length of the reply to a read, because replies are built in memory (PITFALLS 42). The
+/// limit applies to all replies of a transaction combined, because a short transaction can read a
+/// long value many times.
 const REPLY_BYTES_MAX: usize = 64 << 20;
-/// Each write gets at least this many steps, whatever the earlier requests of its entry have done.
+/// Every write gets at least this many steps, regardless of what earlier requests in its entry did.
 pub(crate) const ORDINARY_STEPS: usize = 1 << 16;
-/// A request with this many steps delays the other clients by about a tenth of a second.
+/// A request that uses this many steps delays other clients by about 0.1 s.
 pub(crate) const BRIEF_STEPS: usize = 1 << 22;
 
-/// The limits for the requests of one entry. For `data_bytes_max` and `value_bytes_max`, 0 means no
+/// The limits for the requests in one entry. For `data_bytes_max` and `value_bytes_max`, 0 means no
 /// limit. For the other fields, 0 means the default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub struct Limits {
-    /// Maximum of [`Store::memory_bytes`].
+    /// Upper limit for [`Store::memory_bytes`].
     pub data_bytes_max: u64,
-    /// Maximum length to which a command may extend a value. Otherwise a client could create a huge
-    /// value with many short commands, and each later write to it would delay all clients.
+    /// Maximum length to which a command may extend a value. Without it, a client could build a
+    /// huge value from many short commands, and every later write to that value would delay all
+    /// clients.
     pub value_bytes_max: u64,
     /// Maximum number of steps for one request.
     pub steps_max: u64,
@@ -40,13 +43,13 @@ pub struct Limits {
 }
 
 impl Store {
-    /// Sets the limits for the next commands. They are not a part of the state, because each entry
-    /// has its own.
+    /// Sets the limits for subsequent commands. They are not part of the state, because each entry
+    /// carries its own.
     pub fn set_limits(&mut self, limits: Limits) {
         self.limits = limits;
     }
 
-    /// Returns an error if a value must not be extended to this length.
+    /// Returns an error if a value may not grow to this length.
     pub(crate) fn check_length(&self, length: usize) -> Outcome {
         match self.limits.value_bytes_max as usize {
             _ if length > STRING_BYTES_MAX => {
@@ -57,10 +60,10 @@ impl Store {
         }
     }
 
-    /// Returns the maximum length of a reply: a quarter of the limit for data, but between 16 MiB
-    /// and [`REPLY_BYTES_MAX`]. If twice the limit for a value is more, this counts instead.
+    /// Returns the maximum length of a reply: a quarter of the data limit, clamped between 16 MiB
+    /// and [`REPLY_BYTES_MAX`], or twice the value limit if that is larger.
     pub fn reply_bytes_max(&self) -> usize {
-        /// A value of the maximum length also needs its header.
+        /// Leaves room for the RESP header of a maximum-length value.
         const HEADER_BYTES: usize = 4 << 10;
         let Limits { data_bytes_max, value_bytes_max, .. } = self.limits;
         let share = if data_bytes_max == 0 { u64::MAX } else { data_bytes_max / 4 };
@@ -90,7 +93,7 @@ impl Store {
         }
     }
 
-    /// Returns the part of the data limit that the data does not use. It is 0 without a limit.
+    /// Returns the unused part of the data limit, or 0 if there is no limit.
     pub fn unused_bytes(&self) -> usize {
         (self.limits.data_bytes_max as usize).saturating_sub(self.memory_bytes())
     }
@@ -99,13 +102,14 @@ impl Store {
         self.limits.data_bytes_max
     }
 
-    /// Returns a copy for another thread. Its requests run out of steps as soon as `cancel` is set.
+    /// Returns a copy for a background thread. Its requests run out of steps as soon as `cancel` is
+    /// set.
     pub fn cancellable_copy(&self, cancel: &lua::Cancel) -> Store {
         Store { cancel: Some(cancel.clone()), ..self.clone() }
     }
 
-    /// Returns the budget for a read. It has only the working memory, because writes may fill the
-    /// free memory while a long read runs.
+    /// Returns the budget for a read. It includes only the working memory, because writes may use
+    /// up the free memory while a long read is running.
     pub(crate) fn budget_for_read(&self, steps_max: usize) -> Budget {
         Budget::new(steps_max.min(self.steps_max()), self.working_bytes())
             .cancelled_by(self.cancel.clone())
@@ -116,24 +120,25 @@ impl Store {
             .cancelled_by(self.cancel.clone())
     }
 
-    /// Returns the steps for a write. Each request that runs out of steps cuts the steps for the
-    /// later requests of its entry to an eighth. So many endless scripts take little longer than
-    /// one. A request that stays within its steps takes none from the others.
+    /// Returns the step limit for a write. Each request that runs out of steps divides the limit
+    /// for later requests in the same entry by eight, so many non-terminating scripts take little
+    /// longer than one. A request that stays within its limit does not affect the others.
     pub(crate) fn steps_for_write(&self) -> usize {
         let exhausted_count = rule!(EndlessRequestsShareSteps, self.exhausted_count);
         let share = self.steps_max() / 8_usize.saturating_pow(exhausted_count);
         share.max(ORDINARY_STEPS).min(self.steps_max())
     }
 
-    /// Returns after how many steps an untried write of this length is postponed. Postponed requests cut
-    /// the steps as in [`Store::steps_for_write`]. Each byte adds a step, so that a long `MSET` passes.
+    /// Returns the number of steps after which a write of this length is postponed if it has had no
+    /// dry run. Postponed requests reduce this number as in [`Store::steps_for_write`]. Each byte
+    /// adds one step, so that a long `MSET` is not postponed.
     pub(crate) fn steps_for_untried_write(&self, request_bytes: usize) -> usize {
         let postponed_count = rule!(PostponedRequestsShareSteps, self.postponed_count);
         let share = BRIEF_STEPS.min(self.steps_max() / 8) / 8_usize.saturating_pow(postponed_count);
         share.max(ORDINARY_STEPS) + request_bytes
     }
 
-    /// Calls `change`, and undoes all its changes if it returns an error. Calls can be nested.
+    /// Calls `change`, and rolls back all its changes if it returns an error. Calls can be nested.
     pub(crate) fn atomically<T>(
         &mut self,
         change: impl FnOnce(&mut Store) -> Outcome<T>,
@@ -152,14 +157,14 @@ impl Store {
         outcome
     }
 
-    /// The memory of the data without the texts of scripts, which have their own reserve.
+    /// The memory of the data, excluding script sources, which have their own reserve.
     pub(crate) fn bytes_without_scripts(&self) -> usize {
         self.memory_bytes() - self.keyspace.database(SCRIPTS).memory_bytes()
     }
 
-    /// Refuses a request that has let the data grow beyond its limit. A request that takes a job
-    /// may exceed the limit by a sixteenth, and a request that deletes by half as much. Workers
-    /// need this *reserve* to empty a full store, for example to write the lock of a job.
+    /// Rejects a request that grew the data beyond its limit. A request that dequeues a job may
+    /// exceed the limit by 1/16, and a request that deletes data by 1/32. Workers need this
+    /// *reserve* to drain a full store, for example to write a job's lock.
     pub(crate) fn check_growth(&self, request: &Request<'_>, bytes_before: usize) -> Outcome {
         let data_bytes_max = self.limits.data_bytes_max as usize;
         if data_bytes_max == 0 || !request.has_added.get() {
@@ -177,11 +182,11 @@ impl Store {
         Ok(())
     }
 
-    /// Returns the error for a request that a limit has stopped.
+    /// Returns the error reply for a request that was aborted by `limit`.
     pub fn refusal(&self, limit: Limit) -> String {
         const BECAUSE: &str = "the request was not executed, because";
         match limit {
-            // The first sentence is the same as in Redis, because client libraries recognise it.
+            // The first sentence matches Redis, because client libraries recognize it.
             Limit::Data => {
                 "OOM command not allowed when used memory > 'maxmemory'. Delete keys, or \
                  give all nodes more memory (setting store_bytes_max)"

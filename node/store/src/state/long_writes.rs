@@ -1,8 +1,10 @@
-//! A *long write* is a command or transaction that is longer than a batch. Its node sends it through the
-//! log in *parts*, and the store keeps them until the last one arrives. Then the write is executed at once.
+//! A *long write* is a command or transaction that does not fit in one batch. Its node sends it
+//! through the log in *parts*, which the store buffers until the last one arrives. The write is
+//! then executed atomically.
 //!
-//! So no message, record or sync is longer than a batch, and other writes pass between the parts. A node
-//! sends one long write at a time. A write that lacks a part is never executed.
+//! As a result, no message, journal record or fsync is larger than a batch, and other writes can
+//! proceed between the parts. A node sends one long write at a time. A write with a missing part is
+//! never executed.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -14,26 +16,26 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 use super::Store;
 use crate::resp::{Command, CommandBuf};
 
-/// The store drops an unfinished write this long after its latest part, in log time. Its node or its
-/// client is probably gone.
+/// The store discards an unfinished write this long after its latest part, in log time. By then,
+/// its node or client is probably gone.
 const KEPT_MS: u64 = 60_000;
 
-/// Says where the bytes of a part belong.
+/// The header of a part, which locates its bytes within the write.
 #[derive(Clone, Copy, Debug, BorshSerialize, BorshDeserialize)]
 pub struct Part {
-    /// A random number that all parts of one write have.
+    /// A random number shared by all parts of one write.
     write_id: u64,
     offset: usize,
     total_bytes: usize,
 }
 
-/// What a part has done to its write.
+/// The state of a long write after a part was added.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Joined {
     Unfinished,
     /// The [encoded](Command::encoded) write. The caller must execute it now.
     Whole(Vec<u8>),
-    /// An earlier part is missing, or there is no memory for the write.
+    /// An earlier part is missing, or there is not enough memory for the write.
     Lost,
 }
 
@@ -43,7 +45,7 @@ pub(super) struct LongWrites(BTreeMap<u32, LongWrite>);
 
 #[derive(Clone)]
 struct LongWrite {
-    /// The part that must come next.
+    /// The next expected part.
     next: Part,
     /// The log time of the latest part.
     time_ms: u64,
@@ -53,10 +55,11 @@ struct LongWrite {
 }
 
 impl Part {
-    /// The name of the log command. No command of a client has it.
+    /// The name of the log command. It does not collide with any client command.
     pub(crate) const NAME: &[u8] = b"PART";
 
-    /// Returns the log command with the bytes in `range` of a write, which is `encoded` in several slices.
+    /// Returns the log command that carries the bytes in `range` of a write. `encoded` holds the
+    /// write as several slices.
     pub fn command(write_id: u64, encoded: &[&[u8]], range: Range<usize>) -> CommandBuf {
         let total_bytes = encoded.iter().map(|slice| slice.len()).sum();
         let part = Part { write_id, offset: range.start, total_bytes };
@@ -72,7 +75,7 @@ impl Part {
 }
 
 impl Store {
-    /// Applies a [`Part::command`] of `node`.
+    /// Applies a [`Part::command`] from `node`.
     pub(crate) fn add_part(&mut self, node: u32, command: Command<'_>) -> Joined {
         let earlier = self.long_writes.0.remove(&node);
         let mut words = command.words_after(1);
@@ -101,8 +104,8 @@ impl Store {
         Joined::Whole(whole)
     }
 
-    /// Each node has memory for one write of the maximum length. Further writes at the same time need the
-    /// unused share of the data.
+    /// Every node reserves memory for one maximum-length write. Additional concurrent writes must
+    /// fit in the unused part of the data limit.
     fn has_room_for_parts(&self, total_bytes: usize) -> bool {
         let others = self.long_writes.0.values().map(|write| write.next.total_bytes);
         let all_bytes = others.fold(total_bytes, usize::saturating_add);
@@ -153,7 +156,7 @@ impl LongWrites {
         })
     }
 
-    /// Adds the next item of [`LongWrites::save`]. Returns `None` if it is invalid.
+    /// Loads the next item produced by [`LongWrites::save`]. Returns `None` if it is invalid.
     pub(super) fn load(&mut self, key: &[u8], value: &[u8], only_checks: bool) -> Option<()> {
         let (node, part, time_ms) = borsh::from_slice(key).ok()?;
         let write = self.0.entry(node).or_insert_with(|| LongWrite::new(part));
@@ -166,7 +169,7 @@ impl LongWrites {
 }
 
 fn numbers(numbers: impl BorshSerialize) -> Vec<u8> {
-    borsh::to_vec(&numbers).expect("these are only numbers")
+    borsh::to_vec(&numbers).expect("serializing integers cannot fail")
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The functions with which commands look at the store. They change nothing.
+//! The read-only interface through which commands access the store.
 
 use std::ops::Range;
 
@@ -10,7 +10,7 @@ use crate::budget::{Budget, Counted, STEP_BYTES, TREE_STEPS};
 use crate::keyspace::{Collection, Database, ExpiresAt, Field, Kind, Place, Record, Unexpired};
 use crate::rights::Rights;
 
-/// The selected database during one command.
+/// A read-only view of the selected database, for the duration of one command.
 #[derive(Clone, Copy)]
 pub struct View<'a> {
     pub(crate) store: &'a Store,
@@ -18,7 +18,7 @@ pub struct View<'a> {
 }
 
 impl<'a> View<'a> {
-    /// The current rights of the request's user.
+    /// The current permissions of the request's user.
     pub(crate) fn rights(self) -> &'a Rights {
         self.store.users.rights(self.execution.request.login)
     }
@@ -37,18 +37,19 @@ impl<'a> View<'a> {
         self.store.behind_ms
     }
 
-    /// Call this before work that grows with the data or with a number in the command, with one step
-    /// for each element. If a read has too few steps, it begins again on another thread.
+    /// Charges `steps` to the request. Call this, with one step per element, before doing work that
+    /// scales with the data or with a numeric argument. A read that runs out of steps is restarted
+    /// on a background thread.
     pub(crate) fn spend(self, steps: usize) -> Outcome {
         self.execution.spend(steps)
     }
 
-    /// For memory that grows with the data or with a number in the command.
+    /// Use this to charge for memory that scales with the data or with a numeric argument.
     pub(crate) fn budget(self) -> &'a Budget {
         self.execution.budget()
     }
 
-    /// Like `collect`, but counts the memory, and one step for each item.
+    /// Like `collect`, but charges for the memory, plus one step per item.
     pub(crate) fn gather<T: Counted>(self, items: impl IntoIterator<Item = T>) -> Outcome<Vec<T>> {
         let mut list = Vec::new();
         for item in items {
@@ -58,7 +59,7 @@ impl<'a> View<'a> {
         Ok(list)
     }
 
-    /// Returns the next random number, which is lower than `limit`.
+    /// Returns the next random number in `0..limit`.
     pub(crate) fn random_below(self, limit: usize) -> usize {
         self.execution.random() as usize % limit.max(1)
     }
@@ -82,7 +83,7 @@ impl<'a> View<'a> {
             return Err(Stop::PastDeadline);
         }
         if self.execution.log().looked_up(live.is_some()) {
-            // The client may cache something about this key.
+            // The client may cache this key, so record it for tracking.
             self.execution.log().with_read_keys(|list| {
                 list.add(self.store.keyspace.key_id(self.execution.db.get(), key), Some(key));
             });
@@ -94,13 +95,14 @@ impl<'a> View<'a> {
         Ok(self.find(key)?.map(Record::string).transpose()?.map(|parts| parts.value))
     }
 
-    /// The collection is empty if the key does not exist. A hash includes its expired fields, so read it
-    /// with [`View::field`] or [`View::unexpired`].
+    /// Returns an empty collection if the key does not exist. A hash still contains its expired
+    /// fields, so read it through [`View::field`] or [`View::unexpired`].
     pub(crate) fn collection(self, key: &[u8], kind: Kind) -> Outcome<Collection<'a>> {
         Ok(self.find(key)?.map_or(Ok(Collection::empty(kind)), |it| it.collection(kind))?)
     }
 
-    /// Whether the deadline of a field has passed. Returns an error if it has passed only by the leader's clock.
+    /// Whether a field's deadline has passed. Returns an error if it has passed only by the
+    /// leader's clock.
     pub(crate) fn has_passed(self, expires: ExpiresAt) -> Outcome<bool> {
         let has_passed = self.store.has_expired(expires);
         if !has_passed && expires.has_passed(self.now_ms(), self.behind_ms()) {
@@ -109,7 +111,7 @@ impl<'a> View<'a> {
         Ok(has_passed)
     }
 
-    /// Like [`View::find`], for a field of a hash.
+    /// Like [`View::find`], for a hash field.
     pub(crate) fn field(self, hash: Collection<'a>, name: &[u8]) -> Outcome<Option<Field<'a>>> {
         let Some(field) = hash.field(name) else { return Ok(None) };
         Ok((!self.has_passed(field.expires)?).then_some(field))
@@ -128,12 +130,12 @@ impl<'a> View<'a> {
         Ok(fields)
     }
 
-    /// Returns the number of keys in one hash slot, or in all.
+    /// Returns the number of keys in one hash slot, or in all hash slots.
     pub(crate) fn count(self, hash_slot: Option<u16>) -> Outcome<usize> {
         Ok(self.ranks(hash_slot)?.len())
     }
 
-    /// Returns the keys in one hash slot, or in all.
+    /// Returns the keys in one hash slot, or in all hash slots.
     pub(crate) fn keys(self, hash_slot: Option<u16>) -> Outcome<impl Iterator<Item = &'a [u8]>> {
         let ranks = self.ranks(hash_slot)?;
         self.spend(ranks.len())?;
@@ -153,8 +155,8 @@ impl<'a> View<'a> {
         Ok(None)
     }
 
-    /// Returns the next cursor, and about `count` records from `cursor` on. Another node can execute
-    /// the next call.
+    /// Returns the next cursor, and about `count` records starting at `cursor`. The cursor is valid
+    /// on any node.
     pub(crate) fn scan(self, cursor: u64, count: usize) -> Outcome<(u64, Vec<&'a Record>)> {
         self.nothing_past()?;
         let table = &self.database().table;
@@ -172,7 +174,8 @@ impl<'a> View<'a> {
 
     /// Returns an error if any key may have expired by the leader's clock, but not by log time.
     fn nothing_past(self) -> Outcome {
-        // The index does not know when the last field of a hash expires.
+        // The index has only the earliest field deadlines, so it cannot tell when a hash's last
+        // field expires.
         let field_ms = self.database().field_deadlines.first_ms(self.behind_ms());
         if self.now_ms() > self.store.time_ms && field_ms.is_some_and(|ms| ms <= self.now_ms()) {
             return Err(Stop::PastDeadline);

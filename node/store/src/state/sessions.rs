@@ -1,12 +1,13 @@
-//! The sessions of gateways. They let the store execute each chunk of commands at most once, and tell a
-//! gateway whether it has done so. `resp::gateway` has the protocol. The replies are not a part of the state.
+//! Gateway sessions. They let the store execute each chunk of commands at most once, and let a
+//! gateway find out whether a chunk was executed. `resp::gateway` defines the protocol. The replies
+//! are not part of the state.
 //!
-//! A session never expires, because its client may wait for a key for days. The sessions are spread over
-//! *shards* of a fixed size. In a full shard, a new session replaces the one that was not used for the
-//! longest time. A copy of the store shares the shards, so a change copies at most one of them.
+//! A session never expires, because its client may block on a key for days. Sessions are
+//! distributed over fixed-size *shards*. In a full shard, a new session evicts the least recently
+//! used one. Shards are shared with copies of the store, so a change copies at most one shard.
 //!
-//! A session belongs to the login that has used it last, and each login has a *share*
-//! of each shard. A login may use more, until another login needs the room.
+//! A session belongs to the user ID that used it last, and each user ID is guaranteed a *share* of
+//! each shard. It may exceed its share until another one needs the space.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,18 +22,21 @@ use crate::resp::gateway::{ChunkId, SessionId};
 
 const SHARD_COUNT: usize = 256;
 const SHARD_SESSIONS_MAX: usize = 256;
-/// A login's share of a shard. In all shards together, these are 8 192 sessions.
+/// The guaranteed share of one shard per user ID. Across all shards, this is 8,192 sessions.
 const SHARE_SESSIONS: usize = 32;
-/// A new session may replace a session that was not used for this long.
+/// A new session may evict one that has been idle for this long.
 const IDLE_MS_MIN: u64 = 60_000;
 
-/// Says where a chunk ends. All nodes must end it at the same command, so this belongs to the store version.
+/// The limits that determine where a chunk ends. All nodes must end it at the same command, so
+/// changing them requires a new store version.
 #[derive(Debug)]
 pub struct ChunkLimits {
-    /// A chunk ends behind the command with which its replies or the steps of its writes reach these limits.
+    /// A chunk ends after the command that brings its total reply size or write steps up to these
+    /// limits.
     pub reply_bytes_max: usize,
     pub write_steps_max: usize,
-    /// A chunk ends before a read with a longer reply, or with which its reads would need more steps.
+    /// A chunk ends before a read whose reply is longer than this, or that would take the chunk's
+    /// total read steps over the limit.
     pub read_bytes_max: usize,
     pub read_steps_max: usize,
 }
@@ -58,19 +62,19 @@ pub enum Settled {
     Executed,
     /// The chunk was not executed, and never will be.
     Void,
-    /// The session is gone, or has seen a later chunk.
+    /// The session no longer exists, or has already seen a later chunk.
     Unknown,
 }
 
 #[derive(Clone, Copy, BorshSerialize, BorshDeserialize)]
 struct Session {
     id: SessionId,
-    /// The highest number that was executed or made void.
+    /// The highest chunk number that was executed or voided.
     last_number: u64,
     was_executed: bool,
     /// The log time of the last use.
     used_ms: u64,
-    /// The login that has used the session last. A snapshot has it in the key of the piece.
+    /// The user ID that used the session last. Snapshots store it in the key of the piece.
     #[borsh(skip)]
     login: LoginId,
 }
@@ -81,12 +85,12 @@ type Shard = Vec<Session>;
 #[derive(Clone)]
 pub(super) struct Sessions {
     shards: Arc<[Arc<Shard>; SHARD_COUNT]>,
-    /// The hashes of all sessions, combined by XOR.
+    /// The XOR of all session hashes.
     hash: u128,
 }
 
 impl Store {
-    /// Creates a session, unless it exists.
+    /// Creates a session, unless it already exists.
     pub fn open_session(&mut self, id: SessionId, login: LoginId) -> Result<(), TooManySessions> {
         if rule!(OpenKeepsExistingSession, self.session(id).is_some()) {
             return Ok(());
@@ -101,7 +105,8 @@ impl Store {
         Ok(())
     }
 
-    /// Returns the place of the session in a full shard that a new session of `login` replaces.
+    /// Returns the index of the session to evict from a full shard in favor of a new session for
+    /// `login`.
     fn replaceable(&self, shard: &Shard, login: LoginId) -> Option<usize> {
         let mut counts = BTreeMap::from([(login, 0)]);
         for session in shard {
@@ -131,7 +136,7 @@ impl Store {
         }
     }
 
-    /// Call this when commands of an [accepted](Store::accepts_chunk) chunk were executed.
+    /// Call this after executing commands from an [accepted](Store::accepts_chunk) chunk.
     pub fn note_executed_chunk(&mut self, id: ChunkId, login: LoginId) {
         assert!(
             self.accepts_chunk(id),
@@ -140,7 +145,8 @@ impl Store {
         self.use_number(id, true, login);
     }
 
-    /// Makes the number of a chunk void, unless the chunk was executed. A repeated call has the same result.
+    /// Returns the final outcome of a chunk, and voids its number if it was not executed.
+    /// Idempotent.
     pub fn settle_chunk(&mut self, id: ChunkId) -> Settled {
         let Some(&session) = self.session(id.session).filter(|it| it.last_number <= id.number)
         else {
@@ -169,13 +175,14 @@ impl Store {
             let is_repeated =
                 id.number == former.last_number && was_executed == former.was_executed;
             let is_allowed = id.number > former.last_number || is_repeated;
-            // Tests break these two rules to show the harm to clients, so the node must go on.
+            // Tests break these two rules to demonstrate the effect on clients, so the node must
+            // keep running in that case.
             assert!(
                 required!(
                     OpenKeepsExistingSession,
                     required!(OnlyHigherNumberIsExecuted, is_allowed)
                 ),
-                "{id:?} would lower the number {} of its session, or change a final outcome",
+                "{id:?} would move its session back from number {}, or change a final outcome",
                 former.last_number
             );
         }
@@ -190,7 +197,7 @@ impl Store {
     }
 }
 
-/// The secret keeps a client from filling one shard on purpose.
+/// The secret prevents a client from deliberately filling one shard.
 fn shard_of(secret: Secret, id: SessionId) -> usize {
     (xxh3_64_with_seed(&id.0.to_le_bytes(), secret.0) % SHARD_COUNT as u64) as usize
 }
@@ -198,7 +205,7 @@ fn shard_of(secret: Secret, id: SessionId) -> usize {
 impl Session {
     fn hash(&self) -> u128 {
         let mut bytes = [0; 16 + 8 + 1 + 8];
-        self.serialize(&mut &mut bytes[..]).expect("a session has this length");
+        self.serialize(&mut &mut bytes[..]).expect("a serialized session has this length");
         xxh3_128_with_seed(&bytes, self.login.0.into())
     }
 }
@@ -228,12 +235,13 @@ impl Sessions {
         self.hash ^= self.shard_mut(index).remove(place).hash();
     }
 
-    /// Returns 0 without sessions.
+    /// Returns 0 if there are no sessions.
     pub(super) fn state_hash(&self) -> u128 {
         rule!(SnapshotContainsSessions, self.hash)
     }
 
-    /// Returns the keys and values for a snapshot. A key is a login, or empty for [`LoginId::OPEN`].
+    /// Returns the keys and values for a snapshot. A key is a user ID, or empty for
+    /// [`LoginId::OPEN`].
     pub(super) fn save(&self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
         let used = self.shards.iter().filter(|it| rule!(SnapshotContainsSessions, !it.is_empty()));
         let runs = used.flat_map(|shard| shard.chunk_by(|one, next| one.login == next.login));
@@ -242,11 +250,11 @@ impl Sessions {
                 LoginId::OPEN => Vec::new(),
                 login => login.0.to_le_bytes().to_vec(),
             };
-            (key, borsh::to_vec(sessions).expect("a shard is short"))
+            (key, borsh::to_vec(sessions).expect("a shard is small enough to serialize"))
         })
     }
 
-    /// Adds an item of [`Sessions::save`]. Returns `None` if it is invalid.
+    /// Loads one item produced by [`Sessions::save`]. Returns `None` if it is invalid.
     pub(super) fn load(&mut self, secret: Secret, key: &[u8], value: &[u8]) -> Option<()> {
         let login = if key.is_empty() { LoginId::OPEN } else { borsh::from_slice(key).ok()? };
         for session in Shard::try_from_slice(value).ok()? {

@@ -1,8 +1,8 @@
-//! Writes the state of the store as a snapshot, and loads it again. A snapshot has a head with the
-//! state hash, and snapshot chunks with *pieces*. The elements of a collection follow its own
-//! piece.
+//! Serializes the store's state as a snapshot, and loads it back. A snapshot consists of a header
+//! with the state hash, followed by snapshot chunks made up of *pieces*. A large collection is
+//! stored as one piece for its key, followed by one for each element.
 //!
-//! A piece has these fields, with little-endian numbers:
+//! A piece has these fields, with little-endian integers:
 //! ```text
 //! kind u8, deadline u64, key length u32, key, value length u32, value
 //! ```
@@ -16,31 +16,32 @@ use crate::keyspace::{
     Collection, DATABASES, ExpiresAt, Form, IncompleteRecord, Parts, Record, Secret, USERS, natural,
 };
 
-/// A snapshot chunk ends after the piece with which it reaches this length.
+/// A snapshot chunk ends after the piece that brings it to this length.
 const CHUNK_BYTES: usize = 512 << 10;
 
-// The kind of a string or a packed collection is the number of its `Form`. These are the other kinds.
+// For a string or a packed collection, the piece kind is the number of its `Form`. The other kinds
+// are listed below.
 /// A key with a large collection. The value is the number of its `Kind`.
 const COLLECTION: u8 = 8;
 const ELEMENT: u8 = 9;
-/// A section of the table for `WATCH`.
+/// A section of the `WATCH` table.
 const KEY_VERSIONS: u8 = 16;
-/// The following records belong to the database whose number is the value.
+/// Selects the database for the records that follow. The value is the database number.
 const DATABASE: u8 = 17;
 /// Bytes of an unfinished long write.
 const LONG_WRITE: u8 = 18;
-/// Some sessions of gateways.
+/// A group of gateway sessions.
 const SESSIONS: u8 = 19;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub struct SnapshotHead {
     pub time_ms: u64,
-    /// Wall time minus log time when the snapshot began.
+    /// Wall time minus log time when the snapshot was taken.
     pub behind_ms: i64,
-    /// The key of the hash function for keys.
+    /// The secret used to hash keys.
     secret: u64,
-    /// The number of keys, without the hidden databases.
+    /// The number of keys, excluding the hidden databases.
     pub records: u64,
     pub state_hash: u128,
 }
@@ -56,11 +57,12 @@ impl Store {
         }
     }
 
-    /// Passes the chunks of a snapshot to `write`, until it returns an error. A chunk contains only
-    /// whole pieces. This takes long, so call it on a copy of the store, on another thread.
+    /// Passes each snapshot chunk to `write`, stopping at the first error. A piece never spans two
+    /// chunks. This is slow, so call it on a copy of the store, on a background thread.
     ///
-    /// The copy gives up each record that it has written. Otherwise it would keep every value that
-    /// clients replace meanwhile, and the allocator could not return these scattered holes later.
+    /// The copy releases each record once it is written. Otherwise it would retain every value that
+    /// clients overwrite in the meantime, and the allocator could not return the fragmented memory
+    /// later.
     pub fn snapshot_chunks<E>(
         self,
         mut write: impl FnMut(&[u8]) -> Result<(), E>,
@@ -78,7 +80,7 @@ impl Store {
             add(SESSIONS, natural(&key, &value, ExpiresAt::NEVER))?;
         }
         for section in self.keyspace.key_versions.save() {
-            let numbers = borsh::to_vec(&section).expect("a section is short");
+            let numbers = borsh::to_vec(&section).expect("a section is small enough to serialize");
             add(KEY_VERSIONS, natural(b"", &numbers, ExpiresAt::NEVER))?;
         }
         for (key, value) in self.long_writes.save() {
@@ -115,32 +117,33 @@ impl Store {
 /// Why a snapshot cannot be loaded. The node then tries an older snapshot or another peer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LoadError {
-    /// A record or other data is incomplete or invalid. It begins at the offset `byte` of the
-    /// snapshot chunk.
-    #[error("a chunk of the snapshot has an invalid record at byte {byte}")]
+    /// A record or other piece is truncated or invalid. It starts at offset `byte` in the snapshot
+    /// chunk.
+    #[error("a snapshot chunk has an invalid record at byte {byte}")]
     Chunk { byte: usize },
     #[error("the snapshot has {found} records, but its header says {promised}")]
     Records { found: u64, promised: u64 },
     #[error("the snapshot has state hash {found:032x}, but its header says {promised:032x}")]
     StateHash { found: u128, promised: u128 },
-    #[error("the snapshot has an invalid record of a user")]
+    #[error("the snapshot has an invalid user record")]
     Users,
 }
 
 pub struct Loader {
     head: SnapshotHead,
     store: Store,
-    /// The database of the next records.
+    /// The database that subsequent records belong to.
     db: Option<u8>,
-    /// The last record with a large collection. It is added to the store after its last element.
+    /// The large collection that is currently being loaded. It is added to the store after its last
+    /// element.
     incomplete: Option<IncompleteRecord>,
     record_count: u64,
     only_checks: bool,
 }
 
 impl Loader {
-    /// Creates a loader for a snapshot with this head. `version` is the store version in its
-    /// configuration.
+    /// Creates a loader for a snapshot with this header. `version` is the store version from the
+    /// snapshot's configuration.
     pub fn new(head: SnapshotHead, version: u32) -> Loader {
         let SnapshotHead { time_ms, behind_ms, .. } = head;
         let mut store = Store { time_ms, behind_ms, ..Store::new() };
@@ -149,8 +152,8 @@ impl Loader {
         Loader { head, store, db: None, incomplete: None, record_count: 0, only_checks: false }
     }
 
-    /// Creates a loader that checks a snapshot, but does not keep the records. So its
-    /// [`Loader::finish`] returns a store that has only its [`Store::users`].
+    /// Creates a loader that verifies a snapshot without keeping its records. Its
+    /// [`Loader::finish`] returns a store that contains only the [`Store::users`].
     pub fn only_checking(head: SnapshotHead, version: u32) -> Loader {
         Loader { only_checks: true, ..Loader::new(head, version) }
     }
@@ -169,7 +172,7 @@ impl Loader {
         Ok(())
     }
 
-    /// Removes the first piece from `bytes`, and loads it. Returns `None` if it is invalid.
+    /// Consumes and loads the first piece in `bytes`. Returns `None` if it is invalid.
     fn add_piece(&mut self, bytes: &mut &[u8]) -> Option<()> {
         let (kind, expires) = (bytes.try_get_u8().ok()?, ExpiresAt(bytes.try_get_u64_le().ok()?));
         let (key, value) = (take_string(bytes)?, take_string(bytes)?);
@@ -206,7 +209,7 @@ impl Loader {
     }
 
     fn add_record(&mut self, record: Record) {
-        let db = self.db.expect("a record before the first database is refused");
+        let db = self.db.expect("a record before the first database is rejected");
         self.record_count += u64::from(db < DATABASES);
         match self.only_checks && db != USERS {
             true => self.store.keyspace.load_sums(db, &record),
@@ -214,7 +217,7 @@ impl Loader {
         }
     }
 
-    /// Returns the complete store, or an error if it does not match the head.
+    /// Returns the complete store, or an error if it does not match the header.
     pub fn finish(mut self) -> Result<Store, LoadError> {
         self.complete_collection();
         self.store.load_event_flags();
@@ -237,7 +240,7 @@ fn put_piece(chunk: &mut Vec<u8>, kind: u8, Parts { key, value, expires, .. }: P
     borsh::to_writer(chunk, &(kind, expires.0, key, value)).expect("a value is shorter than 4 GiB");
 }
 
-/// Removes a length and this many bytes from `bytes`. Unlike `borsh`, it does not copy them.
+/// Consumes a length-prefixed string from `bytes`. Unlike `borsh`, this does not copy it.
 fn take_string<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = bytes.try_get_u32_le().ok()? as usize;
     bytes.split_off(..length)

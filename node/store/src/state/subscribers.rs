@@ -1,13 +1,14 @@
-//! Finds out who gets a message.
+//! Determines which subscribers receive a Pub/Sub message.
 //!
-//! The store knows only how many subscribers each node has for each name, because a script can store
-//! the reply of `PUBLISH`. These numbers are in a hidden database:
+//! Subscriber counts are replicated state, because a script can store the reply of `PUBLISH`. The
+//! store tracks only how many subscribers each node has for each channel or pattern, in a hidden
+//! database:
 //!
 //! | key | value |
 //! |---|---|
-//! | the id of a node | an empty string with a deadline: the *lease* of the numbers of this node |
-//! | the id of a node, and a [`Topic`] | a hash from each name to its number of subscribers |
-//! | `notify-keyspace-events` | the flags of `events.rs` |
+//! | a node id | an empty string with a deadline: the *lease* on that node's counts |
+//! | a node id and a [`Topic`] | a hash that maps each channel or pattern to its subscriber count |
+//! | `notify-keyspace-events` | the flags from `events.rs` |
 
 use std::collections::BTreeSet;
 
@@ -18,10 +19,10 @@ use crate::budget::STEP_BYTES;
 use crate::keyspace::{Collection, Kind, Publication, Record, SUBSCRIBERS, Topic};
 use crate::resp::glob;
 
-/// A pattern that needs more comparisons for a channel does not match it. So one subscriber cannot make
-/// all messages fail.
+/// A pattern that needs more comparisons than this is treated as not matching the channel, so that
+/// one subscriber cannot make every publish fail.
 const MATCH_STEPS_MAX: usize = 1 << 14;
-/// This many comparisons cost one step of the command.
+/// This many comparisons cost the command one step.
 const COMPARISONS_PER_STEP: usize = 32;
 
 pub(crate) fn leases(store: &Store) -> impl Iterator<Item = &Record> {
@@ -37,7 +38,7 @@ pub(crate) fn number(bytes: &[u8]) -> usize {
     bytes.try_into().map_or(0, u32::from_le_bytes) as usize
 }
 
-/// Returns the numbers of each node whose lease has not ended.
+/// Returns the subscriber counts of each node whose lease has not expired.
 pub(crate) fn numbers(view: View<'_>, topic: Topic) -> impl Iterator<Item = Collection<'_>> {
     let is_valid = move |lease: &&Record| !lease.expires().has_passed(view.now_ms(), 0);
     leases(view.store).filter(is_valid).filter_map(move |lease| {
@@ -51,7 +52,7 @@ pub(crate) fn subscriber_count(view: View<'_>, topic: Topic, name: &[u8]) -> Out
     Ok(numbers(view, topic).filter_map(|numbers| numbers.get(name)).map(number).sum())
 }
 
-/// Returns whether the subscribers of a pattern get the messages of a channel, and the number of comparisons.
+/// Returns whether a pattern matches a channel, and the number of comparisons made.
 pub fn match_channel(pattern: &[u8], channel: &[u8]) -> (bool, usize) {
     let mut steps = MATCH_STEPS_MAX;
     let matches = glob::matches(pattern, channel, &mut steps).unwrap_or(false);
@@ -64,7 +65,7 @@ pub(crate) fn matches(view: View<'_>, pattern: &[u8], channel: &[u8]) -> Outcome
     Ok(matches)
 }
 
-/// Returns a message with the number of its deliveries, or `None` if it has no subscriber.
+/// Returns the message to publish and its number of receivers, or `None` if it has no subscribers.
 pub(crate) fn publication(
     view: View<'_>,
     topic: Topic,

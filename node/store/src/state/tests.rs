@@ -1,5 +1,5 @@
-//! Tests the store as a whole. The replies to single commands are compared with those of Redis in
-//! `tests/redis_equivalence`.
+//! Tests the store as a whole. `tests/redis_equivalence` compares the replies to individual
+//! commands with those of Redis.
 
 mod collections;
 mod expired;
@@ -36,11 +36,14 @@ fn snapshot(store: &Store) -> (SnapshotHead, Vec<Vec<u8>>) {
     (store.snapshot_head(), chunks)
 }
 
-/// Returns a store that is loaded from a snapshot of `store`.
+/// Returns a store loaded from a snapshot of `store`.
 pub(super) fn reloaded(store: &Store) -> Store {
     let mut loader = Loader::new(store.snapshot_head(), store.version());
-    store.clone().snapshot_chunks(|chunk| loader.add(chunk)).expect("whole pieces");
-    loader.finish().expect("the loaded state matches the head of the snapshot")
+    store
+        .clone()
+        .snapshot_chunks(|chunk| loader.add(chunk))
+        .expect("each chunk holds complete pieces");
+    loader.finish().expect("the loaded state matches the snapshot header")
 }
 
 fn load(head: &SnapshotHead, chunks: &[Vec<u8>]) -> Result<Store, LoadError> {
@@ -51,12 +54,12 @@ fn load(head: &SnapshotHead, chunks: &[Vec<u8>]) -> Result<Store, LoadError> {
     loader.finish()
 }
 
-/// Checks that the state hash of the store matches its content. A snapshot contains the state hash,
-/// and the hash is computed again when the snapshot is loaded.
+/// Checks that the store's state hash matches its content. A snapshot contains the state hash, and
+/// loading the snapshot recomputes it.
 pub(super) fn check_state_hash(store: &Store) {
     let (head, chunks) = snapshot(store);
     let mut loader = Loader::only_checking(head, store.version());
-    chunks.iter().for_each(|chunk| loader.add(chunk).expect("whole records"));
+    chunks.iter().for_each(|chunk| loader.add(chunk).expect("each chunk holds complete records"));
     loader.finish().expect("the state hash matches the content");
 }
 
@@ -73,7 +76,7 @@ fn equal_states_have_equal_hashes_whatever_the_way_there() {
     apply(&mut other, 4, &["SET", "b", "2"]);
     assert_ne!(one.state_hash(), other.state_hash());
     apply(&mut other, 5, &["PEXPIREAT", "b", "500"]);
-    assert_ne!(one.state_hash(), other.state_hash(), "when a key was touched is part of the state");
+    assert_ne!(one.state_hash(), other.state_hash(), "the WATCH table is part of the state");
     apply(&mut one, 5, &["SETNX", "c", "x"]);
     apply(&mut one, 5, &["DEL", "c"]);
     assert_eq!(one.state_hash(), other.state_hash());
@@ -91,13 +94,13 @@ fn time_of_the_log_expires_and_the_clock_only_asks() {
     {
         assert_eq!(read(&store, 150, command), Err(PastDeadline), "{command:?}");
     }
-    // PITFALLS 84: the reads of the expired key have not changed the store.
+    // PITFALLS 84: reading the expired key did not modify the store.
     assert_eq!(store.state_hash(), hash);
     mark_time(&mut store, 150);
     assert_eq!(read(&store, 150, &["GET", "k"]), Ok(Reply::Null));
     assert_eq!((store.len(), store.next_deadline_ms()), (0, None));
-    // This log entry has an earlier time stamp than the one before. The time of the store must not
-    // go back.
+    // This log entry has an earlier timestamp than the previous one. Log time must not move
+    // backward.
     apply(&mut store, 10, &["SET", "k", "v"]);
     assert_eq!(store.time_ms(), 150);
 }
@@ -109,8 +112,9 @@ fn many_keys_that_expire_at_once_go_in_slices() {
         apply(&mut store, 1, &["SET", &format!("k{index}"), "v", "PXAT", "1000"]);
     }
     mark_time(&mut store, 1000);
-    assert!(store.len() > 5_000, "one mark does not remove all");
-    // These keys have expired. Commands do not see them, even if they are still in memory.
+    assert!(store.len() > 5_000, "a single time mark must not remove all keys");
+    // These keys have expired, so they are invisible to commands even while they are still in
+    // memory.
     assert_eq!(read(&store, 1000, &["KEYS", "*"]), Ok(Reply::Array(Vec::new())));
     assert_eq!(read(&store, 1000, &["RANDOMKEY"]), Ok(Reply::Null));
     for index in 0..10_000 {
@@ -127,15 +131,15 @@ fn many_keys_that_expire_at_once_go_in_slices() {
     check_state_hash(&store);
 }
 
-/// Returns two keys that have the same place if the secret is 1, as in most tests.
+/// Returns two keys that have the same position when the secret is 1, as it is in most tests.
 fn keys_with_one_place() -> [Vec<u8>; 2] {
     let keys = [b"{a}1841271".to_vec(), b"{a}300927".to_vec()];
     assert_eq!(Secret(1).place_of_key(&keys[0]), Secret(1).place_of_key(&keys[1]));
     keys
 }
 
-/// A client that knew the secret could construct keys with the same place. So the secret must come
-/// from the log. It must be the same after a snapshot, and later entries must not change it.
+/// A client that knew the secret could craft keys with the same position, so the secret must come
+/// from the log. It must survive a snapshot, and later entries must not change it.
 #[test]
 fn places_of_keys_depend_on_the_seed_of_the_first_entry() {
     let order = |seeds: [u64; 2], reloads: bool| {
@@ -154,8 +158,8 @@ fn places_of_keys_depend_on_the_seed_of_the_first_entry() {
     assert_ne!(order([7, 8], false), order([6, 8], false));
 }
 
-/// Two keys can have the same place and the same deadline. All nodes must remove the same key first,
-/// because one log entry may remove only one of them.
+/// Two keys can have the same position and the same deadline. All nodes must remove the same key
+/// first, because one log entry may remove only one of them.
 #[test]
 fn expired_keys_with_equal_hashes_are_removed_in_the_same_order_on_all_nodes() {
     let keys = keys_with_one_place();
@@ -176,8 +180,8 @@ fn expired_keys_with_equal_hashes_are_removed_in_the_same_order_on_all_nodes() {
     }
 }
 
-/// A program that lacks a command changes nothing if it finds the command in the log. A program
-/// that has the command must do the same, until the store version is raised.
+/// A binary that does not implement a command leaves the state unchanged when it finds that command
+/// in the log. A binary that does implement it must do the same until the store version is raised.
 #[test]
 fn command_of_a_later_store_version_is_applied_like_an_unknown_command() {
     let [mut newer, mut older] = [Store::new(), Store::new()];
@@ -198,8 +202,8 @@ fn command_of_a_later_store_version_is_applied_like_an_unknown_command() {
 fn values_are_compared_and_changed_in_one_step() {
     let (ok, nil, deleted, kept) = (Reply::OK, Reply::Null, Reply::Integer(1), Reply::Integer(0));
     let value = |value: &str| Reply::bulk(value);
-    // Before each case, the key `k` has the value `v`. Each case has a command, the expected reply,
-    // and the expected value after the command.
+    // Each case starts with `k` set to `v`, and lists a command, the expected reply and the
+    // expected value afterward.
     let cases: [(&str, Reply, Option<&str>); 16] = [
         ("SET k w IFEQ v", ok.clone(), Some("w")),
         ("SET k w IFEQ x", nil.clone(), Some("v")),

@@ -1,8 +1,8 @@
-//! The users of the cluster. They are the records of a hidden database, so snapshots and the state
-//! hash include them. The key of a record is the name of its user. The record with the empty key
-//! holds the *revision*: the number of changes so far.
+//! The cluster's users. They are stored as records in a hidden database, so snapshots and the state
+//! hash include them. Each record is keyed by username. The record with the empty key holds the
+//! *revision*: the number of changes so far.
 //!
-//! The store also keeps the parsed [`Users`], and builds them again after each change.
+//! The store also caches the parsed [`Users`], and rebuilds them after each change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,20 +14,23 @@ use crate::keyspace::{ExpiresAt, Record, USERS, natural};
 use crate::resp::{Command, CommandBuf};
 use crate::rights::{ALL_RIGHTS, NO_RIGHTS, Rights};
 
-/// Maximum number of users. They need their own limit, because they do not count as data.
+/// Maximum number of users. They need a separate limit, because they do not count toward the data
+/// limit.
 const USERS_MAX: usize = 1_000;
 const REVISION_KEY: &[u8] = b"";
 
-/// Identifies one password of one user. The number is the revision that has added this password, so
-/// it is never used again. Each request in the log carries the id of its client's login.
+/// Identifies a user together with one of their passwords, so a user has two IDs during a password
+/// rotation. The number is the revision that added the password, and is therefore never reused.
+/// Each request in the log carries the ID that its client authenticated with.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub struct LoginId(pub u32);
 
 impl LoginId {
-    /// A client without a login, at a node with `clients = "open"`. It has all rights.
+    /// A client that has not sent credentials, on a node with `clients = "open"`. It has full
+    /// permissions.
     pub const OPEN: LoginId = LoginId(0);
-    /// A login without any rights.
+    /// An ID with no permissions.
     pub const NOBODY: LoginId = LoginId(u32::MAX);
 }
 
@@ -38,7 +41,7 @@ pub type Digest = [u8; 32];
 pub struct User {
     pub name: String,
     pub rules: String,
-    /// The user's password. During a rotation there are two, and the old one is first.
+    /// The user's password. During a rotation there are two, and the old one comes first.
     pub passwords: Vec<(LoginId, Digest)>,
 }
 
@@ -55,7 +58,7 @@ pub struct Users {
 #[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
 pub enum UsersRequest {
     List,
-    /// Has no effect unless the users still have this `revision`.
+    /// Has no effect unless the users are still at this `revision`.
     Change {
         revision: u32,
         name: String,
@@ -74,18 +77,21 @@ pub enum UserChange {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum UsersRefusal {
-    /// The operator should list the users, and decide again.
+    /// The revision is out of date. The operator should list the users again before retrying.
     TryAgain(String),
     Invalid(String),
 }
 
 impl UsersRequest {
-    /// The name of this log command. No client can send it, because the command table lacks this
-    /// name.
+    /// The name of this log command. Clients cannot send it, because it is not in the command
+    /// table.
     pub const NAME: &[u8] = b"USERS";
 
     pub fn command(&self) -> CommandBuf {
-        CommandBuf::of([Self::NAME, &borsh::to_vec(self).expect("a request is short")])
+        CommandBuf::of([
+            Self::NAME,
+            &borsh::to_vec(self).expect("a request is small enough to serialize"),
+        ])
     }
 }
 
@@ -108,13 +114,13 @@ impl Users {
         index.ok().map(|index| &self.users[index])
     }
 
-    /// Returns the user of a login. `None` for [`LoginId::OPEN`], and after the removal of the user
-    /// or the password.
+    /// Returns the user with this ID. Returns `None` for [`LoginId::OPEN`], or if the user or
+    /// password was removed.
     pub fn of(&self, login: LoginId) -> Option<&User> {
         self.logins.get(&login).map(|index| &self.users[*index].0)
     }
 
-    /// Returns the name for messages, such as the error about a missing right.
+    /// Returns the username for use in messages, such as a permission error.
     pub fn name(&self, login: LoginId) -> &str {
         self.of(login).map_or("(removed)", |user| &user.name)
     }
@@ -126,16 +132,16 @@ impl Users {
         self.logins.get(&login).map_or(&NO_RIGHTS, |index| &self.users[*index].1)
     }
 
-    /// Returns the user after a change, or `None` after its removal.
+    /// Returns the user as it would be after the change, or `None` if the change removes it.
     fn changed(&self, name: &str, change: UserChange) -> Result<Option<User>, String> {
         let known = self.named(name.as_bytes()).map(|(user, _)| user.clone());
         let mut user = match (known, &change) {
             (Some(_), UserChange::Add { .. }) => {
-                return Err(format!("the user {name} exists already"));
+                return Err(format!("user {name} already exists"));
             }
             (Some(user), _) => user,
             (None, UserChange::Add { .. }) => self.new_user(name)?,
-            (None, _) => return Err(format!("there is no user {name}")),
+            (None, _) => return Err(format!("user {name} does not exist")),
         };
         match change {
             UserChange::Add { digest, rules } => {
@@ -144,11 +150,13 @@ impl Users {
             }
             UserChange::SetRules(rules) => user.rules = rules,
             UserChange::AddPassword(_) if user.passwords.len() > 1 => {
-                return Err(format!("the user {name} has two passwords: drop the old one first"));
+                return Err(format!(
+                    "user {name} already has two passwords: drop the old one first"
+                ));
             }
             UserChange::AddPassword(digest) => user.passwords.push(self.new_password(digest)?),
             UserChange::DropOldPassword if user.passwords.len() < 2 => {
-                return Err(format!("the user {name} has only one password: add a new one first"));
+                return Err(format!("user {name} has only one password: add a new one first"));
             }
             UserChange::DropOldPassword => _ = user.passwords.remove(0),
             UserChange::Remove => return Ok(None),
@@ -159,7 +167,7 @@ impl Users {
 
     fn new_user(&self, name: &str) -> Result<User, String> {
         if name.as_bytes() == REVISION_KEY {
-            return Err("a user needs a name".to_owned());
+            return Err("the username must not be empty".to_owned());
         }
         if self.users.len() >= USERS_MAX {
             return Err(format!("a cluster can have at most {USERS_MAX} users: remove one first"));
@@ -167,11 +175,11 @@ impl Users {
         Ok(User { name: name.to_owned(), rules: String::new(), passwords: Vec::new() })
     }
 
-    /// Gives a new password its id. Refuses a password that is in use, because a client can log in
-    /// with only a password, which must then identify the user.
+    /// Assigns an ID to a new password. Rejects a password that is already in use, because a client
+    /// can authenticate with just a password, which must then identify the user.
     fn new_password(&self, digest: Digest) -> Result<(LoginId, Digest), String> {
         if self.iter().flat_map(|user| &user.passwords).any(|(_, known)| *known == digest) {
-            return Err("this password is in use already: generate a new one".to_owned());
+            return Err("this password is already in use: generate a new one".to_owned());
         }
         Ok((LoginId(self.revision + 1), digest))
     }
@@ -182,7 +190,7 @@ impl Store {
         &self.users
     }
 
-    /// Applies a [`UsersRequest::command`]. It also works when the data has reached its limit.
+    /// Applies a [`UsersRequest::command`]. This works even when the data has reached its limit.
     pub fn apply_users_request(
         &mut self,
         applying: Applying,
@@ -190,11 +198,11 @@ impl Store {
     ) -> Result<(), UsersRefusal> {
         self.begin_command(applying);
         let request = borsh::from_slice(command.words().nth(1).unwrap_or_default())
-            .map_err(|_| UsersRefusal::Invalid("the request cannot be read".to_owned()))?;
+            .map_err(|_| UsersRefusal::Invalid("the request is malformed".to_owned()))?;
         let UsersRequest::Change { revision, name, change } = request else { return Ok(()) };
         if revision != self.users.revision {
             return Err(UsersRefusal::TryAgain(format!(
-                "the users have revision {}, not {revision}: list them again",
+                "the users are at revision {}, not {revision}: list them again",
                 self.users.revision
             )));
         }
@@ -203,16 +211,16 @@ impl Store {
             None => _ = self.keyspace.remove(USERS, name.as_bytes()),
         }
         self.put_users_record(REVISION_KEY, revision + 1);
-        self.users = self.read_users().expect("each record of a user was checked");
+        self.users = self.read_users().expect("every user record was validated");
         Ok(())
     }
 
     fn put_users_record(&mut self, key: &[u8], value: impl BorshSerialize) {
-        let value = borsh::to_vec(&value).expect("a user is short");
+        let value = borsh::to_vec(&value).expect("a user is small enough to serialize");
         self.keyspace.put(USERS, key, Record::new(natural(key, &value, ExpiresAt::NEVER)));
     }
 
-    /// Parses the records. Returns `None` if one of them is invalid.
+    /// Parses the user records. Returns `None` if any of them is invalid.
     pub(super) fn read_users(&self) -> Option<Arc<Users>> {
         let mut all = Users::default();
         for (_, record) in self.keyspace.database(USERS).table.iter_from(0) {

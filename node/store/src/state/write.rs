@@ -1,9 +1,11 @@
-//! The functions with which write commands change the store.
+//! The interface through which write commands modify the store.
 //!
-//! They publish the keyspace events `new`, `del`, `expire`, `persist` and `expired`, and the event of
-//! a changed collection. After a write to a string, the command calls [`Db::notify`].
+//! These functions automatically publish the keyspace events `new`, `del`, `expire`, `persist` and
+//! `expired`, as well as the event for a modified collection. After writing a string, the command
+//! itself must call [`Db::notify`].
 //!
-//! Each change first pays for its work and its memory, so no command can exceed its budget with changes.
+//! Each change is charged for its work and memory up front, so no command can exceed its budget by
+//! making changes.
 
 use super::Store;
 use super::events::Class;
@@ -11,19 +13,19 @@ use super::execution::{Execution, Outcome};
 use super::read::View;
 use crate::keyspace::{CHANGE_BYTES, Editor, ExpiresAt, Kind, Parts, Record, WrongType};
 
-/// The selected database during one write command.
+/// Write access to the selected database, for the duration of one command.
 pub struct Db<'a> {
     pub(crate) store: &'a mut Store,
     pub(crate) execution: &'a Execution<'a>,
 }
 
 impl<'a> Db<'a> {
-    /// For reading, also for [`View::spend`] and random numbers.
+    /// Returns a view for reading, which also provides [`View::spend`] and random numbers.
     pub(crate) fn view(&self) -> View<'_> {
         View { store: self.store, execution: self.execution }
     }
 
-    /// The number of the selected database.
+    /// The index of the selected database.
     pub(crate) fn number(&self) -> u8 {
         self.execution.db.get()
     }
@@ -45,17 +47,17 @@ impl<'a> Db<'a> {
         self.find(key).is_some()
     }
 
-    /// Like [`Db::exists`], but also true for an expired key that is not removed yet.
+    /// Like [`Db::exists`], but also true for an expired key that has not been removed yet.
     pub(crate) fn is_in_memory(&self, key: &[u8]) -> bool {
         self.store.keyspace.find(self.number(), key).is_some()
     }
 
-    /// Publishes a keyspace event for a key of the selected database.
+    /// Publishes a keyspace event for a key in the selected database.
     pub(crate) fn notify(&mut self, class: Class, event: &str, key: &[u8]) {
         self.store.notify(self.number(), class, event, key);
     }
 
-    /// Calls `change`, which publishes no events except `expired`.
+    /// Calls `change` with all keyspace events suppressed except `expired`.
     pub(crate) fn silently<T>(&mut self, change: impl FnOnce(&mut Self) -> T) -> T {
         let flags = self.store.events.flags;
         self.store.events.flags = flags.only(Class::Expired);
@@ -79,7 +81,7 @@ impl<'a> Db<'a> {
         Ok(existed)
     }
 
-    /// Creates or replaces a key with a string. Removes the key instead if its deadline has passed.
+    /// Sets a key to a string value. If the deadline has already passed, deletes the key instead.
     pub(crate) fn put(&mut self, parts: Parts<'_>) -> Outcome {
         self.pay(parts.key, parts.value.len())?;
         if self.store.events.flags.are_on() && !self.exists(parts.key) {
@@ -93,10 +95,10 @@ impl<'a> Db<'a> {
         Ok(())
     }
 
-    /// Gives the value and the deadline of `source` to `key`. A long value is shared, and not copied.
-    /// As in Redis, the key counts as new even if it has existed.
+    /// Copies the value and the deadline of `source` to `key`. A long value is shared rather than
+    /// duplicated. As in Redis, the key counts as new even if it already existed.
     pub(crate) fn put_copy(&mut self, key: &[u8], source: &Record) -> Outcome {
-        // The next change of either key copies the value.
+        // Charge for the entire value, because the next change to either key copies it.
         self.pay(key, source.memory_bytes())?;
         self.store.remove_if_expired(self.number(), key);
         self.store.keyspace.put(self.number(), key, source.with(key, source.expires()));
@@ -104,7 +106,7 @@ impl<'a> Db<'a> {
         Ok(())
     }
 
-    /// Moves an existing key to another name or database, and replaces the key there.
+    /// Moves an existing key to another name or database, overwriting any key at the destination.
     pub(crate) fn rename(&mut self, from: &[u8], (db, to): (u8, &[u8])) -> Outcome {
         self.pay(to, from.len())?;
         self.store.remove_if_expired(db, to);
@@ -113,9 +115,10 @@ impl<'a> Db<'a> {
         Ok(())
     }
 
-    /// Writes into the string of an existing key. If `offset` is beyond its end, zeros fill the gap.
+    /// Overwrites part of an existing key's string value. If `offset` is past the end, the gap is
+    /// padded with zeros.
     pub(crate) fn write_at(&mut self, key: &[u8], offset: usize, value: &[u8]) -> Outcome {
-        /// The price for renewing one block of the state hash.
+        /// The cost of rehashing one block for the state hash.
         const HASH_STEPS: usize = 32;
         let old_length = self.string(key)?.map_or(0, |old| old.value.len());
         self.execution.spend(HASH_STEPS)?;
@@ -124,9 +127,9 @@ impl<'a> Db<'a> {
         Ok(())
     }
 
-    /// Changes the elements of a collection. Creates the key with its first element, and removes it
-    /// with its last one. Only if an element was set or removed, `WATCH` sees a change, and `event` is
-    /// published.
+    /// Modifies the elements of a collection. Creates the key when the first element is added, and
+    /// deletes it when the last one is removed. `WATCH` is triggered and `event` is published only
+    /// if an element was set or removed.
     pub(crate) fn edit<T>(
         &mut self,
         key: &[u8],
@@ -150,8 +153,8 @@ impl<'a> Db<'a> {
         Ok(result)
     }
 
-    /// Like [`Db::edit`], for a hash. `change` may use only the fields `names`, because other fields may
-    /// have expired.
+    /// Like [`Db::edit`], for a hash. `change` may access only the fields in `names`, because other
+    /// fields may have expired.
     pub(crate) fn edit_fields<'n, T>(
         &mut self,
         key: &[u8],
@@ -191,12 +194,14 @@ impl<'a> Db<'a> {
         Ok(result)
     }
 
-    /// Returns an empty collection for [`Db::replace`]. A command can fill it while it reads other keys.
+    /// Returns an empty collection for [`Db::replace`]. A command can fill it while reading other
+    /// keys.
     pub(crate) fn new_collection(&self, kind: Kind) -> Editor<'a> {
         Editor::of_packed(kind, self.store.keyspace.secret, &[], self.execution.budget())
     }
 
-    /// Replaces a key of any type by a new collection. Removes the key instead if the collection is empty.
+    /// Replaces a key of any type with a new collection. If the collection is empty, deletes the
+    /// key instead.
     pub(crate) fn replace(&mut self, key: &[u8], event: &str, new: Editor<'_>) -> Outcome {
         self.store.remove_if_expired(self.number(), key);
         let existed = self.silently(|db| db.delete(key))?;
@@ -213,7 +218,7 @@ impl<'a> Db<'a> {
         Ok(())
     }
 
-    /// Changes the deadline of an existing key, or removes the key if the deadline has passed.
+    /// Sets the deadline of an existing key, or deletes the key if the deadline has already passed.
     pub(crate) fn set_expires(&mut self, key: &[u8], expires: ExpiresAt) -> Outcome {
         self.pay(key, 0)?;
         if self.store.has_expired(expires) {
@@ -228,7 +233,7 @@ impl<'a> Db<'a> {
         Ok(())
     }
 
-    /// Removes all keys of the database `db`.
+    /// Deletes all keys in database `db`.
     pub(crate) fn clear(&mut self, db: u8) {
         self.store.keyspace.clear(db);
     }
@@ -239,12 +244,14 @@ impl<'a> Db<'a> {
 }
 
 impl Store {
-    /// Whether a key was changed after the log slot `slot`. Sometimes also true if another key was
-    /// changed (`key_versions.rs`).
+    /// Whether a key was modified after log slot `slot`. May return a false positive if another key
+    /// was modified (`key_versions.rs`).
     pub(crate) fn was_changed_after(&mut self, db: u8, key: &[u8], slot: u64) -> bool {
-        /// With this many removals, the next try of a transaction mostly finds no expired field.
+        /// After this many removals, a retry of the transaction usually finds no more expired
+        /// fields.
         const FIELDS_MAX: usize = 128;
-        // The removal of an expired key or field is a change too. The table shows it only after the request.
+        // Removing an expired key or field also counts as a change, but the `WATCH` table reflects
+        // it only after the request.
         self.remove_if_expired(db, key)
             || (self.has_expired_fields(db) && self.remove_expired_fields(db, key, FIELDS_MAX) > 0)
             || self.may_have_changed_after(self.keyspace.key_id(db, key), slot)

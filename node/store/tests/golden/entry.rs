@@ -1,4 +1,4 @@
-//! Applies the lines of the golden log, as a node does: each action becomes a log command for
+//! Applies the lines of the golden log the way a node would: each action becomes a log command for
 //! [`store::apply`].
 
 use std::collections::BTreeSet;
@@ -25,12 +25,12 @@ const FIRST_LIMITS: Limits =
 
 /// The fields that can follow a reply, and their meanings.
 const FIELDS: [(&str, &str); 8] = [
-    ("steps", "the price in steps"),
-    ("peak", "the counted working memory"),
-    ("resp2", "the reply or the price in RESP2"),
+    ("steps", "the cost in steps"),
+    ("peak", "the accounted working memory"),
+    ("resp2", "the reply or the cost in RESP2"),
     ("sent", "the messages and keyspace events"),
-    ("lost", "the loss of messages"),
-    ("mem", "the counted memory of the data"),
+    ("lost", "the lost messages"),
+    ("mem", "the accounted memory of the data"),
     ("hash", "the state hash (the data or its encoding)"),
     ("all", "a result in one of the rounds"),
 ];
@@ -41,24 +41,24 @@ pub(crate) struct Node {
     limits: Limits,
     applying: Applying,
     sender: Sender,
-    /// The latest reply that was one string. The word `<reply>` stands for it.
+    /// The most recent bulk string reply. It is substituted for the argument `<reply>`.
     last_string: Word,
-    /// The reads that had no error, and the writes that had an effect.
+    /// The reads that returned no error, and the writes that had an effect.
     pub(crate) succeeded: BTreeSet<&'static str>,
 }
 
-/// What the requests of one entry have returned.
+/// The results of the requests in one entry.
 #[derive(Default)]
 struct Results {
     replies: Vec<String>,
     costs: Vec<Cost>,
-    /// The results for a client with RESP2, where they differ from those with RESP3.
+    /// The RESP2 results, where they differ from RESP3.
     in_resp2: Vec<u8>,
     message_count: usize,
     messages: CommandBuf,
 }
 
-/// Says in which parts two results of a line differ.
+/// Describes how two results for the same line differ.
 pub(crate) fn changes(recorded: &str, now: &str) -> String {
     let [recorded, now] = [recorded, now].map(|it| it.split_once(" |").unwrap_or((it, "")));
     let mut text = String::new();
@@ -71,7 +71,7 @@ pub(crate) fn changes(recorded: &str, now: &str) -> String {
             fields.find(|(found, _)| *found == name).map_or("nothing", |(_, value)| value)
         });
         if old != new {
-            writeln!(text, "  {meaning}: {old} is recorded, but it is now {new}").unwrap();
+            writeln!(text, "  {meaning}: recorded as {old}, but now {new}").unwrap();
         }
     }
     text
@@ -92,7 +92,7 @@ impl Node {
         node
     }
 
-    /// Returns the results as a text.
+    /// Applies one line, and returns its formatted results.
     pub(crate) fn apply_line(&mut self, line: &str) -> String {
         if let Some(line) = line.strip_prefix("@try ") {
             let mut copy = self.clone();
@@ -125,14 +125,15 @@ impl Node {
         Origin { applying: self.applying, node, sender: self.sender, protocol: Protocol::Resp3 }
     }
 
-    /// Applies a log command of `node`, and returns its first step.
+    /// Applies a log command from `node`, and returns its first step.
     fn apply<'a>(&mut self, node: u32, command: Command<'a>) -> Applied<'a> {
         let origin = self.origin(node);
         steps(&mut self.store, origin, command).remove(0).0
     }
 
     fn state(&self) -> String {
-        // The state hash includes the store version, but a new version must not change each line.
+        // The state hash includes the store version. Pin it, so that a new version does not change
+        // every line.
         let mut store = self.store.clone();
         store.set_version(1);
         format!(" mem={} hash={:08x}", store.memory_bytes(), store.state_hash() as u32)
@@ -177,7 +178,7 @@ impl Node {
         text
     }
 
-    /// Executes one request, or one of the actions in `README.md`.
+    /// Executes one request, or one of the actions described in `README.md`.
     fn act(&mut self, words: &[Word], results: &mut Results) {
         match (&words[0][..], &words[1..]) {
             (b"@wait", [ms]) => {
@@ -216,7 +217,7 @@ impl Node {
                         results.replies.push("unfinished".to_owned())
                     }
                     Applied::Part(Joined::Lost) => results.replies.push("lost".to_owned()),
-                    other => panic!("a part has ended with {other:?}"),
+                    other => panic!("unexpected result for a part: {other:?}"),
                 }
             }
             (b"@chunk", [id, at, kind, commands @ ..]) => {
@@ -243,13 +244,13 @@ impl Node {
                         results.costs.push(cost);
                     }
                     (Applied::Postponed(..), _) => results.replies.push("postponed".to_owned()),
-                    (other, _) => panic!("a write has ended with {other:?}"),
+                    (other, _) => panic!("unexpected result for a write: {other:?}"),
                 }
             }
             (b"@read", [steps_max, read @ ..]) => {
                 self.read_in_chunk(number(steps_max), CommandBuf::of(read).as_command(), results);
             }
-            ([b'@', ..], _) => panic!("{} is no action, or has other arguments", text(&words[0])),
+            ([b'@', ..], _) => panic!("unknown action {}, or wrong arguments", text(&words[0])),
             _ => self.request(CommandBuf::of(words).as_command(), results),
         }
     }
@@ -266,7 +267,7 @@ impl Node {
         .remove(0)
         {
             (Applied::Write(_, cost), reply) => (reply, cost),
-            (other, _) => panic!("a request has ended with {other:?}"),
+            (other, _) => panic!("unexpected result for a request: {other:?}"),
         };
         let (older_reply, older_cost) = apply(&mut self.store.clone(), Protocol::Resp2);
         let (reply, cost) = apply(&mut self.store, Protocol::Resp3);
@@ -292,7 +293,7 @@ impl Node {
         results.costs.push(cost);
     }
 
-    /// A comma separates the commands. Returns how many were executed, and the last reply.
+    /// Commands are separated by commas. Returns how many were executed, and the last reply.
     fn apply_chunk(&mut self, head: ChunkHead, words: &[Word]) -> String {
         let mut commands = words.split(|word| word == b",");
         let first = commands.next().expect("a chunk has a command");
@@ -313,7 +314,7 @@ impl Node {
             [earlier @ .., (_, reply), (Applied::ChunkEnded, _)] => {
                 format!("{} executed, the last {}", earlier.len() + 1, shown(reply))
             }
-            other => panic!("a chunk has ended with {other:?}"),
+            other => panic!("unexpected result for a chunk: {other:?}"),
         }
     }
 
@@ -339,7 +340,7 @@ impl Node {
         }
     }
 
-    /// Only an operator reads the text of a refusal. So the text is not recorded, and may change.
+    /// Only operators see the error message, so it is not recorded and may change.
     fn change_user(&mut self, revision: u32, name: &str, words: &[Word]) -> String {
         let digest = |password: &[u8]| {
             std::array::from_fn(|index| password.get(index).copied().unwrap_or_default())
@@ -352,14 +353,14 @@ impl Node {
             ("add-password", [password]) => UserChange::AddPassword(digest(password)),
             ("drop-password", []) => UserChange::DropOldPassword,
             ("remove", []) => UserChange::Remove,
-            (other, _) => panic!("{other} is no change of a user"),
+            (other, _) => panic!("unknown user change {other}"),
         };
         let request = UsersRequest::Change { revision, name: name.to_owned(), change }.command();
         let outcome = match self.apply(1, request.as_command()) {
             Applied::Users(Ok(())) => "done",
             Applied::Users(Err(UsersRefusal::TryAgain(_))) => "outdated",
             Applied::Users(Err(UsersRefusal::Invalid(_))) => "invalid",
-            other => panic!("a change of a user has ended with {other:?}"),
+            other => panic!("unexpected result for a user change: {other:?}"),
         };
         outcome.to_owned()
     }
@@ -371,7 +372,7 @@ impl Node {
                 "channel" => Topic::Channel,
                 "pattern" => Topic::Pattern,
                 "shard" => Topic::ShardChannel,
-                other => panic!("{other} is no topic"),
+                other => panic!("unknown topic {other}"),
             };
             update.push(SubscriptionChange { topic, subscribes: change[0] == b'+' }, name);
         }
@@ -408,7 +409,7 @@ impl Node {
                 self.apply(1, SessionAction::Clear.command().as_command());
                 "done".to_owned()
             }
-            (other, _) => panic!("{other} is no action on a session"),
+            (other, _) => panic!("unknown session action {other}"),
         }
     }
 }
@@ -417,7 +418,7 @@ fn output<'a>(reply: &'a mut ReplyWriter, log: &'a CallLog) -> Output<'a> {
     Output { reply, reply_bytes_max: usize::MAX, answered: &[], log }
 }
 
-/// Applies a log command. Returns each of its steps with its reply.
+/// Applies a log command. Returns each step with its reply.
 fn steps<'a>(
     store: &mut Store,
     origin: Origin,

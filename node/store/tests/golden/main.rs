@@ -1,7 +1,9 @@
-//! The *golden log*: requests with the results that every build of every release must compute. Nodes replay
-//! their logs, and scripts can store any reply. So even a changed error text can change data (PITFALLS 40).
+//! The *golden log*: requests, with the results that every build of every release must reproduce.
+//! Nodes replay their logs, and scripts can store any reply, so even a reworded error message can
+//! change the data (PITFALLS 40).
 //!
-//! Each store version has a folder with its new and changed files. `README.md` explains the lines.
+//! Each store version has a directory with its new and changed files. `README.md` explains the line
+//! format.
 
 mod entry;
 mod words;
@@ -19,17 +21,17 @@ use self::words::digest;
 
 /// The store versions of published releases, each with the digest of its files. Never change a digest.
 const RELEASED: &[(u32, &str)] = &[(1, "21d28da9"), (2, "f8994b0a"), (3, "b90edfe1")];
-/// The only file of a released version that can get more lines.
+/// The only file of a released version to which lines may be added.
 const ADDED: &str = "added.txt";
 /// The file with the properties of all commands. All other files are logs.
 const TABLE: &str = "table.txt";
 
 const RECORD: &str = "`FORMATS=write cargo test -p store --test golden`";
-/// Stands between the requests of a line and their results.
+/// Separates the requests on a line from their results.
 const ARROW: &str = " => ";
 const DIFFERENCES_SHOWN: usize = 8;
 
-/// The texts by the names of their files.
+/// File contents by file name.
 type Files = BTreeMap<String, String>;
 
 #[test]
@@ -59,7 +61,7 @@ fn log_of_a_released_version_is_never_rewritten() {
             Some(released) => assert!(
                 today == released,
                 "store version {version} is released, but its files have changed (digest {today}). \
-                 Restore node/store/tests/golden/{version} from git, and put new lines into {ADDED}"
+                 Restore node/store/tests/golden/{version} from git, and add new lines to {ADDED}"
             ),
             None => assert!(
                 version == STORE_VERSION_NEWEST,
@@ -78,7 +80,7 @@ fn folder(version: u32) -> PathBuf {
     [env!("CARGO_MANIFEST_DIR"), "tests", "golden", &version.to_string()].iter().collect()
 }
 
-/// Returns the files of a version, with those that it inherits from earlier versions.
+/// Returns the files of a version, including those that it inherits from earlier versions.
 fn read(version: u32) -> Files {
     let mut files = Files::new();
     let folders = (1..=version).map(folder).filter(|folder| folder.exists());
@@ -91,7 +93,7 @@ fn read(version: u32) -> Files {
     files
 }
 
-/// All table entries that a store version has.
+/// All command table entries that exist in a store version.
 fn specs(version: u32) -> impl Iterator<Item = &'static Spec> {
     let all = COMMANDS.iter().flat_map(|spec| [spec].into_iter().chain(spec.subcommands));
     let all = all.flat_map(|spec| [spec].into_iter().chain(spec.variant()));
@@ -101,9 +103,9 @@ fn specs(version: u32) -> impl Iterator<Item = &'static Spec> {
 /// Compares the files of one store version with this build.
 struct Run {
     version: u32,
-    /// Whether lines without results get them.
+    /// Whether to record results for lines that have none.
     records: bool,
-    /// Whether other results replace the recorded ones.
+    /// Whether to overwrite recorded results that differ.
     rewrites: bool,
     differences: Vec<String>,
     succeeded: BTreeSet<&'static str>,
@@ -120,7 +122,7 @@ impl Run {
     fn log(&mut self, name: &str, text: &str) -> String {
         let mut today = String::new();
         let mut node = Node::new(self.version);
-        // The later differences of a section mostly follow from its first one.
+        // Later differences in a section are usually consequences of the first one.
         let mut section_differs = false;
         for (number, line) in (1..).zip(text.lines()) {
             if line.is_empty() {
@@ -146,8 +148,8 @@ impl Run {
         today
     }
 
-    /// Returns the properties that decide whether apply executes a command: for a user, for a script,
-    /// in a full store, or in the chunk of a gateway.
+    /// Returns the command properties that determine whether a command is executed when it is
+    /// applied: for a given user, from a script, in a full store, or in a gateway's chunk.
     fn table(&mut self, recorded: &str) -> String {
         let mut today = format!("{CHUNK_LIMITS:?}\n");
         for spec in specs(self.version) {
@@ -180,17 +182,20 @@ impl Run {
         let Run { version, differences, .. } = self;
         let remedy = match released_digest(*version) {
             Some(_) => format!(
-                "This version is released: a node with this build could change or lose acknowledged \
-                 writes. Do not edit the log. Undo the change, or give it a new store version, also if \
-                 it fixes a bug: raise STORE_VERSION_NEWEST, and keep the old behaviour while \
-                 `Store::version()` is {version}. node/store/tests/golden/README.md has the steps."
+                "This version is released: a node with this build could change or lose \
+                 acknowledged writes. Do not edit the log. Revert the change, or put it in a new \
+                 store version, even if it fixes a bug: increment STORE_VERSION_NEWEST, and keep \
+                 the old behavior while `Store::version()` is {version}. See \
+                 node/store/tests/golden/README.md for the steps."
             ),
-            None => format!("This version is not released. If you want the change, run {RECORD}."),
+            None => {
+                format!("This version is not released. If the change is intended, run {RECORD}.")
+            }
         };
         assert!(
             differences.is_empty(),
             "this build applies store version {version} differently, in {} places. The first ones:\n\n\
-             {}\n{remedy}\nIf you have not changed the store, look for a new compiler or dependency.",
+             {}\n{remedy}\nIf you have not changed the store, check for a new compiler or dependency version.",
             differences.len(),
             differences[..differences.len().min(DIFFERENCES_SHOWN)].join("\n"),
         );
@@ -202,7 +207,8 @@ impl Run {
         assert!(
             missing.is_empty(),
             "in the golden log of store version {}, these commands never succeed, or never have an \
-             effect: {missing:?}. Add lines with all their options and errors, and run {RECORD}",
+             effect: {missing:?}. Add lines that cover all their options and errors, and run \
+             {RECORD}",
             self.version
         );
     }

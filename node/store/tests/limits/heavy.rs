@@ -1,4 +1,4 @@
-//! Heavy but ordinary requests, with the default limits of a node with 256 MiB.
+//! Tests heavy but legitimate requests, under the default limits of a node with 256 MiB.
 
 use super::*;
 
@@ -15,7 +15,7 @@ fn move_jobs(jobs: impl Iterator<Item = usize>) -> CommandBuf {
     }))
 }
 
-/// Lowers the limit for data to the present size.
+/// Lowers the data limit to the current data size.
 fn make_full(node: &mut Node, working_bytes: u64) {
     let data_bytes_max = node.store.memory_bytes() as u64;
     node.store.set_limits(Limits { data_bytes_max, working_bytes, ..SMALL_NODE });
@@ -63,7 +63,7 @@ fn long_requests_that_end_take_no_steps_from_others_in_their_entry() {
     }
 }
 
-/// PITFALLS 67: a short transaction asks for gigabytes of replies.
+/// PITFALLS 67: a short transaction requests gigabytes of replies.
 #[test]
 fn data_stays_if_its_client_cannot_get_it() {
     let mut node = Node::new(SMALL_NODE);
@@ -129,7 +129,7 @@ fn workers_drain_a_full_store_while_producers_are_refused() {
     assert!((0..5_000).any(|_| node.refusal(&adds_and_trims).is_some()));
 
     let taken = (0..5_000).take_while(|_| node.refusal(&take).is_none()).count();
-    assert!((500..5_000).contains(&taken), "the reserve has lasted for {taken} jobs");
+    assert!((500..5_000).contains(&taken), "the reserve lasted for {taken} jobs");
     for job in 0..5_000 {
         if job >= taken {
             node.run(&take);
@@ -140,7 +140,7 @@ fn workers_drain_a_full_store_while_producers_are_refused() {
     node.run(&add);
 }
 
-/// Laravel's queue moves its due jobs in this way.
+/// This is how Laravel's queue migrates its due jobs.
 #[test]
 #[ignore = "slow"]
 fn script_moves_20_000_due_jobs_of_1_kb() {
@@ -155,12 +155,12 @@ fn script_moves_20_000_due_jobs_of_1_kb() {
     assert_eq!(node.ask("LLEN ready"), Reply::Integer(20_000));
 }
 
-/// Without a price for these copies, an endless loop would take hours.
+/// If these copies were free, an infinite loop would run for hours.
 #[test]
 fn script_pays_for_replies_even_if_they_are_discarded() {
     let mut node = Node::new(Limits { steps_max: 1_000_000, ..SMALL_NODE });
     node.ask("SETRANGE b 999999 x");
-    // The second command finds its wrong time only after it has copied the value.
+    // The second command detects its invalid expire time only after it has copied the value.
     for call in ["'GET', 'b'", "'GETEX', 'b', 'EX', 0"] {
         node.slot += 1;
         let copies = script(&format!("for i = 1, 50 do redis.pcall({call}) end"));

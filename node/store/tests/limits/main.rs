@@ -1,7 +1,7 @@
-//! The limits of the store: they count what a request really needs, they stop a request as a whole, and
-//! they let heavy but ordinary requests pass.
+//! Tests the store's limits: they must account for what a request actually uses, abort a request
+//! atomically, and allow heavy but legitimate requests.
 
-#[expect(unsafe_code, reason = "a global allocator counts the real memory")]
+#[expect(unsafe_code, reason = "a global allocator measures actual memory usage")]
 #[path = "../../../tests/fuzz_input/memory.rs"]
 mod allocator;
 mod heavy;
@@ -24,7 +24,7 @@ struct Node {
 struct Applied {
     cost: Cost,
     refusal: Option<Limit>,
-    /// Only as much of the reply as the node has kept.
+    /// Only the part of the reply that the node kept.
     reply: Vec<u8>,
 }
 
@@ -42,7 +42,7 @@ impl Node {
         Applying { slot: self.slot, time_ms: 1, seed: self.slot }
     }
 
-    /// A node without the client keeps 0 bytes of the reply.
+    /// A node that the client is not connected to keeps 0 bytes of the reply.
     fn apply(&mut self, request: &CommandBuf, kept_bytes: usize) -> Applied {
         let (log, mut reply) = (CallLog::default(), ReplyWriter::new(Protocol::Resp2, kept_bytes));
         let cost = self.store.apply_command(
@@ -70,7 +70,7 @@ impl Node {
         self.run(&command(line))
     }
 
-    /// Returns a node that has loaded a snapshot of this one. That checks the state hash.
+    /// Returns a node loaded from a snapshot of this one, which also verifies the state hash.
     fn reloaded(&self) -> Node {
         let mut loader = Loader::new(self.store.snapshot_head(), self.store.version());
         self.store.clone().snapshot_chunks(|chunk| loader.add(chunk)).unwrap();
@@ -97,7 +97,7 @@ fn transaction(commands: impl IntoIterator<Item = CommandBuf>) -> CommandBuf {
     whole
 }
 
-/// Repeats `pattern` with the numbers from 1 to `count` in the place of `#`.
+/// Repeats `pattern`, replacing `#` with each number from 1 to `count`.
 fn numbered(pattern: &str, count: usize) -> String {
     (1..=count).map(|number| pattern.replace('#', &number.to_string()) + " ").collect()
 }

@@ -1,4 +1,5 @@
-//! Runs each command on data with large operands, and compares its real allocations with its budget.
+//! Runs each data command with large operands, and compares its actual allocations with what it
+//! charged to its budget.
 
 use std::collections::BTreeSet;
 
@@ -9,10 +10,10 @@ use super::*;
 
 /// The number of elements in each operand.
 const COUNT: usize = 20_000;
-/// The real peak may be this many times the counted one. The allocator counts a vector twice while it
-/// grows, and also its unused half.
+/// The actual peak may be this many times the accounted peak. The allocator counts a vector twice
+/// during reallocation, and also counts its unused half.
 const FACTOR: usize = 3;
-/// Memory that does not grow with the operands. It is less than 5 bytes for each element.
+/// Memory that does not scale with the operands. It amounts to less than 5 bytes per element.
 const FIXED_BYTES: usize = 96 << 10;
 /// A limit that most large results exceed.
 const SMALL_BYTES: usize = 128 << 10;
@@ -28,7 +29,7 @@ fn cases() -> impl Iterator<Item = &'static str> {
     include_str!("memory.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#'))
 }
 
-/// Creates the operand that a word of a case names.
+/// Creates the operand that `word` in a test case refers to.
 fn create(node: &mut Node, word: &str) {
     let lines = match word {
         "string" => "SET string $long",
@@ -94,7 +95,7 @@ fn expanded(node: &mut Node, line: &str) -> CommandBuf {
 
 fn prepared(case: &str) -> (Node, CommandBuf) {
     let mut node = Node::new(Limits::default());
-    // The table for `WATCH` has a fixed size, but allocates its pages at their first use.
+    // The `WATCH` table has a fixed size, but allocates its pages on first use.
     node.ask(&format!("MSET {}", numbered("page# v", 2_000)));
     let mut created = BTreeSet::new();
     for word in case.split([' ', ':']).filter(|word| created.insert(*word)) {
@@ -104,7 +105,8 @@ fn prepared(case: &str) -> (Node, CommandBuf) {
     (node, request)
 }
 
-/// Returns the result and the real peak. Replies have their own limit, so only an error is kept.
+/// Returns the result and the actual peak memory. Replies have a separate limit, so only enough for
+/// an error is kept.
 fn measured(node: &mut Node, request: &CommandBuf) -> (Applied, usize) {
     let mut applied = None;
     let peak_bytes = allocator::peak_of(|| applied = Some(node.apply(request, 200)));
@@ -129,7 +131,7 @@ fn real_memory_stays_within_a_factor_of_the_counted_memory() {
     for case in cases() {
         let (mut node, request) = prepared(case);
         let (hash, data_bytes_max) = (node.store.state_hash(), node.store.memory_bytes() as u64);
-        // A command that counts only at its end has a high peak in this run.
+        // A command that charges only after allocating shows a high peak in this run.
         node.store.set_limits(Limits {
             data_bytes_max,
             working_bytes: SMALL_BYTES as u64,
@@ -139,7 +141,7 @@ fn real_memory_stays_within_a_factor_of_the_counted_memory() {
         if applied.refusal.is_some() {
             assert_eq!(node.store.state_hash(), hash, "{case}");
             if real_bytes > FACTOR * SMALL_BYTES + FIXED_BYTES {
-                faults.push(format!("{case}: stopped only at {real_bytes} bytes"));
+                faults.push(format!("{case}: not aborted until {real_bytes} bytes"));
             }
             node.store.set_limits(Limits { working_bytes: 4 << 20, ..Limits::default() });
             (applied, real_bytes) = measured(&mut node, &request);
@@ -148,7 +150,9 @@ fn real_memory_stays_within_a_factor_of_the_counted_memory() {
         if applied.reply.starts_with(b"-") {
             faults.push(format!("{case}: {}", applied.reply.escape_ascii()));
         } else if real_bytes > FACTOR * counted_bytes + FIXED_BYTES {
-            faults.push(format!("{case}: needs {real_bytes} bytes, but counts {counted_bytes}"));
+            faults.push(format!(
+                "{case}: allocates {real_bytes} bytes, but accounts for {counted_bytes}"
+            ));
         }
     }
     assert!(faults.is_empty(), "{}", faults.join("\n"));

@@ -1,11 +1,12 @@
-//! The work of a queue's commands does not grow with its backlog or with its pending entries.
+//! Tests that the cost of stream queue commands does not grow with the backlog or the number of
+//! pending entries.
 
 use store::Limits;
 use store::resp::Reply;
 
 use crate::{Node, command, numbered};
 
-/// The group `g` has read all entries of the stream `s`, and has acknowledged none.
+/// Returns a node on which group `g` has read all entries of stream `s`, and acknowledged none.
 fn node_with_pending_entries(count: usize) -> Node {
     let mut node = Node::new(Limits::default());
     node.ask(&format!("MULTI 0 {}", numbered("5 XADD s # f v", count)));
@@ -14,7 +15,7 @@ fn node_with_pending_entries(count: usize) -> Node {
     node
 }
 
-/// Requires few steps, and a reply that contains `expected`.
+/// Asserts that the command uses few steps, and that its reply contains `expected`.
 fn check_cheap(node: &mut Node, line: &str, expected: &str) {
     let applied = node.apply(&command(line), usize::MAX);
     let reply = String::from_utf8(applied.reply).unwrap().replace("\r\n", " ");
@@ -47,7 +48,7 @@ fn claim_passes_each_deleted_entry_only_once() {
     let node = &mut node_with_pending_entries(12_000);
     node.ask("XTRIM s MAXLEN 1");
     let claim = "XREADGROUP GROUP g c CLAIM 0 STREAMS s >";
-    assert_eq!(node.ask(claim), Reply::NullArray, "one call passes at most 10 000");
+    assert_eq!(node.ask(claim), Reply::NullArray, "one call scans at most 10,000 entries");
     assert_ne!(node.ask(claim), Reply::NullArray);
     check_cheap(node, claim, "12000-0");
     check_cheap(node, "XPENDING s g", ":12000");

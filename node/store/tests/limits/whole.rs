@@ -1,5 +1,5 @@
-//! Runs random transactions and scripts under tiny limits. The data must be that of the run without
-//! limits, or unchanged.
+//! Tests atomicity by running random transactions and scripts under tiny limits. The data must
+//! either match a run without limits, or be unchanged.
 
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
@@ -59,7 +59,7 @@ const LINES: &[&str] = &[
     "INCR l0",
     "GET big",
 ];
-/// Behind these commands, most others would find no data.
+/// After these commands, most others would find no data.
 const RARE_LINES: &[&str] = &[
     "SELECT @",
     "SWAPDB 0 1",
@@ -100,13 +100,13 @@ fn any_line(random: &mut SmallRng) -> String {
     line
 }
 
-/// The script goes on after each error that it can catch.
+/// The script continues after every error that it can catch.
 fn any_script(random: &mut SmallRng, count: usize) -> CommandBuf {
     let call = |_| format!("pcall(redis.pcall, '{}') ", any_line(random).replace(' ', "', '"));
     script(&String::from_iter((0..count).map(call)))
 }
 
-/// Some requests are long enough for several compactions of their undo.
+/// Some requests are long enough to trigger several compactions of the undo log.
 fn any_request(random: &mut SmallRng) -> CommandBuf {
     let count = 1 << random.random_range(0..10);
     if random.random_ratio(1, 3) {
@@ -118,7 +118,7 @@ fn any_request(random: &mut SmallRng) -> CommandBuf {
     }))
 }
 
-/// Returns limits that stop the request somewhere on its way, or just let it pass.
+/// Returns limits that abort the request partway through, or barely allow it.
 fn any_limits(random: &mut SmallRng, data_bytes: u64, cost: Cost) -> Limits {
     let mut limits = Limits::default();
     match random.random_range(0..4) {
@@ -147,7 +147,7 @@ fn request_under_tiny_limits_has_its_whole_effect_or_none() {
         let whole = unlimited.apply(&request, 1 << 20);
         let limits = any_limits(random, before.store.memory_bytes() as u64, whole.cost);
 
-        // The other node has no client, and its trees have other shapes.
+        // The other node keeps no reply, and its trees have different shapes.
         let (mut own, mut other) = (before.clone(), before.reloaded());
         own.store.set_limits(limits);
         other.store.set_limits(limits);
@@ -166,6 +166,6 @@ fn request_under_tiny_limits_has_its_whole_effect_or_none() {
     }
     assert!(seen.contains(&None));
     for limit in [Limit::Data, Limit::Memory, Limit::Steps, Limit::Size, Limit::Reply] {
-        assert!(seen.contains(&Some(limit)), "no request has reached {limit:?}");
+        assert!(seen.contains(&Some(limit)), "no request hit {limit:?}");
     }
 }

@@ -1,4 +1,5 @@
-//! Random commands and scripts under random rules must be allowed and refused as by Redis.
+//! Runs random commands and scripts under random ACL rules. The store must allow and deny the same
+//! ones as Redis.
 
 use std::collections::BTreeMap;
 
@@ -126,12 +127,13 @@ fn draw_rules(random: &mut SmallRng) -> String {
     words.join(" ")
 }
 
-/// Redis 8.0 lets each user create any key with a `PFMERGE` that has no source.
+/// Redis 8.0 lets any user create any key by calling `PFMERGE` without a source key.
 fn is_unchecked_in_redis(command: &[impl AsRef<str>]) -> bool {
     matches!(command, [name, _] if name.as_ref().eq_ignore_ascii_case("pfmerge"))
 }
 
-/// Such a command needs the right to write here, but not always in Redis. Both answer with an error.
+/// An invalid `BITFIELD` requires write permission here, but not always in Redis. Both reply with
+/// an error.
 fn is_invalid_bitfield(command: &[String]) -> bool {
     let words = CommandBuf::of(command);
     commands::check(words.as_command()).is_ok_and(|spec| {
@@ -139,7 +141,7 @@ fn is_invalid_bitfield(command: &[String]) -> bool {
     })
 }
 
-/// Returns the reply if it says that a right is missing.
+/// Returns the reply if it is a permission error.
 fn denial(reply: &[u8]) -> Option<&str> {
     let is_denial = |text: &&str| ["NOPERM", "permissions"].iter().any(|it| text.contains(it));
     str::from_utf8(reply).ok().filter(is_denial)
@@ -163,7 +165,7 @@ fn random_commands_and_scripts_are_refused_as_by_redis() {
                 continue;
             }
             let mut prefix = *PREFIXES.choose(random).unwrap();
-            // If such a command is invalid, the two sides may find different keys in it.
+            // If such a command is invalid, the store and Redis may extract different keys from it.
             let has_movable_keys = commands::lookup(command[0].as_bytes())
                 .is_some_and(|spec| spec.flags.contains("movablekeys"));
             let is_complete = commands::check(CommandBuf::of(&command).as_command()).is_ok();
@@ -183,7 +185,7 @@ fn random_commands_and_scripts_are_refused_as_by_redis() {
     assert!(allowed_count > 2_000 && denied_count > 2_000, "{allowed_count} and {denied_count}");
 }
 
-/// Returns `ACL DRYRUN` for a short call of this command.
+/// Returns an `ACL DRYRUN` of a short invocation of this command.
 fn dry_run(spec: &'static Spec, random: &mut SmallRng) -> Vec<&'static str> {
     let mut words = Vec::from_iter(spec.name.split('|'));
     let has_movable_keys = spec.flags.contains("movablekeys");
@@ -209,7 +211,7 @@ fn dry_run_of_each_command_is_answered_as_by_redis() {
             let words = dry_run(spec, random);
             let [ours, theirs] =
                 [pair.ours(&words), pair.theirs(&words)].map(|it| String::from_utf8(it).unwrap());
-            // Redis 8.0 lacks some commands.
+            // Redis 8.0 does not have some of the commands.
             if ours != theirs && !theirs.starts_with('-') && !is_unchecked_in_redis(&words[3..]) {
                 differences
                     .insert(spec.name, format!("{words:?} under `{rules}`: {ours}, but {theirs}"));

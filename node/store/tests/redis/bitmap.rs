@@ -20,7 +20,7 @@ pub(crate) const BITMAPS: Grammar = Grammar {
     choices: &[
         ("$offset", &["#8", "#40", "#40", "#200", "#200", "#9000", "$odd"]),
         ("$odd", &["-1", "x", "''", "4294967296", "#", "#-1", "#70000"]),
-        // The quotes keep `#3` from becoming a random number.
+        // The quotes prevent `#3` from being expanded to a random number.
         ("$place", &["$offset", "$offset", "$offset", "#''0", "#''3"]),
         ("$bit", &["0", "1", "0", "1", "0", "1", "2", "x"]),
         ("$range", &["", "$index", "$index $index", "$index $index $unit", "#30 #90 BIT"]),

@@ -1,4 +1,5 @@
-//! Draws commands from a grammar, and executes them on both sides.
+//! Generates random commands from a grammar, executes them on both the store and Redis, and
+//! compares the results.
 
 use std::sync::Arc;
 
@@ -15,17 +16,18 @@ use store::{Applying, LoginId, Reading, Sender, Store, Topic, UserChange, Users,
 use crate::real::{Connection, Real};
 use crate::repeat::RepeatHint;
 
-/// Describes random commands. In a line, `$name` stands for one of its choices, which may have any
-/// number of words, `#50` for a number below 50, and `''` for an empty word. `$key` is always defined.
+/// A grammar for random commands. In a line, `$name` expands to one of its choices, which may have
+/// any number of arguments, `#50` to a number below 50, and `''` to an empty argument. `$key` is
+/// always defined.
 pub(crate) struct Grammar {
     pub(crate) lines: &'static [&'static str],
     pub(crate) choices: &'static [(&'static str, &'static [&'static str])],
-    /// Removes from a reply what Redis does not define, such as the order of a set.
+    /// Normalizes the parts of a reply that Redis leaves unspecified, such as the order of a set.
     pub(crate) comparable: fn(&[String], Reply) -> Reply,
 }
 
 const KEYS: &[&str] = &["k1", "k1", "k1", "k2", "k2", "k3", "text"];
-/// Commands on keys of any type, which are mixed into those of each grammar.
+/// Commands for keys of any type, which are mixed into every grammar.
 const GENERIC_LINES: &[&str] = &[
     "SET text abc",
     "SET text abc",
@@ -36,9 +38,10 @@ const GENERIC_LINES: &[&str] = &[
     "PEXPIREAT $key 99999999999999",
     "PEXPIRETIME $key",
 ];
-/// The time of the store. It does not advance.
+/// The store's time. It does not advance.
 const NOW_MS: u64 = 1_700_000_000_000;
-/// The flags for keyspace events in each round. Any two classes differ in some round.
+/// The keyspace event flags for each round. For any two classes, some round enables only one of
+/// them.
 const ROUNDS: [&str; 8] = ["KEAn", "KAn", "Eg$ls", "Ehztn", "Kg$hz", "Klstn", "Eglht", "E$szn"];
 
 /// Compares the replies and the keyspace events of random commands in RESP2 and RESP3, and the
@@ -53,7 +56,7 @@ pub(crate) fn compare_with(real: &Real, grammar: &Grammar) {
     for (seed, flags) in ROUNDS.into_iter().enumerate() {
         let mut pair = Pair::with_events(real, [Protocol::Resp2, Protocol::Resp3][seed % 2], flags);
         let mut random = SmallRng::seed_from_u64(seed as u64);
-        // In the long rounds, collections grow beyond their packed form.
+        // In the long rounds, collections outgrow the packed encoding.
         for count in 0..if seed < 2 { 6_000 } else { 1_000 } {
             if count % 200 == 199 {
                 pair.restart_from_snapshot();
@@ -69,7 +72,7 @@ pub(crate) fn compare_with(real: &Real, grammar: &Grammar) {
     }
 }
 
-/// Redis lists the subcommands in a random order, as the last item of `COMMAND INFO`.
+/// Redis lists the subcommands, the last item of `COMMAND INFO`, in random order.
 fn with_sorted_subcommands(_words: &[String], mut reply: Reply) -> Reply {
     if let Reply::Array(commands) = &mut reply
         && let [Reply::Array(items)] = &mut commands[..]
@@ -107,12 +110,12 @@ impl Grammar {
     }
 }
 
-/// An empty store and an empty Redis.
+/// A store and a Redis server, both initially empty.
 pub(crate) struct Pair {
     store: Store,
     sender: Sender,
     redis: Connection,
-    /// Gets all messages of Redis, if events are switched on.
+    /// Receives all Pub/Sub messages from Redis, if keyspace events are enabled.
     subscriber: Option<Connection>,
     protocol: Protocol,
     history: Vec<Vec<String>>,
@@ -134,7 +137,7 @@ impl Pair {
         pair
     }
 
-    /// Both sides get these flags for keyspace events, and a subscriber of all channels.
+    /// Sets these keyspace event flags on both sides, and subscribes to all channels.
     pub(crate) fn with_events(real: &Real, protocol: Protocol, flags: &str) -> Pair {
         let mut pair = Pair::new(real, protocol);
         pair.check_line(&format!("CONFIG SET notify-keyspace-events {flags}"));
@@ -148,7 +151,7 @@ impl Pair {
         pair
     }
 
-    /// Both sides get the user `u`.
+    /// Creates the user `u` on both sides.
     pub(crate) fn add_user(&mut self, rules: &str) {
         let line = format!("ACL SETUSER u resetkeys resetchannels -@all on >password {rules}");
         assert_eq!(self.theirs(&Vec::from_iter(line.split(' '))), b"+OK\r\n", "{rules}");
@@ -163,15 +166,15 @@ impl Pair {
         self.sender.login = LoginId(1);
     }
 
-    /// Requires that both sides have published the same messages since the last call.
+    /// Asserts that both sides published the same messages since the last call.
     pub(crate) fn check_events(&mut self) {
         let text = |channel: &[u8], payload: &[u8]| {
             format!("{} {}", channel.escape_ascii(), payload.escape_ascii())
         };
         let messages = self.store.take_messages().into_iter().filter(|message| message.is_heard);
         let ours = Vec::from_iter(messages.map(|it| text(&it.channel, &it.payload)));
-        // The reply to `PING` comes behind all earlier messages.
-        let subscriber = self.subscriber.as_mut().expect("events are switched on");
+        // The reply to `PING` arrives after all earlier messages.
+        let subscriber = self.subscriber.as_mut().expect("events are enabled");
         subscriber.send(&[vec![b"PING".to_vec()]]);
         let mut theirs = Vec::new();
         while let Some(Reply::Array(parts)) = Reply::take(&mut &subscriber.receive()[..])
@@ -189,14 +192,18 @@ impl Pair {
 
     fn restart_from_snapshot(&mut self) {
         let mut loader = store::Loader::new(self.store.snapshot_head(), self.store.version());
-        self.store.clone().snapshot_chunks(|chunk| loader.add(chunk)).expect("whole pieces");
+        self.store
+            .clone()
+            .snapshot_chunks(|chunk| loader.add(chunk))
+            .expect("each chunk holds complete pieces");
         let loaded = loader.finish().expect("the state hash matches the records");
-        // The limit decides which writes are executed, so all nodes must count the same memory.
+        // The memory limit determines which writes are executed, so all nodes must account for the
+        // same amount.
         assert_eq!(loaded.memory_bytes(), self.store.memory_bytes());
         self.store = loaded;
     }
 
-    /// Requires equal replies for a command whose words are separated by spaces.
+    /// Asserts that both sides return the same reply to a space-separated command.
     pub(crate) fn check_line(&mut self, line: &str) {
         self.check(&Vec::from_iter(line.split(' ').map(str::to_owned)), |_, reply| reply);
     }
@@ -221,7 +228,7 @@ impl Pair {
         self.redis.receive()
     }
 
-    /// Takes the same steps as a node.
+    /// Executes a command on the store the same way a node does.
     pub(crate) fn ours(&mut self, words: &[impl AsRef<[u8]>]) -> Vec<u8> {
         let (command, mut reply) =
             (CommandBuf::of(words), ReplyWriter::new(self.protocol, usize::MAX));
@@ -231,7 +238,7 @@ impl Pair {
             Err(error) => return error.to_bytes(self.protocol),
         };
         let mut checked = commands::validate(spec, command);
-        // The store must check the rights for its own commands.
+        // For data commands, the store itself must check the permissions.
         if checked.is_err() || !spec.is_data() {
             checked = commands::check_rights(self.store.users(), self.sender.login, spec, command)
                 .and(checked);

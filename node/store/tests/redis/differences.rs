@@ -1,7 +1,8 @@
-//! Replies in which other servers have differed from Redis, and have thereby broken client libraries.
+//! Regression cases for replies in which other Redis-compatible servers have deviated from Redis
+//! and broken client libraries.
 //!
-//! `differences.txt` has the cases. They run on the store and on `redis-server`.
-//! The cases in which time passes are in this file.
+//! The cases are in `differences.txt`, and run against both the store and `redis-server`. Cases
+//! that depend on the passage of time are in this file.
 
 use store::resp::{Protocol, Reply};
 use store::{Applying, Reading, Store};
@@ -9,7 +10,7 @@ use store::{Applying, Reading, Store};
 use crate::compare::Pair;
 use crate::real::Real;
 
-/// Splits a command at its spaces, except for those in double quotes.
+/// Splits a command at spaces, except inside double quotes.
 fn words(command: &str) -> Vec<&[u8]> {
     let mut words = Vec::new();
     for (index, part) in command.split('"').enumerate() {
@@ -22,7 +23,7 @@ fn words(command: &str) -> Vec<&[u8]> {
     words
 }
 
-/// Returns true if the text equals the pattern, in which `…` stands for any text.
+/// Returns true if `text` matches the pattern, in which `…` is a wildcard.
 fn matches(pattern: &str, text: &str) -> bool {
     let Some((start, pattern)) = pattern.split_once('…') else { return pattern == text };
     let Some(text) = text.strip_prefix(start) else { return false };

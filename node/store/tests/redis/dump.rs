@@ -1,4 +1,5 @@
-//! Moves values between the store and Redis, and restores damaged payloads.
+//! Tests `DUMP` and `RESTORE`: transfers values between the store and Redis, and restores corrupt
+//! payloads.
 
 use crc::{CRC_64_REDIS, Crc};
 use rand::rngs::SmallRng;
@@ -12,7 +13,7 @@ const OK: &[u8] = b"+OK\r\n";
 const BAD_FORMAT: &[u8] = b"-ERR Bad data format\r\n";
 const KEYS: [&str; 9] =
     ["text", "number", "list", "set", "integers", "hash", "timed", "zset", "stream"];
-/// One number for each width of an integer in a listpack.
+/// One number for each integer width in a listpack.
 const NUMBERS: [i64; 8] = [5, -7, 4000, -30_000, -8_000_000, 8_000_000, -2_000_000_000, 1 << 40];
 
 fn words(line: &str) -> Vec<String> {
@@ -53,7 +54,7 @@ fn fill(pair: &mut Pair, count: usize, longest: usize) {
     }
 }
 
-/// Returns a command that shows the whole value of the key `k`.
+/// Returns a command that reads the entire value of key `k`.
 fn reader(type_reply: &[u8]) -> Vec<String> {
     words(match type_reply.trim_ascii() {
         b"+string" => "GET k",
@@ -71,7 +72,7 @@ fn comparable(words: &[String], reply: Reply) -> Reply {
         ("SMEMBERS", reply) => any_order(reply, 1),
         ("HGETALL", reply) => any_order(reply, 2),
         ("XINFO", Reply::Array(mut items)) => {
-            // These two pairs describe the radix tree of Redis.
+            // These two pairs describe Redis's internal radix tree.
             items.drain(2..6);
             Reply::Array(items)
         }
@@ -90,20 +91,20 @@ fn restore(payload: &[u8]) -> [&[u8]; 5] {
     [b"RESTORE", b"k", b"0", payload, b"REPLACE"]
 }
 
-/// Appends the version and the checksum.
+/// Appends the RDB version and the checksum.
 fn sealed(value: &[u8]) -> Vec<u8> {
     let checked = [value, &[10, 0]].concat();
     [&checked[..], &Crc::<u64>::new(&CRC_64_REDIS).checksum(&checked).to_le_bytes()].concat()
 }
 
-/// Makes Redis check every detail of a payload.
+/// Enables deep payload validation in Redis.
 fn strict_pair(real: &Real) -> Pair {
     let mut pair = Pair::new(real, Protocol::Resp2);
     assert_eq!(pair.theirs(&["CONFIG", "SET", "sanitize-dump-payload", "yes"]), OK);
     pair
 }
 
-/// Restores our payload of `k` in Redis. Then both sides must have the same value.
+/// Restores our dump of `k` in Redis, and asserts that both sides then have the same value.
 fn check_our_payload(pair: &mut Pair) {
     let payload = bulk(&pair.ours(&["DUMP", "k"]));
     assert_eq!(pair.theirs(&restore(&payload)), OK, "{}", payload.escape_ascii());
@@ -111,7 +112,7 @@ fn check_our_payload(pair: &mut Pair) {
     pair.check(&read, comparable);
 }
 
-/// Moves a key from Redis to the store and back. It gets the name `k`.
+/// Transfers a key from Redis to the store and back, renaming it to `k`.
 fn check_both_payloads(pair: &mut Pair, key: &str) {
     let payload = bulk(&pair.theirs(&["DUMP", key]));
     assert_eq!(pair.ours(&restore(&payload)), OK, "{key} with {} bytes", payload.len());
@@ -219,7 +220,7 @@ fn invalid_value_is_refused_and_keeps_the_old_one() {
         b"\x00\x81\xff\xff\xff\xff\xff\xff\xff\xff",
         b"\x00\xc3\x02\x81\x7f\xff\xff\xff\xff\xff\xff\xff\x00a",
         b"\x00\xc3\x02\x03\x20\x00",
-        // A score that is no number, a hash field without a value, and a wrong number of items.
+        // A NaN score, a hash field without a value, and a wrong item count.
         b"\x03\x01\x01a\xfd",
         b"\x0d\x0d\x0d\0\0\0\x0a\0\0\0\x01\0\0\xf2\xff",
         b"\x0a\x0d\x0d\0\0\0\x0a\0\0\0\x02\0\0\xf2\xff",
@@ -312,8 +313,8 @@ fn values_of_older_and_newer_releases_are_restored() {
     }
 }
 
-/// Writes values in all forms for the fuzzer, below the folder that the environment variable
-/// `FUZZ_SEEDS` names.
+/// Writes values in all encodings as fuzzer seeds, under the directory given by the `FUZZ_SEEDS`
+/// environment variable.
 #[test]
 fn seeds_for_the_fuzzer() {
     let Some(folder) = std::env::var_os("FUZZ_SEEDS") else { return };

@@ -1,5 +1,5 @@
-//! Keyspace events. `compare` checks them for the grammar of each type. This file has the commands on
-//! strings and on keys, and the cases that a grammar cannot reach.
+//! Tests keyspace events. `compare` already checks them for each type's grammar. This file covers
+//! the string and generic key commands, and cases that a grammar cannot generate.
 
 use store::commands::{SubscriberUpdate, SubscriptionChange};
 use store::resp::{Protocol, Reply};
@@ -74,7 +74,7 @@ fn deadlines_blocking_pops_and_restore_have_the_events_of_redis() {
     let mut pair = Pair::with_events(&real, Protocol::Resp2, "KEAn");
     for lines in [
         "SETEX k 1000 v; PSETEX k 1000000 v; EXPIRE k 1000; GETEX k EX 1000; PEXPIRE k -1",
-        // Redis removes such a key when a command looks for it.
+        // Redis removes such a key lazily, when a command accesses it.
         "SET k v PXAT 1; EXISTS k; SET k v; SET k v PXAT 1; EXISTS k",
         "RPUSH l a b c d e; BLPOP no l 0; BRPOP l 0; BLMOVE l m LEFT RIGHT 0; BRPOPLPUSH l l 0",
         "BLMPOP 0 2 no l LEFT COUNT 9; BRPOPLPUSH m n 0",
@@ -133,7 +133,7 @@ fn subscribed(flags: &str, patterns: impl IntoIterator<Item = impl AsRef<[u8]>>)
     store
 }
 
-/// Returns the messages since the last call, in the form `channel payload`.
+/// Returns the messages published since the last call, formatted as `channel payload`.
 fn messages(store: &mut Store) -> Vec<String> {
     assert!(!store.take_has_lost_events());
     let mut lines = Vec::new();
@@ -207,7 +207,7 @@ fn write_succeeds_and_events_are_lost_if_patterns_take_too_long() {
     assert_eq!(apply(&mut store, 1_001, &format!("MSET{}", " k v".repeat(20))), Reply::OK);
     assert!(store.take_has_lost_events());
     assert_eq!(apply(&mut store, 1_002, "SET k w"), Reply::OK);
-    assert!(!store.take_has_lost_events(), "the next entry has new steps");
+    assert!(!store.take_has_lost_events(), "the next entry gets a fresh step budget");
 }
 
 #[test]
@@ -218,7 +218,7 @@ fn undone_command_has_no_events() {
     assert!(apply(&mut store, 1_001, greedy).is_error());
     store.set_limits(Limits { data_bytes_max: 1, ..Limits::default() });
     assert_eq!(apply(&mut store, 1_002, "SET k v").error_code(), Some("OOM"));
-    // This is a transaction in the form of the log.
+    // A transaction, in its log encoding.
     let transaction = "MULTI 0 4 CONFIG SET notify-keyspace-events Kg 3 SET k v";
     assert_eq!(apply(&mut store, 1_003, transaction).error_code(), Some("EXECABORT"));
     assert_eq!(store.event_flags().to_string(), "AKE");

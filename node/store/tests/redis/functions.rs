@@ -1,4 +1,5 @@
-//! Functions: their results against those of Redis, their payloads, and their place in the state.
+//! Tests Redis functions: their results compared with Redis, their dump payloads, and their
+//! inclusion in the replicated state.
 
 use store::resp::{Protocol, Reply};
 use store::{Limits, Loader, ScriptCounts, Store};
@@ -111,7 +112,7 @@ fn payload(reply: &[u8]) -> Vec<u8> {
 fn payloads_move_between_the_store_and_redis() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp2);
-    // Redis compresses the long text.
+    // Redis compresses the longer library source.
     for text in [library("one", &["a", "b", "c", "d"]), library("two", &["e"])] {
         check(&mut pair, &["FUNCTION", "LOAD", &text]);
     }

@@ -66,7 +66,7 @@ pub(crate) const HASHES: Grammar = Grammar {
                 "EX 0 PX 0",
             ],
         ),
-        // The two sides have different clocks, so no duration may set a deadline.
+        // The store and Redis have different clocks, so no relative TTL may result in a deadline.
         ("$now", &["0", "-1", "x", "70368744177664", "9223372036854775807"]),
         ("$seconds", &["9000000000", "9000000001", "9000000002", "1", "$now"]),
         ("$ms", &["9000000000000", "9000000000001", "9000000001999", "70368744177663", "$now"]),

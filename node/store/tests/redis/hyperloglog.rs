@@ -38,7 +38,7 @@ fn growing_hyperloglog_has_the_bytes_and_counts_of_redis() {
     for round in 0..80 {
         let elements = Vec::from_iter((0..round * round).map(|it| format!("{round}:{it}")));
         pair.check_line(format!("PFADD k {}", elements.join(" ")).trim_end());
-        // With two keys, Redis does not write the count into the string.
+        // With two keys, Redis does not cache the cardinality in the string.
         pair.check_line("PFCOUNT k missing");
         assert!(pair.ours(&["GET", "k"]) == pair.theirs(&["GET", "k"]), "round {round}");
     }

@@ -107,5 +107,5 @@ fn long_list_takes_less_than_one_and_a_half_times_the_memory_of_redis() {
     let usage = ["MEMORY", "USAGE", "k", "SAMPLES", "0"];
     let [ours, theirs] = [pair.ours(&usage), pair.theirs(&usage)]
         .map(|reply| str::from_utf8(&reply[1..]).unwrap().trim().parse::<usize>().unwrap());
-    assert!(2 * ours < 3 * theirs, "{ours} bytes, and {theirs} in Redis");
+    assert!(2 * ours < 3 * theirs, "{ours} bytes, compared with {theirs} in Redis");
 }

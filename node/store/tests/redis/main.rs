@@ -1,14 +1,15 @@
-//! Sends the same random commands to the store and to a real `redis-server`, and compares the replies.
-//! Each type has a file with a [`compare::Grammar`]. `node/tests/redis_equivalence` does the same for a
-//! whole node: connections, transactions, strings and deadlines.
+//! Differential tests: sends the same random commands to the store and to a real `redis-server`,
+//! and compares the replies. Each data type has a file with a [`compare::Grammar`].
+//! `node/tests/redis_equivalence` does the same for an entire node, covering connections,
+//! transactions, strings and expiration.
 
 #[path = "../../../tests/addresses.rs"]
 mod addresses;
 mod compare;
-#[expect(dead_code, reason = "the tests of the node use the rest")]
+#[expect(dead_code, reason = "the node's tests use the rest")]
 #[path = "../../../tests/redis_equivalence/frames.rs"]
 mod frames;
-#[expect(dead_code, reason = "the tests of the node use the rest")]
+#[expect(dead_code, reason = "the node's tests use the rest")]
 #[path = "../../../tests/redis_equivalence/real.rs"]
 mod real;
 #[path = "../../../tests/repeat.rs"]

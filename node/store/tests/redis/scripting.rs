@@ -1,4 +1,4 @@
-//! Scripts: their results against those of Redis, and their limits.
+//! Tests Lua scripts: their results compared with Redis, and their limits.
 
 use store::activity::CallLog;
 use store::commands::Transaction;
@@ -15,7 +15,7 @@ fn sha(text: &str) -> String {
     String::from_utf8(lua::sha1_hex(text.as_bytes()).to_vec()).unwrap()
 }
 
-/// Returns the lines of a file with scripts, without comments.
+/// Returns the lines of a script file, skipping comments.
 pub(crate) fn lines(file: &str) -> impl Iterator<Item = &str> {
     file.lines().filter(|line| !line.is_empty() && !line.starts_with('#'))
 }
@@ -147,7 +147,7 @@ fn script_that_exceeds_a_limit_changes_nothing() {
         ("local s = 'x' while true do s = s .. s end", "working memory"),
     ] {
         let text = format!("redis.call('set', 'a', 'new') redis.call('hset', 'h', 1, 2) {rest}");
-        // Each script gets a log entry of its own, with all its steps.
+        // Give each script its own log entry, with a full step budget.
         store.mark_time(Applying { slot: 2, ..APPLYING });
         assert_error(&apply(&mut store, &["EVAL", &text, "0"]), reason);
         assert_eq!(store.state_hash(), before, "{rest}");
@@ -182,7 +182,7 @@ fn oldest_texts_of_eval_are_evicted_but_loaded_texts_stay() {
     for number in 0..503 {
         apply(&mut store, &["EVAL", &format!("return {number}"), "0"]);
         apply(&mut store, &["SCRIPT", "LOAD", "return 1"]);
-        // The loaded text takes no position in the ring.
+        // A script from `SCRIPT LOAD` does not occupy a position in the eviction ring.
         assert_eq!(store.script_counts().scripts, 1 + number.clamp(1, 500), "{number}");
     }
     let [a, b, c, d] = [0, 1, 2, 3].map(|number| sha(&format!("return {number}")));
@@ -256,7 +256,7 @@ fn text_that_compiles_slowly_is_refused() {
     assert_eq!(apply(&mut Store::new(), &["EVAL", &text, "0"]), Reply::Integer(7));
 }
 
-/// Writes the first inputs for `cargo xtask fuzz script`, if this command has set `FUZZ_SEEDS`.
+/// Writes the seed corpus for `cargo xtask fuzz script`, if that command has set `FUZZ_SEEDS`.
 #[test]
 fn seeds_for_the_fuzzer() {
     let Some(seeds) = std::env::var_os("FUZZ_SEEDS") else { return };

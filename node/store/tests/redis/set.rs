@@ -27,7 +27,7 @@ pub(crate) const SETS: Grammar = Grammar {
     choices: &[
         ("$member", &["a", "b", "''", "#9", "#400"]),
         ("$members", &["", "$member", "#400 #400 #400 #400 #400 #400 #400 #400 $members"]),
-        // Both sides must keep the same members, so another test pops some.
+        // Both sides must keep the same members, so random pops are covered by a separate test.
         ("$count", &["", "0", "2", "1000", "-3", "x", "1 2", "-9223372036854775808"]),
         ("$keys", &["$key", "$key $key", "$key $key $key", "$key missing $key"]),
         ("$target", &["k3", "k3", "k3", "k3", "k2", "text"]),
@@ -94,7 +94,7 @@ fn spop_removes_exactly_the_members_of_its_reply() {
         };
         assert_eq!(popped.len(), count);
         for member in popped {
-            let Reply::Bulk(member) = member else { panic!("{member:?} is no member") };
+            let Reply::Bulk(member) = member else { panic!("{member:?} is not a member") };
             assert_eq!(pair.theirs(&[&b"SREM"[..], b"k", &member]), b":1\r\n");
         }
         pair.check_line("SMEMBERS k");

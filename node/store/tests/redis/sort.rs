@@ -3,7 +3,8 @@ use store::resp::Protocol;
 use crate::compare::{Grammar, Pair, compare};
 use crate::real::Real;
 
-/// Redis does not define the order of equal weights with `ALPHA`, so no line has `ALPHA` and `BY w*`.
+/// Redis does not define the order of equal weights with `ALPHA`, so no line combines `ALPHA` with
+/// `BY w*`.
 pub(crate) const SORTS: Grammar = Grammar {
     lines: &[
         "RPUSH $list #20 #20 $number",

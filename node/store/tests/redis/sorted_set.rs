@@ -55,7 +55,7 @@ pub(crate) const BY_SCORE: Grammar = Grammar {
         ("$forty", &["$five $five $five $five $five $five $five $five"]),
         ("$add", &["", "", "NX", "XX", "GT", "LT", "CH", "INCR"]),
         ("$rank", &["0", "-1", "#5", "#200", "-3", "-200", "$extreme"]),
-        // With a negative offset, Redis 8.0 has other results in large sets than in small ones.
+        // With a negative offset, Redis 8.0 returns different results for large and small sets.
         ("$offset", &["0", "#5", "#200", "x", "9223372036854775807"]),
         ("$extreme", &["x", "9223372036854775807", "-9223372036854775808"]),
         ("$bound", &["$score", "#9", "(1", "(5", "-inf", "+inf", "(inf", "("]),
@@ -78,7 +78,7 @@ pub(crate) const BY_SCORE: Grammar = Grammar {
     comparable,
 };
 
-/// Redis defines intervals of names only for members with equal scores.
+/// Redis defines lexicographic ranges only for members with equal scores.
 const BY_NAME: Grammar = Grammar {
     lines: &[
         "ZADD $key 0 a 0 '' $five",
@@ -109,7 +109,7 @@ fn comparable(words: &[String], reply: Reply) -> Reply {
     }
 }
 
-/// In a large set, the `ZSCAN` of Redis shows 17 digits of each score.
+/// For a large set, Redis's `ZSCAN` prints each score with 17 digits.
 fn with_parsed_numbers(reply: Reply) -> Reply {
     match reply {
         Reply::Array(items) => Reply::Array(items.into_iter().map(with_parsed_numbers).collect()),
@@ -121,7 +121,7 @@ fn with_parsed_numbers(reply: Reply) -> Reply {
     }
 }
 
-/// Redis keeps the sign of a zero only in large sets.
+/// Redis preserves the sign of zero only in large sets.
 fn without_negative_zero(reply: Reply) -> Reply {
     match reply {
         Reply::Array(items) => Reply::Array(items.into_iter().map(without_negative_zero).collect()),

@@ -7,8 +7,8 @@ use store::{Applying, Limits, Sender, Store};
 use crate::compare::{Grammar, Pair, compare};
 use crate::real::Real;
 
-/// The IDs `0-*` are consecutive, so that random numbers often hit entries. The clocks differ, so
-/// idle times are either about zero or longer than an hour.
+/// The `0-*` IDs are consecutive, so that random IDs often match an entry. The store and Redis have
+/// different clocks, so idle times are either close to zero or longer than an hour.
 pub(crate) const STREAMS: Grammar = Grammar {
     lines: &[
         "XADD $key 0-* $fields",
@@ -204,7 +204,7 @@ fn streams_take_ids_and_idle_times_from_the_log_time() {
     let reply = apply(store, 2600, "XAUTOCLAIM s g three 500 0 JUSTID");
     assert_eq!(reply, "*3 $3 0-0 *2 $6 1000-0 $6 1001-0 *0");
     let reply = apply(store, 2600, "XREADGROUP GROUP g one BLOCK 5 STREAMS s >");
-    assert_eq!(reply, "*-1", "only a node lets a client wait");
+    assert_eq!(reply, "*-1", "the store never blocks a client; only a node does");
 }
 
 #[test]
@@ -251,7 +251,8 @@ fn short_entries_are_trimmed_in_the_same_blocks_as_in_redis() {
     }
 }
 
-/// The blocks have from one to dozens of entries. Deletions empty some of them, also the last one.
+/// Blocks hold between one and dozens of entries. Deletions empty some of them, including the last
+/// one.
 #[test]
 #[ignore = "needs Redis"]
 fn entries_of_all_lengths_behave_as_in_redis() {
@@ -296,11 +297,14 @@ fn long_stream_takes_about_as_much_memory_as_in_redis() {
         let usage = ["MEMORY", "USAGE", "s", "SAMPLES", "0"];
         let replies = [pair.ours(&usage), pair.theirs(&usage)].map(|it| Reply::take(&mut &it[..]));
         let [Some(Reply::Integer(ours)), Some(Reply::Integer(theirs))] = replies else { panic!() };
-        assert!(2 * ours <= 3 * theirs, "{ours} bytes, and {theirs} in Redis, for {fields}");
+        assert!(
+            2 * ours <= 3 * theirs,
+            "{ours} bytes, compared with {theirs} in Redis, for {fields}"
+        );
     }
 }
 
-/// Returns a store at its memory limit. The group `g` has not read the 20 000 entries of the stream `s`.
+/// Returns a store at its memory limit. Stream `s` has 20,000 entries that group `g` has not read.
 fn full_store() -> Store {
     let mut store = Store::new();
     apply(&mut store, 1, "XGROUP CREATE s g 0 MKSTREAM");

@@ -1,4 +1,5 @@
-//! What queues use of later versions than Redis 8.0: `CLAIM`, and deletions that know about groups.
+//! Tests the stream features added after Redis 8.0 that queues use: `CLAIM`, and deletions that are
+//! aware of consumer groups.
 
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
@@ -7,8 +8,8 @@ use store::resp::{Protocol, Reply};
 use crate::compare::{Grammar, Pair, compare_with};
 use crate::real::Real;
 
-/// The streams are often deleted, so that their IDs stay low. Each ID has its own time in `$old`, because
-/// the order of entries with equal idle times is not defined.
+/// Streams are deleted often, so that their IDs stay low. Each ID has a distinct time in `$old`,
+/// because the order of entries with equal idle times is undefined.
 const QUEUES: Grammar = Grammar {
     lines: &[
         "XADD $key 0-* a #9",
@@ -108,7 +109,7 @@ fn trims_across_blocks_treat_references_as_in_redis_8_8() {
         "XADD s ACKED MAXLEN ~ 900 2001 a 1",
         "XGROUP DELCONSUMER s g c",
         "XTRIM s MAXLEN 0 ACKED",
-        // IDs that were checked are used again.
+        // Reuse IDs that the earlier `ACKED` trims have already checked.
         "XTRIM s MAXLEN 0",
         "XSETID s 5",
         "XADD s ACKED MAXLEN 0 6 a 1",
@@ -119,7 +120,7 @@ fn trims_across_blocks_treat_references_as_in_redis_8_8() {
     }
 }
 
-/// The counters have most of their special cases in very short streams.
+/// Most edge cases of the counters occur in very short streams.
 #[test]
 #[ignore = "needs Redis"]
 fn lag_after_deletions_and_trims_is_as_in_redis_8_8() {

@@ -1,4 +1,4 @@
-//! `MSETEX`, which Redis 8.0 lacks. `events.rs` has the other commands on strings.
+//! Tests `MSETEX`, which Redis 8.0 does not have. `events.rs` covers the other string commands.
 
 use rand::SeedableRng;
 use rand::rngs::SmallRng;

@@ -1,4 +1,5 @@
-//! A *field* is an integer of 1 to 64 bits at any offset in a string. Its highest bit comes first.
+//! A *field* is an integer of 1 to 64 bits at any bit offset in a string, stored most significant
+//! bit first.
 
 use std::ops::Range;
 
@@ -14,7 +15,7 @@ pub(super) struct Field {
     is_signed: bool,
 }
 
-/// What happens to a number that does not fit into its field.
+/// How to handle a value that does not fit in its field.
 #[derive(Clone, Copy)]
 pub(super) enum Overflow {
     Wrap,
@@ -23,7 +24,7 @@ pub(super) enum Overflow {
 }
 
 impl Overflow {
-    /// `name` must be in lower case.
+    /// `name` must be lowercase.
     pub(super) fn parse(name: &[u8]) -> Outcome<Overflow> {
         match name {
             b"wrap" => Ok(Overflow::Wrap),
@@ -35,12 +36,12 @@ impl Overflow {
 }
 
 impl Field {
-    /// Returns the field that consists of the bit at `offset`.
+    /// Parses `offset` and returns the one-bit field at that position.
     pub(super) fn parse_bit(offset: &[u8]) -> Outcome<Field> {
         Ok(Field { offset_bits: parse_offset(offset, 1)?, width_bits: 1, is_signed: false })
     }
 
-    /// Parses a type such as `i8`, and an offset. The offset `#3` means three times the width.
+    /// Parses a type such as `i8` and an offset. The offset `#3` means three times the field width.
     pub(super) fn parse([type_name, offset]: [&[u8]; 2]) -> Outcome<Field> {
         let (is_signed, width) = match (type_name.first(), type_name.get(1..).and_then(parse_i64)) {
             (Some(b'i'), Some(width @ 1..=64)) => (true, width),
@@ -59,7 +60,7 @@ impl Field {
         Ok(Field { offset_bits, width_bits: width as usize, is_signed })
     }
 
-    /// The positions of the bytes that contain the field. There are at most 9.
+    /// The range of bytes that contain the field (at most 9).
     pub(super) fn bytes(self) -> Range<usize> {
         self.offset_bits / 8..(self.offset_bits + self.width_bits).div_ceil(8)
     }
@@ -68,7 +69,7 @@ impl Field {
         self.wrap(self.window(value) >> self.bits_behind())
     }
 
-    /// Returns the new content of [`Field::bytes`], in which the field is `number`.
+    /// Returns the new contents of [`Field::bytes`] with the field set to `number`.
     pub(super) fn bytes_with(self, value: &[u8], number: i64) -> SmallVec<[u8; 16]> {
         let mask = ((1 << self.width_bits) - 1) << self.bits_behind();
         let field = (i128::from(number) << self.bits_behind()) & mask;
@@ -76,13 +77,13 @@ impl Field {
         SmallVec::from_slice(&window.to_be_bytes()[size_of::<i128>() - self.bytes().len()..])
     }
 
-    /// Returns the number that `SET` asks for. As in Redis, a negative argument for an unsigned field
-    /// stands for a very large number.
+    /// Interprets the value argument of `SET`. As in Redis, a negative argument for an unsigned
+    /// field is treated as a very large number.
     pub(super) fn interpret(self, argument: i64) -> i128 {
         if self.is_signed { argument.into() } else { argument.cast_unsigned().into() }
     }
 
-    /// Returns the number that the field stores for `number`, or `None` if it must stay unchanged.
+    /// Returns the value to store for `number`, or `None` if the field must stay unchanged.
     pub(super) fn fit(self, number: i128, overflow: Overflow) -> Option<i64> {
         let (min, max) = (self.min(), self.min() + (1 << self.width_bits) - 1);
         match overflow {
@@ -96,12 +97,12 @@ impl Field {
         if self.is_signed { -(1 << (self.width_bits - 1)) } else { 0 }
     }
 
-    /// Returns the number in the range of the field that has the same low bits as `number`.
+    /// Wraps `number` into the field's range by keeping its low bits.
     fn wrap(self, number: i128) -> i64 {
         (((number - self.min()) & ((1 << self.width_bits) - 1)) + self.min()) as i64
     }
 
-    /// Returns [`Field::bytes`] of `value` as one number.
+    /// Reads [`Field::bytes`] of `value` as a single big-endian integer.
     fn window(self, value: &[u8]) -> i128 {
         let bytes = self.bytes().map(|position| value.get(position).copied().unwrap_or(0));
         bytes.fold(0, |window, byte| (window << 8) | i128::from(byte))
@@ -113,7 +114,7 @@ impl Field {
     }
 }
 
-/// An offset must be below 2^32, because a string has at most 512 MiB.
+/// An offset must be below 2^32, because a string is at most 512 MiB.
 fn parse_offset(text: &[u8], unit_bits: i64) -> Outcome<usize> {
     match parse_i64(text).and_then(|count| count.checked_mul(unit_bits)).map(u32::try_from) {
         Some(Ok(offset)) => Ok(offset as usize),

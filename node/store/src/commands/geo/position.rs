@@ -1,9 +1,9 @@
-//! Positions on the earth, their distances, and their scores in a sorted set.
+//! Positions on the Earth, the distances between them, and their encoding as sorted set scores.
 //!
-//! A grid divides longitudes into 2^26 columns and latitudes into 2^26 rows. A score has the bits of
-//! the column and of the row in alternation. So the scores that differ only in their last 2n bits form
-//! a *cell* of 2^n columns and 2^n rows. All trigonometry uses the crate `libm`, whose results are
-//! equal on all processors.
+//! A grid divides longitude into 2^26 columns and latitude into 2^26 rows. A score interleaves the
+//! bits of the column and the row, so scores that differ only in their lowest 2n bits form a *cell*
+//! of 2^n columns by 2^n rows. All trigonometry uses the `libm` crate, which gives identical
+//! results on every architecture.
 
 use std::collections::BTreeSet;
 use std::f64::consts::PI;
@@ -13,17 +13,17 @@ const GRID_BITS: u32 = 26;
 const GRID_SIZE: f64 = (1 << GRID_BITS) as f64;
 const EARTH_RADIUS_METERS: f64 = 6_372_797.560_856;
 const RADIANS_PER_DEGREE: f64 = PI / 180.0;
-/// Maximum number of cells that cover the area of a search.
+/// Maximum number of cells used to cover a search area.
 const CELLS_MAX: u64 = 16;
 
-/// The degrees from `-limit` to `limit`.
+/// A coordinate axis that spans `-limit` to `limit` degrees.
 #[derive(Clone, Copy)]
 struct Axis {
     limit: f64,
 }
 
 const LONGITUDES: Axis = Axis { limit: 180.0 };
-/// The latitudes of the Web Mercator projection.
+/// The latitude range of the Web Mercator projection.
 const LATITUDES: Axis = Axis { limit: 85.051_128_78 };
 const GEOHASH_LATITUDES: Axis = Axis { limit: 90.0 };
 
@@ -34,7 +34,7 @@ impl Axis {
         (offset / (2.0 * self.limit) * GRID_SIZE) as u64
     }
 
-    /// Returns the degrees in the middle of a column or row.
+    /// Returns the center of a column or row, in degrees.
     fn middle(self, index: u64) -> f64 {
         let edge = |index: u64| index as f64 / GRID_SIZE * (2.0 * self.limit) - self.limit;
         ((edge(index) + edge(index + 1)) / 2.0).clamp(-self.limit, self.limit)
@@ -62,7 +62,7 @@ impl Position {
         self.longitude.abs() <= LONGITUDES.limit && self.latitude.abs() <= LATITUDES.limit
     }
 
-    /// Every score gives a valid position, because `ZADD` can store any score.
+    /// Maps any score to a valid position, because `ZADD` can store arbitrary scores.
     pub(super) fn from_score(score: f64) -> Position {
         let bits = score as u64;
         Position {
@@ -87,7 +87,7 @@ impl Position {
         text
     }
 
-    /// Returns the distance on a sphere, by the haversine formula.
+    /// Returns the great-circle distance, using the haversine formula.
     pub(super) fn meters_to(self, other: Position) -> f64 {
         let [from, to] = [self, other].map(|it| it.latitude * RADIANS_PER_DEGREE);
         let turn = other.longitude * RADIANS_PER_DEGREE - self.longitude * RADIANS_PER_DEGREE;
@@ -100,7 +100,7 @@ impl Position {
     }
 }
 
-/// The area of a search around its center, in meters. No length is negative, but it can be infinite.
+/// The search area around a center, in meters. Lengths are never negative but may be infinite.
 #[derive(Clone, Copy)]
 pub(super) enum Shape {
     Circle { radius: f64 },
@@ -143,16 +143,17 @@ impl Shape {
         cells.into_iter().map(|cell| first_score(cell)..first_score(cell + 1)).collect()
     }
 
-    /// Returns upper limits for the differences of longitude and of latitude from the center.
+    /// Returns upper bounds on how far the shape extends from the center, in degrees of longitude
+    /// and latitude.
     fn reach_degrees(self, center: Position) -> (f64, f64) {
-        /// More than the rounding errors, and than the size of the smallest cell.
+        /// Larger than both the rounding errors and the smallest cell.
         const MARGIN_DEGREES: f64 = 1e-5;
         let (east_meters, north_meters) = match self {
             Shape::Circle { radius } => (radius, radius),
             Shape::Box { width, height } => (width / 2.0, height / 2.0),
         };
         let north = north_meters / EARTH_RADIUS_METERS / RADIANS_PER_DEGREE;
-        // A meter has the most degrees of longitude at the latitude that is nearest to a pole.
+        // A meter spans the most degrees of longitude at the latitude nearest to a pole.
         let polar = (center.latitude.abs() + north).min(LATITUDES.limit) * RADIANS_PER_DEGREE;
         let half_angle = (east_meters / EARTH_RADIUS_METERS).min(PI) / 2.0;
         let east = 2.0 * libm::asin((libm::sin(half_angle) / libm::cos(polar)).min(1.0));

@@ -1,12 +1,12 @@
-//! Parses the arguments of `GEOSEARCH`, `GEORADIUS` and their relatives. As in Redis, the type of the
-//! key is checked first, and a member is looked up before the arguments behind it are checked.
+//! Parses the arguments of `GEOSEARCH`, `GEORADIUS` and their variants. As in Redis, the key's type
+//! is checked first, and a member is looked up before the arguments after it are validated.
 
 use super::position::{Position, Shape};
 use super::text::{parse_position, parse_unit};
 use crate::commands::prelude::*;
 use crate::commands::scores::{double, score_of};
 
-/// How a command describes the area.
+/// How a command specifies the search area.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Syntax {
     Radius,
@@ -32,11 +32,11 @@ pub(super) struct Query<'a> {
     origin: Option<Origin>,
     pub(super) center: Option<Position>,
     pub(super) shape: Option<Shape>,
-    /// The length of the unit for all distances in the result.
+    /// The unit of all distances in the result, in meters.
     pub(super) unit_meters: f64,
     pub(super) sorting: Option<Sorting>,
     pub(super) count: Option<usize>,
-    /// Whether the search ends as soon as it has found `count` members.
+    /// Whether the search stops as soon as it finds `count` members (`ANY`).
     pub(super) takes_any: bool,
     pub(super) with_distance: bool,
     pub(super) with_score: bool,
@@ -46,7 +46,7 @@ pub(super) struct Query<'a> {
 }
 
 impl<'a> Query<'a> {
-    /// Parses a command from its first argument on. Also returns the set to search in.
+    /// Parses a command's arguments. Also returns the sorted set to search.
     pub(super) fn parse<'v>(
         mut args: Args<'a>,
         syntax: Syntax,
@@ -96,7 +96,7 @@ impl<'a> Query<'a> {
         Ok((query, set))
     }
 
-    /// The number of values that the reply has for each member, besides its name.
+    /// The number of values in the reply for each member, in addition to its name.
     pub(super) fn detail_count(&self) -> usize {
         [self.with_distance, self.with_score, self.with_position].map(usize::from).iter().sum()
     }

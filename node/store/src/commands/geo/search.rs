@@ -1,5 +1,5 @@
-//! The commands that find the members in a circle or a box. Their *options* are
-//! `[ASC | DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]`.
+//! Commands that find the members within a circle or box. In the syntax descriptions, *options*
+//! means `[ASC | DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]`.
 
 use super::position::Position;
 use super::query::{Query, Sorting, Syntax};
@@ -7,7 +7,7 @@ use super::text::{write_distance, write_position};
 use crate::commands::prelude::*;
 use crate::commands::scores::{member, new_set};
 
-/// The steps to compute the distance of one member, and to sort it.
+/// Steps charged for computing one member's distance and sorting it.
 const STEPS_EACH: usize = 16;
 
 struct Found<'a> {
@@ -21,7 +21,7 @@ impl Counted for Found<'_> {
     const BYTES: usize = 32;
 }
 
-/// Returns the members in the area, in the order of their scores.
+/// Returns the members within the search area, ordered by score.
 fn members_inside<'a>(
     query: &Query<'_>,
     set: Collection<'a>,

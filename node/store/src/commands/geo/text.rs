@@ -1,4 +1,4 @@
-//! Reads positions and units from arguments, and writes positions and distances to replies.
+//! Parses positions and units from arguments, and writes positions and distances to replies.
 
 use super::position::Position;
 use crate::commands::prelude::*;
@@ -14,7 +14,7 @@ pub(super) fn parse_position([longitude, latitude]: [&[u8]; 2]) -> Outcome<Posit
     Ok(position)
 }
 
-/// Reads `M | KM | FT | MI`, and returns the length of this unit in meters.
+/// Parses `M | KM | FT | MI` and returns the length of the unit in meters.
 pub(super) fn parse_unit(args: &mut Args<'_>) -> Outcome<f64> {
     match args.keyword().as_deref() {
         Some(b"m") => Ok(1.0),
@@ -31,7 +31,7 @@ pub(super) fn write_position(reply: &mut ReplyWriter, position: Position) {
     reply.double(position.latitude);
 }
 
-/// A distance is a string with four decimals, also in RESP3.
+/// A distance is a string with four decimal places, even in RESP3.
 pub(super) fn write_distance(reply: &mut ReplyWriter, distance: f64) {
     let scaled = libm::rint(distance * 10_000.0) as u64;
     reply.bulk(format!("{}.{:04}", scaled / 10_000, scaled % 10_000));

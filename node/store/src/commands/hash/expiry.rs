@@ -1,5 +1,6 @@
-//! The commands that name fields of a hash behind the word `FIELDS`. Most of them set or show the
-//! deadlines of these fields. As in Redis, all but `HSETEX` check the type of the key before their arguments.
+//! Hash commands that take a `FIELDS` argument. Most of them set or report the expiration times of
+//! those fields. As in Redis, all except `HSETEX` check the key's type before validating their
+//! arguments.
 
 use crate::commands::expiry::{Condition, TimeForm, invalid_time};
 use crate::commands::prelude::*;
@@ -42,18 +43,18 @@ pub(in crate::commands) const COMMANDS: &[Spec] = &[
     write("hsetex", -6, "write denyoom fast @hash", hsetex).keys_at(WRITTEN),
 ];
 
-// The replies for one field.
+// Per-field reply codes.
 const NO_FIELD: i64 = -2;
 const NO_DEADLINE: i64 = -1;
 const UNCHANGED: i64 = 0;
 const CHANGED: i64 = 1;
 const REMOVED: i64 = 2;
 
-/// The latest deadline that Redis accepts for a field. It is in the year 4199.
+/// The latest field expiration time that Redis accepts (in the year 4199).
 pub(super) const DEADLINE_MS_MAX: u64 = (1 << 46) - 1;
 const COUNT_ERROR: &str = "ERR Number of fields must be a positive integer";
 
-/// Reads `key`, and checks its type.
+/// Parses `key` and checks its type.
 fn hash_key<'a>(args: &mut Args<'a>, db: &mut Db<'_>) -> Outcome<&'a [u8]> {
     let key = args.word()?;
     if let Some(record) = db.find(key) {
@@ -62,7 +63,7 @@ fn hash_key<'a>(args: &mut Args<'a>, db: &mut Db<'_>) -> Outcome<&'a [u8]> {
     Ok(key)
 }
 
-/// Reads `FIELDS count field [field …]`, and pays for the search of each field.
+/// Parses `FIELDS count field [field …]` and charges the steps for looking up each field.
 fn field_names<'a>(
     mut args: Args<'a>,
     view: View<'_>,
@@ -79,7 +80,7 @@ fn field_names<'a>(
     Ok(args)
 }
 
-/// Reads a time. Without a view, the result is good only for validation.
+/// Parses an expiration time. Without a view, the result is only useful for validation.
 fn deadline(args: &mut Args<'_>, form: TimeForm, view: Option<View<'_>>) -> Outcome<ExpiresAt> {
     let (now_ms, behind_ms) = view.map_or((0, 0), |view| (view.now_ms(), view.behind_ms()));
     let time = args.integer()?;
@@ -91,7 +92,7 @@ fn deadline(args: &mut Args<'_>, form: TimeForm, view: Option<View<'_>>) -> Outc
     expires.ok_or_else(|| invalid_time(args.command_name()))
 }
 
-/// Reads `[EX | PX | EXAT | PXAT]`.
+/// Parses `[EX | PX | EXAT | PXAT]`.
 fn time_form(args: &mut Args<'_>) -> Option<TimeForm> {
     let forms = [
         ("ex", TimeForm::SECONDS),
@@ -125,7 +126,7 @@ impl Action {
         }
     }
 
-    /// `old` is the deadline of the field.
+    /// `old` is the field's current expiration time.
     fn apply(self, hash: &mut Editor<'_>, name: &[u8], old: ExpiresAt) -> Result<(), Limit> {
         match self {
             Action::Keep => Ok(()),
@@ -137,7 +138,7 @@ impl Action {
     }
 }
 
-/// Calls `answer` for each name, and applies the action to the field if `answer` returns true.
+/// Calls `answer` for each name and applies the action to the field if it returns true.
 fn change_fields(
     db: &mut Db<'_>,
     key: &[u8],
@@ -158,7 +159,7 @@ fn change_fields(
     })
 }
 
-/// `HEXPIRE key time [NX | XX | GT | LT] FIELDS count field [field …]`, and its relatives
+/// `HEXPIRE key time [NX | XX | GT | LT] FIELDS count field [field …]` and its variants.
 fn hexpire(
     mut args: Args<'_>,
     db: Access<Db<'_>>,
@@ -202,7 +203,7 @@ fn hpersist(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> 
     })
 }
 
-/// `HTTL key FIELDS count field [field …]`, and its relatives. Unlike `TTL`, they round up.
+/// `HTTL key FIELDS count field [field …]` and its variants. Unlike `TTL`, they round up.
 fn httl(
     mut args: Args<'_>,
     view: Access<View<'_>>,
@@ -242,7 +243,8 @@ fn hgetex(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Ou
     get_and_change(&mut db, key, args, action, reply)
 }
 
-/// Reads `FIELDS count field [field …]`, and replies with the values.
+/// Parses `FIELDS count field [field …]`, replies with the values and applies `action` to the
+/// fields.
 fn get_and_change(
     db: &mut Db<'_>,
     key: &[u8],
@@ -268,7 +270,7 @@ struct SetOptions {
 }
 
 impl SetOptions {
-    /// Reads all arguments between the key and the first field.
+    /// Parses all arguments between the key and the first field.
     fn parse(args: &mut Args<'_>, view: Option<View<'_>>) -> Outcome<SetOptions> {
         let only_one = |names| error(format!("ERR Only one of {names} arguments can be specified"));
         let mut options = SetOptions::default();
@@ -307,7 +309,8 @@ impl SetOptions {
 /// FIELDS count field value [field value …]`
 fn hsetex(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let key = args.word()?;
-    // The first call only validates, because the time is known only with the store.
+    // The first call only validates, because the current time is not known until the store is
+    // opened.
     SetOptions::parse(&mut args.clone(), None)?;
     let mut db = db.open()?;
     let options = SetOptions::parse(&mut args, Some(db.view()))?;

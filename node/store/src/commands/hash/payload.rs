@@ -1,4 +1,5 @@
-//! A hash with deadlines in the payloads of `DUMP` and `RESTORE`. A payload has all deadlines in wall time.
+//! `DUMP` and `RESTORE` for hashes with field expiration. Payloads store all expiration times in
+//! wall-clock time.
 
 use super::expiry::DEADLINE_MS_MAX;
 use crate::commands::prelude::*;
@@ -6,15 +7,17 @@ use crate::commands::rdb::listpack::Items;
 use crate::commands::rdb::{Reader, Writer, bad_format, require};
 use crate::keyspace::{Editor, Field, Unexpired};
 
-/// The forms of such a hash.
+/// The RDB encodings of such a hash.
 #[derive(Clone, Copy)]
 pub(in crate::commands) enum Layout {
-    /// The earliest deadline as a u64, and the number of fields. Each field has a number, its name and its
-    /// value. The number is 0 without a deadline. Otherwise it is 1 plus the distance to the earliest one.
+    /// The earliest expiration time (u64) and the field count, then a TTL, name and value for each
+    /// field. The TTL is 0 if the field does not expire, and otherwise 1 plus the offset from the
+    /// earliest expiration time.
     Plain,
-    /// The earliest deadline as a u64, and a listpack. Each field has its name, its value, and its deadline or 0.
+    /// The earliest expiration time (u64), then a listpack with each field's name, value and
+    /// expiration time (0 for none).
     Listpack,
-    /// The number of fields. Each field has its name, its value, and its deadline or -1 as an i64.
+    /// The field count, then each field's name, value and expiration time (i64, -1 for none).
     Valkey,
 }
 
@@ -84,9 +87,9 @@ fn add(
 ) -> Outcome {
     db.store.check_length(name.len().max(value.len()))?;
     require(moment_ms.is_none_or(|ms| i64::try_from(ms).is_ok()))?;
-    // Valkey allows later deadlines than Redis.
+    // Valkey allows later expiration times than Redis.
     let moment_ms = moment_ms.map(|ms| ms.min(DEADLINE_MS_MAX));
     let expires = moment_ms.map_or(ExpiresAt::NEVER, ExpiresAt::at_wall_ms);
-    // `set_field` returns false for a name that occurs twice.
+    // `set_field` returns false for a duplicate name.
     require(hash.set_field(name, Field { value, expires })?)
 }

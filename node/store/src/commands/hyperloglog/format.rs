@@ -1,11 +1,12 @@
-//! The string that holds a HyperLogLog, in the format of Redis.
+//! The Redis string representation of a HyperLogLog.
 //!
-//! The header has 16 bytes: `HYLL`, the encoding, three zeros, and a cached count as a little-endian
-//! i64. A negative count means that there is none. The body has one of two encodings:
+//! The 16-byte header consists of `HYLL`, the encoding, three zero bytes and the cached count as a
+//! little-endian i64. A negative value means that no count is cached. The body has one of two
+//! encodings:
 //!
-//! - *Dense*: 6 bits for each register, beginning at the lowest bit of the first byte.
-//! - *Sparse*: runs of equal registers. `00nnnnnn` and `01nnnnnn nnnnnnnn` stand for n + 1 zeros.
-//!   `1rrrrrnn` stands for n + 1 registers with the rank r + 1.
+//! - *Dense*: 6 bits per register, starting at the least significant bit of the first byte.
+//! - *Sparse*: run-length encoded. `00nnnnnn` and `01nnnnnn nnnnnnnn` encode n + 1 zero registers.
+//!   `1rrrrrnn` encodes n + 1 registers with rank r + 1.
 
 use super::registers::{Observation, REGISTER_COUNT, Registers};
 use crate::state::{Outcome, Stop, error};
@@ -15,7 +16,8 @@ const HEADER_BYTES: usize = 16;
 const DENSE: u8 = 0;
 const SPARSE: u8 = 1;
 const DENSE_BODY_BYTES: usize = REGISTER_COUNT * 6 / 8;
-/// A longer string becomes dense. This is the default of `hll-sparse-max-bytes` in Redis.
+/// A longer string is converted to the dense encoding. This is the default of
+/// `hll-sparse-max-bytes` in Redis.
 const SPARSE_BYTES_MAX: usize = 3_000;
 const LONG_ZEROS_TAG: u8 = 0x40;
 const RANK_TAG: u8 = 0x80;
@@ -29,12 +31,12 @@ pub(super) struct Stored<'a> {
 }
 
 pub(super) enum Raise {
-    /// The register is high enough.
+    /// The register is already high enough.
     Needless,
-    /// These bytes belong at this offset of the string.
+    /// Write these bytes at this offset in the string.
     WriteAt(usize, [u8; 3]),
     Replace(Vec<u8>),
-    /// The string needs another encoding or header.
+    /// The encoding or header must change, which takes a pass over all registers.
     NeedsPass,
 }
 
@@ -54,12 +56,12 @@ impl<'a> Stored<'a> {
         self.encoding == DENSE
     }
 
-    /// Only a string that Redis has written can have a cached count.
+    /// Only strings written by Redis can have a cached count.
     pub(super) fn cached_count(self) -> Option<i64> {
         (self.count >= 0).then_some(self.count)
     }
 
-    /// Says how to raise one register, without a pass over all of them.
+    /// Determines how to raise one register without a pass over all of them.
     pub(super) fn raise(self, seen: Observation) -> Outcome<Raise> {
         if !self.is_dense() {
             return raise_sparse(self.body, seen);
@@ -99,7 +101,7 @@ fn pack([a, b, c, d]: [u8; 4]) -> [u8; 3] {
     [a | b << 6, b >> 2 | c << 4, c >> 4 | d << 2]
 }
 
-/// The runs must cover exactly all registers.
+/// The runs must add up to exactly the number of registers.
 fn merge_sparse(mut body: &[u8], registers: &mut Registers) -> Outcome {
     let mut start = 0;
     while start < REGISTER_COUNT {
@@ -114,7 +116,7 @@ fn merge_sparse(mut body: &[u8], registers: &mut Registers) -> Outcome {
     if start == REGISTER_COUNT && body.is_empty() { Ok(()) } else { Err(corrupt()) }
 }
 
-/// Encodes only the run of the register again, and the runs beside it.
+/// Re-encodes only the run that contains the register and the adjacent runs.
 fn raise_sparse(body: &[u8], seen: Observation) -> Outcome<Raise> {
     let (mut rest, mut start) = (body, 0);
     let (mut previous, mut kept_bytes) = ((0, 0), 0);

@@ -1,11 +1,11 @@
-//! The mathematics of a HyperLogLog. The hash of an element selects a *register*, and gives a *rank*:
-//! one more than the number of its trailing zeros. Each register keeps the highest rank.
+//! The HyperLogLog algorithm. An element's hash selects a *register* and determines a *rank*: the
+//! number of trailing zeros plus one. Each register keeps the highest rank it has seen.
 //!
-//! The hash function and the estimator are those that Redis uses, so the counts are equal.
+//! The hash function and the estimator are the same as in Redis, so the counts are identical.
 
 const INDEX_BITS: usize = 14;
 pub(super) const REGISTER_COUNT: usize = 1 << INDEX_BITS;
-/// The rank of a hash that has only zeros beside its index.
+/// The rank of a hash that is all zeros apart from its index bits.
 const RANK_MAX: usize = 64 - INDEX_BITS + 1;
 const HASH_SEED: u64 = 0xadc8_3b19;
 
@@ -41,7 +41,7 @@ fn murmur_hash_64a(bytes: &[u8]) -> u64 {
     fold(multiply(fold(hash)))
 }
 
-/// One byte for each register.
+/// One byte per register.
 pub(super) struct Registers([u8; REGISTER_COUNT]);
 
 impl Default for Registers {

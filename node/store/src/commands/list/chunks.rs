@@ -1,9 +1,10 @@
-//! The form of a list in the store. A *list chunk* holds some neighbouring items, and is one
-//! element of a [`Collection`]. Its name only gives it a place among the others (`labels.rs`). Its
-//! value has the number of items as a u8, then the length and the bytes of each item.
+//! How a list is represented in the store. A *list chunk* holds a run of consecutive items and is
+//! one element of a [`Collection`]. The element's name only determines its order among the other
+//! chunks (see `labels.rs`). Its value is the item count as a u8, followed by the length and bytes
+//! of each item.
 //!
-//! The collection adds up these numbers as *weights*. So each index is found in logarithmic time,
-//! and a change in the middle of a list writes only the list chunk at that place.
+//! The collection sums these counts as *weights*, so any index can be found in logarithmic time,
+//! and a change in the middle of a list rewrites only the affected chunk.
 
 use std::ops::Range;
 
@@ -14,10 +15,11 @@ use crate::budget::STEP_BYTES;
 use crate::keyspace::{Collection, Editor, Element};
 use crate::state::{Execution, Outcome};
 
-/// Only a list chunk with a single item has more bytes of items. Each push copies and hashes one
-/// chunk.
+/// Maximum size of the items in a chunk, unless it holds a single item. Each push copies and hashes
+/// one chunk.
 const CHUNK_BYTES_MAX: usize = 491;
-/// A shorter length takes one byte. Otherwise this byte is followed by the length as a u32.
+/// Lengths below this value are encoded in one byte. Otherwise this byte is followed by the length
+/// as a u32.
 const LONG: u8 = u8::MAX;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -26,14 +28,14 @@ pub(in crate::commands) enum End {
     Right,
 }
 
-/// A list, for reading.
+/// A read-only view of a list.
 #[derive(Clone, Copy)]
 pub(in crate::commands) struct List<'a> {
     chunks: Collection<'a>,
     len: usize,
 }
 
-/// Some neighbouring items, and an iterator over them.
+/// A run of consecutive items, which is also an iterator over them.
 #[derive(Clone, Default)]
 struct Items<'a> {
     len: usize,
@@ -46,7 +48,7 @@ impl<'a> Items<'a> {
         Items { len: (*len).into(), bytes }
     }
 
-    /// Returns the first `count` items, and the others.
+    /// Splits into the first `count` items and the rest.
     fn split(&self, count: usize) -> (Items<'a>, Items<'a>) {
         let (before, after) = self.bytes.split_at(self.clone().take(count).map(encoded_len).sum());
         (Items { len: count, bytes: before }, Items { len: self.len - count, bytes: after })
@@ -56,7 +58,7 @@ impl<'a> Items<'a> {
         self.len + count <= u8::MAX.into() && self.bytes.len() + bytes <= CHUNK_BYTES_MAX
     }
 
-    /// Returns how many items equal `wanted`, and spends the steps for the search.
+    /// Counts the items equal to `wanted` and charges the steps for the search.
     fn count_equal(&self, wanted: &[u8], execution: &Execution<'_>) -> Outcome<usize> {
         const ITEMS_PER_STEP: usize = 4;
         let compared_bytes = self.bytes.len().min(self.len * wanted.len());
@@ -83,7 +85,7 @@ fn encoded_len(item: &[u8]) -> usize {
     item.len() + if item.len() < LONG.into() { 1 } else { 1 + size_of::<u32>() }
 }
 
-/// The value of a list chunk that is not yet in the list.
+/// The value of a list chunk that has not been written to the list yet.
 struct NewChunk(Vec<u8>);
 
 impl NewChunk {
@@ -130,7 +132,7 @@ fn parse([name, value]: Element<'_>) -> (Label, Items<'_>) {
     (Label::of(name), Items::of(value))
 }
 
-/// Returns the list chunks from one end on, without the first `skipped` ones.
+/// Iterates over the chunks starting from one end, skipping the first `skipped`.
 fn chunks_from(
     chunks: Collection<'_>,
     end: End,
@@ -142,7 +144,7 @@ fn chunks_from(
     std::iter::from_fn(next).map(|[_, value]| Items::of(value))
 }
 
-/// Returns the list chunk that has `distance` chunks between itself and one end.
+/// Returns the chunk that is `distance` chunks away from one end.
 fn chunk_at(chunks: Collection<'_>, end: End, distance: usize) -> Option<(Label, Items<'_>)> {
     let rank = if end == End::Left { distance } else { chunks.len().checked_sub(distance + 1)? };
     chunks.at(rank).map(parse)
@@ -170,7 +172,7 @@ impl<'a> List<'a> {
         chunks_from(self.chunks, End::Left, rank).flatten().skip(offset).take(indexes.len())
     }
 
-    /// Calls `visit` with up to `count` items, beginning at one end.
+    /// Calls `visit` with up to `count` items, starting from one end.
     pub(super) fn walk(self, end: End, mut count: usize, mut visit: impl FnMut(&'a [u8])) {
         let mut chunks = chunks_from(self.chunks, end, 0);
         while count > 0
@@ -187,8 +189,8 @@ impl<'a> List<'a> {
         }
     }
 
-    /// Searches up to `visited_max` items from one end. Calls `found` with the index of each item that
-    /// equals `wanted`, as long as it returns true.
+    /// Searches up to `visited_max` items from one end. Calls `found` with the index of each item
+    /// equal to `wanted`, until it returns false.
     pub(super) fn search(
         self,
         execution: &Execution<'_>,
@@ -220,7 +222,7 @@ impl<'a> List<'a> {
     }
 }
 
-/// Adds the items at one end, one after the other. Writes each list chunk only once.
+/// Pushes the items onto one end, in order. Writes each chunk only once.
 pub(in crate::commands) fn push(
     editor: &mut Editor<'_>,
     end: End,
@@ -247,7 +249,7 @@ pub(in crate::commands) fn push(
     chunk.write(editor, label)
 }
 
-/// Removes up to `count` items at one end.
+/// Removes up to `count` items from one end.
 pub(super) fn trim(editor: &mut Editor<'_>, end: End, mut count: usize) -> Outcome {
     while count > 0
         && let Some((label, items)) = chunk_at(editor.view(), end, 0)
@@ -265,7 +267,8 @@ pub(super) fn trim(editor: &mut Editor<'_>, end: End, mut count: usize) -> Outco
     Ok(())
 }
 
-/// Puts `item` in the place of the items with these indexes, which are none or one.
+/// Replaces the items at `indexes` with `item`. The range is either empty (an insertion) or covers
+/// one item.
 pub(super) fn splice(editor: &mut Editor<'_>, indexes: Range<usize>, item: &[u8]) -> Outcome {
     let (rank, offset) = editor.view().find_weight(indexes.start);
     let Some((label, old)) = chunk_at(editor.view(), End::Left, rank) else {
@@ -295,7 +298,7 @@ pub(super) fn splice(editor: &mut Editor<'_>, indexes: Range<usize>, item: &[u8]
     Ok(())
 }
 
-/// Adds an item before the list chunk with this rank, and leaves this chunk as it is.
+/// Inserts an item before the chunk with this rank, without modifying that chunk.
 fn insert_before_chunk(editor: &mut Editor<'_>, rank: usize, item: &[u8]) -> Outcome {
     let previous = rank.checked_sub(1).and_then(|rank| chunk_at(editor.view(), End::Left, rank));
     let (label, mut chunk) = match previous {
@@ -308,7 +311,8 @@ fn insert_before_chunk(editor: &mut Editor<'_>, rank: usize, item: &[u8]) -> Out
     chunk.write(editor, label)
 }
 
-/// Removes up to `count_max` items that equal `wanted`, beginning at one end. Returns their number.
+/// Removes up to `count_max` items equal to `wanted`, starting from one end. Returns the number
+/// removed.
 pub(super) fn remove_equal(
     editor: &mut Editor<'_>,
     execution: &Execution<'_>,
@@ -341,7 +345,8 @@ pub(super) fn remove_equal(
     Ok(removed)
 }
 
-/// Numbers the items that equal `wanted` from 0 on, and leaves out those with these numbers.
+/// Copies `items`, omitting the occurrences of `wanted` whose zero-based occurrence index is in
+/// `numbers`.
 fn without(items: Items<'_>, wanted: &[u8], numbers: Range<usize>) -> NewChunk {
     let (mut kept, mut number) = (NewChunk::of([]), 0);
     for item in items {
@@ -354,7 +359,7 @@ fn without(items: Items<'_>, wanted: &[u8], numbers: Range<usize>) -> NewChunk {
     kept
 }
 
-/// Adds the remaining items of the list chunk at `distance` to its neighbour towards `end`, so that
+/// Merges the remaining items of the chunk at `distance` into its neighbor toward `end`, so that
 /// chunks do not stay nearly empty. Returns false if they do not fit.
 fn join_neighbour(
     editor: &mut Editor<'_>,

@@ -1,9 +1,10 @@
-//! The names of the chunks of a list. A *label* is a number with 64 bits before and after the point.
-//! Labels increase from left to right, and say nothing else.
+//! The element names of a list's chunks. A *label* is a fixed-point number with 64 integer bits and
+//! 64 fractional bits. Labels increase from left to right and carry no other meaning.
 //!
-//! A new list chunk at an end gets the next whole number, and any other one the middle between its
-//! neighbours. After 64 new chunks at one place, no number is left there. Then some chunks around
-//! this place get new labels. On average, their number grows with the logarithm of the insertions.
+//! A new chunk at either end gets the next integer, and any other new chunk gets the midpoint
+//! between its neighbors. After 64 new chunks at the same position, no label is left there, and the
+//! surrounding chunks are relabeled. On average, the number of relabeled chunks is logarithmic in
+//! the number of insertions.
 
 use std::ops::Range;
 
@@ -18,7 +19,8 @@ const ONE: u128 = 1 << 64;
 pub(super) struct Label(u128);
 
 impl Label {
-    /// The label in a new list. A list would need 2^63 pushes to reach an end of the numbers.
+    /// The label of a new list's first chunk. It would take 2^63 pushes to reach either end of the
+    /// label range.
     pub(super) const FIRST: Label = Label(1 << 127);
 
     pub(super) fn of(name: &[u8]) -> Label {
@@ -28,7 +30,7 @@ impl Label {
         }
     }
 
-    /// Returns the big-endian bytes. A whole number has only eight.
+    /// Returns the label as big-endian bytes. An integer label takes only eight.
     pub(super) fn name(self) -> SmallVec<[u8; 16]> {
         let len = if self.0.is_multiple_of(ONE) { 8 } else { 16 };
         SmallVec::from_buf_and_len(self.0.to_be_bytes(), len)
@@ -47,7 +49,8 @@ fn label_at(chunks: Collection<'_>, rank: usize) -> Label {
     Label::of(chunks.at(rank).expect("the list has a chunk with this rank")[0])
 }
 
-/// Returns the label for a new list chunk that will have this rank. The list must not be empty.
+/// Returns the label for a new chunk at this rank, relabeling other chunks if necessary. The list
+/// must not be empty.
 pub(super) fn make_room(editor: &mut Editor<'_>, rank: usize) -> Outcome<Label> {
     let (chunks, len) = (editor.view(), editor.view().len());
     if rank == 0 {
@@ -69,7 +72,8 @@ pub(super) fn make_room(editor: &mut Editor<'_>, rank: usize) -> Outcome<Label> 
         };
         let count = ranks.len() as u128 + 1;
         let gap = (high.0 - low.0) / (count + 1);
-        // More list chunks must get wider gaps. So a large part of the list is rarely moved again.
+        // Require wider gaps for larger ranges, so that a large part of the list is rarely
+        // relabeled again.
         if gap >= count * count || ranks.len() == len {
             let new = |rank: usize| Label(low.0 + gap * (rank - ranks.start + 1) as u128);
             relabel(editor, ranks.clone(), |old| new(old + usize::from(old >= rank)))?;
@@ -79,9 +83,9 @@ pub(super) fn make_room(editor: &mut Editor<'_>, rank: usize) -> Outcome<Label> 
     }
 }
 
-/// Gives new labels to the list chunks with these ranks. No chunk passes another one meanwhile:
-/// first some chunks move left, beginning at the left, and then the others move right, beginning at
-/// the right.
+/// Relabels the chunks with these ranks while preserving their order at every step: first it moves
+/// chunks left, going from left to right, and then it moves the others right, going from right to
+/// left.
 fn relabel(editor: &mut Editor<'_>, ranks: Range<usize>, new: impl Fn(usize) -> Label) -> Outcome {
     for rank in ranks.clone() {
         if new(rank) < label_at(editor.view(), rank) {

@@ -1,4 +1,4 @@
-//! Compares the numbers with those of Redis, and with a slower implementation.
+//! Compares results against Redis and against a slower reference implementation.
 
 use proptest::prelude::*;
 
@@ -9,7 +9,7 @@ fn sum(one: &str, other: &str) -> Option<String> {
     parse(one)?.plus(parse(other)?).map(|sum| sum.to_text())
 }
 
-/// The expected sums are the results of Redis 7.0.15 on x86-64.
+/// The expected sums come from Redis 7.0.15 on x86-64.
 #[test]
 fn sums_are_those_of_redis() {
     let check = |one: &str, other: &str, expect: &str| {
@@ -35,8 +35,8 @@ fn texts_that_are_no_floats() {
     }
 }
 
-/// The former implementation. It works on one digit after the other, so it is easier to check. The
-/// results are part of the replicated state, so they must never change.
+/// The previous implementation, kept as a reference. It processes one digit at a time, so it is
+/// easier to verify. The results are part of the replicated state and must never change.
 mod digit_by_digit {
     use super::super::{EXPONENT_MIN, EXPONENT_TOP, exponent, split_sign};
 
@@ -50,8 +50,8 @@ mod digit_by_digit {
     impl LongDouble {
         const ZERO: LongDouble = LongDouble { negative: false, mantissa: 0, exponent: 0 };
 
-        /// Rounds `bits` × 2^`exponent` to the nearest number. If `lost` is true, the exact value is a
-        /// little larger than `bits`, by less than 1. Returns `None` if the result is infinite.
+        /// Rounds `bits` × 2^`exponent` to the nearest representable number. If `lost` is true, the
+        /// exact value exceeds `bits` by less than 1. Returns `None` if the result is infinite.
         fn round(negative: bool, bits: u128, exponent: i32, lost: bool) -> Option<LongDouble> {
             if bits == 0 {
                 return Some(LongDouble::ZERO);
@@ -71,7 +71,7 @@ mod digit_by_digit {
         }
     }
 
-    /// Shifts `bits` to the right. Returns also whether any of the removed bits was set.
+    /// Shifts `bits` right. Also returns whether any of the discarded bits were set.
     fn shift_right(bits: u128, by: u32) -> (u128, bool) {
         match by {
             0 => (bits, false),
@@ -80,16 +80,15 @@ mod digit_by_digit {
         }
     }
 
-    /// Divides `bits` by 2^`by` and rounds to the nearest integer, or to the even one if two are
-    /// equally near. `by` is at least 1. If `lost` is true, the exact value is a little larger than
-    /// `bits`.
+    /// Divides `bits` by 2^`by` and rounds to the nearest integer, ties to even. `by` is at least 1.
+    /// If `lost` is true, the exact value is slightly larger than `bits`.
     fn shift_and_round(bits: u128, by: u32, lost: bool) -> u128 {
         let (doubled, rest) = shift_right(bits, by - 1);
         let rounds_up = doubled & 1 == 1 && (rest || lost || doubled & 2 == 2);
         (doubled >> 1) + u128::from(rounds_up)
     }
 
-    /// 32-bit digits, the lowest first, without leading zeros.
+    /// 32-bit limbs, least significant first, without leading zeros.
     pub(super) struct Big(pub(super) Vec<u32>);
 
     impl Big {
@@ -157,7 +156,7 @@ mod digit_by_digit {
         }
     }
 
-    /// Parses a valid text of a finite number.
+    /// Parses a finite number. The input must be valid.
     pub(super) fn parse(text: &str) -> Option<LongDouble> {
         let (negative, text) = split_sign(text.as_bytes());
         let (text, radix, marker) = match text {
@@ -211,8 +210,9 @@ mod digit_by_digit {
     }
 }
 
-/// Returns the exact decimal text of (`mantissa` + 1/2) × 2^`exponent`. This number lies exactly
-/// between two neighbouring numbers, so the smallest difference changes the direction of rounding.
+/// Returns the exact decimal representation of (`mantissa` + 1/2) × 2^`exponent`. This is exactly
+/// halfway between two adjacent representable numbers, so the smallest change flips the rounding
+/// direction.
 fn text_between(mantissa: u64, exponent: i32) -> String {
     let doubled = u128::from(mantissa) * 2 + 1;
     let limbs = (0..3).map(|place| (doubled >> (32 * place)) as u32).collect();
@@ -276,7 +276,7 @@ proptest! {
         same_as_digit_by_digit(&text)?;
     }
 
-    /// The exponents include that of the largest numbers.
+    /// The exponents include the one used by the largest numbers.
     #[test]
     fn numbers_between_two_others_are_rounded_as_before(
         mantissa in mantissa(),

@@ -1,6 +1,6 @@
-//! A *listpack* is Redis's compact list of strings and integers. It has its length in bytes as a u32,
-//! the number of its items as a u16, the items, and an end mark. Each item is followed by its own
-//! length, so that Redis can also walk backwards.
+//! A *listpack* is Redis's compact list of strings and integers. It consists of its size in bytes
+//! (u32), the item count (u16), the items and an end marker. Each item is followed by its length,
+//! so that Redis can also traverse the list backward.
 
 use std::borrow::Cow;
 
@@ -10,12 +10,12 @@ use crate::commands::prelude::*;
 
 const HEADER_BYTES: usize = 6;
 const END: u8 = 0xff;
-/// The number in the header if there are too many items for a u16.
+/// The count stored in the header when the real count does not fit in a u16.
 const MANY: u16 = u16::MAX;
 const LONG_STRING: u8 = 0xf0;
 const INTEGER_64: u8 = 0xf4;
 
-/// A cursor over the items. Its functions return `None` if the listpack is damaged.
+/// A cursor over the items. Its methods return `None` if the listpack is corrupt.
 #[derive(Clone)]
 pub(in crate::commands) struct Items<'a>(&'a [u8]);
 
@@ -24,7 +24,8 @@ enum Item<'a> {
     Integer(i64),
 }
 
-/// Returns how many bytes hold the length of an item. The odd limits are part of the format.
+/// Returns the number of bytes that encode an item's length. The irregular thresholds are part of
+/// the format.
 fn trailer_bytes(length: usize) -> usize {
     1 + [128, 16_383, 2_097_151, 268_435_455].iter().filter(|limit| length >= **limit).count()
 }
@@ -52,7 +53,7 @@ impl<'a> Items<'a> {
             small @ ..0x80 => Item::Integer(small.into()),
             first @ ..0xc0 => Item::String(rest.split_off(..usize::from(first & 0x3f))?),
             first @ ..0xe0 => {
-                // The shifts extend the sign of a number with 13 bits.
+                // The shifts sign-extend a 13-bit integer.
                 let bits = i16::from_be_bytes([first, rest.try_get_u8().ok()?]);
                 Item::Integer((bits << 3 >> 3).into())
             }
@@ -118,7 +119,7 @@ impl Listpack {
         self.items.extend_from_slice(head);
         self.items.extend_from_slice(body);
         let length = head.len() + body.len();
-        // Each byte has 7 bits of the length. The highest bit is set in all bytes but the first.
+        // Each byte holds 7 bits of the length. The high bit is set in all bytes except the first.
         let mut mark = 0;
         for place in (0..trailer_bytes(length)).rev() {
             self.items.push(mark | ((length >> (7 * place)) as u8 & 0x7f));

@@ -1,8 +1,10 @@
-//! Decompresses LZF. The input is a series of literal runs, and of references to earlier output.
+//! LZF decompression. The input is a sequence of literal runs and back-references to earlier
+//! output.
 
 use bytes::Buf;
 
-/// Returns `None` unless the result has exactly `length` bytes. Memory grows only with real output.
+/// Returns `None` unless the result is exactly `length` bytes. Memory is allocated only as output
+/// is produced.
 pub(super) fn expand(mut input: &[u8], length: usize) -> Option<Vec<u8>> {
     let mut output = Vec::new();
     while let Ok(control) = input.try_get_u8() {
@@ -13,7 +15,7 @@ pub(super) fn expand(mut input: &[u8], length: usize) -> Option<Vec<u8>> {
             let more = if high == 7 { input.try_get_u8().ok()? } else { 0 };
             let distance = (low << 8) + usize::from(input.try_get_u8().ok()?) + 1;
             let start = output.len().checked_sub(distance)?;
-            // A reference may include the bytes that it produces.
+            // A back-reference may overlap the bytes that it produces.
             for index in start..start + high + usize::from(more) + 2 {
                 output.push(output[index]);
             }

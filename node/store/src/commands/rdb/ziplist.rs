@@ -1,18 +1,18 @@
-//! A *ziplist* is the compact list that Redis used before 7.0. It has its length in bytes and the offset
-//! of its last item, each as a u32, the number of its items as a u16, the items, and an end mark. Each
-//! item begins with the length of the item before it.
+//! A *ziplist* is the compact list that Redis used before 7.0. It consists of its size in bytes
+//! (u32), the offset of its last item (u32), the item count (u16), the items and an end marker.
+//! Each item starts with the length of the previous item.
 
 use std::borrow::Cow;
 
 use bytes::Buf;
 
 const END: u8 = 0xff;
-/// The number in the header if there are too many items for a u16.
+/// The count stored in the header when the real count does not fit in a u16.
 const MANY: u16 = u16::MAX;
-/// Says that the length of the item before follows as a u32.
+/// Indicates that the previous item's length follows as a u32.
 const LONG_PREVIOUS: u8 = 0xfe;
 
-/// Returns `None` if the ziplist is damaged.
+/// Returns `None` if the ziplist is corrupt.
 pub(in crate::commands) fn items(ziplist: &[u8]) -> Option<impl Iterator<Item = Cow<'_, [u8]>>> {
     let mut rest = ziplist.strip_suffix(&[END])?;
     let (length, _last_offset) = (rest.try_get_u32_le().ok()?, rest.try_get_u32_le().ok()?);
@@ -45,7 +45,7 @@ fn take_integer(first: u8, rest: &mut &[u8]) -> Option<i64> {
         0xc0 => rest.try_get_i16_le().ok()?.into(),
         0xd0 => rest.try_get_i32_le().ok()?.into(),
         0xe0 => rest.try_get_i64_le().ok()?,
-        // The shifts extend the sign of a number with 24 bits.
+        // The shifts sign-extend a 24-bit integer.
         0xf0 => (rest.try_get_uint_le(3).ok()? as i64) << 40 >> 40,
         small @ 0xf1..=0xfd => (small - 0xf1).into(),
         0xfe => rest.try_get_i8().ok()?.into(),

@@ -1,4 +1,5 @@
-//! Executes the commands of `redis.call` with the budget of the script's request.
+//! Executes the commands that a script issues with `redis.call`, and charges them to the budget of
+//! the script's request.
 
 use crate::budget::Limit;
 use crate::commands::{self, acl, execute, info};
@@ -7,18 +8,18 @@ use crate::resp::{Command, CommandBuf, Protocol, Reply, ReplyWriter};
 use crate::spec::{ConnectionEffect, Spec, database, wrong_number_of_arguments};
 use crate::state::{Execution, Outcome, Stop, Store, View, error};
 
-/// One step of a request takes about as long as this many steps of Lua.
+/// One request step takes about as long as this many Lua steps.
 pub(super) const LUA_STEPS_PER_STEP: usize = 4;
 const CALL_STEPS: usize = 16;
-/// A word can cause a search through a packed collection.
+/// Steps charged per argument, because each one can trigger a search through a packed collection.
 const WORD_STEPS: usize = 6;
-/// The price of a write without keys, such as `FLUSHALL`. It changes whole databases.
+/// The cost of a write without keys, such as `FLUSHALL`, which modifies whole databases.
 const DATABASE_STEPS: usize = 10_000;
-/// The price of `INFO`, which samples the deadlines of all databases.
+/// The cost of `INFO`, which samples expiration times in all databases.
 const INFO_STEPS: usize = 4_000;
-/// One step pays for this many bytes of a command or its reply.
+/// Bytes of a command or its reply covered by one step.
 const BYTES_PER_STEP: usize = 32;
-/// The buffer for commands begins with this size, so that it rarely has to grow.
+/// Initial capacity of the command buffer, chosen so that it rarely has to grow.
 const USUAL_COMMAND_BYTES: usize = 512;
 
 pub(super) enum Target<'a> {
@@ -35,17 +36,17 @@ impl Target<'_> {
     }
 }
 
-/// The connection of one script to the store.
+/// A running script's interface to the store.
 pub(super) struct Calls<'a> {
     target: Target<'a>,
-    /// The execution of the command that has started the script.
+    /// The execution of the command that started the script.
     outer: &'a Execution<'a>,
     /// The selected database. A `SELECT` in a script does not affect the client.
     db: u8,
     compaction: Compaction,
     command: CommandBuf,
     reply: ReplyWriter,
-    /// Why the store has ended the script.
+    /// The reason the store aborted the script.
     failure: Option<Stop>,
 }
 
@@ -66,7 +67,8 @@ impl<'a> Calls<'a> {
         self.failure
     }
 
-    /// A command of a later store version is unknown, as it is for a node of an older release.
+    /// A command from a newer store version is treated as unknown, just as on a node running an
+    /// older release.
     fn find(&self, command: Command<'_>) -> Option<&'static Spec> {
         commands::find(command).ok().filter(|spec| spec.since <= self.target.store().version())
     }
@@ -106,13 +108,13 @@ impl<'a> Calls<'a> {
         Ok(())
     }
 
-    /// Checks the rights for a command that does not reach `execute.rs`.
+    /// Checks permissions for a command that does not go through `execute.rs`.
     fn permit(&self, spec: &'static Spec, command: Command<'_>) -> Outcome {
         let execution = &self.outer.inner(self.db);
         acl::permit(View { store: self.target.store(), execution }, spec, command)
     }
 
-    /// Answers `redis.acl_check_cmd`.
+    /// Implements `redis.acl_check_cmd`.
     fn check_and_pay(&self, words: &[&[u8]]) -> Outcome<Option<bool>> {
         self.pay_for_copy(words)?;
         let words = CommandBuf::of(words);
@@ -121,7 +123,7 @@ impl<'a> Calls<'a> {
         Ok(Some(acl::denial(view.rights(), spec, words.as_command(), view.budget())?.is_none()))
     }
 
-    /// Returns the result of `work`, and its price in steps of Lua. An error ends the script.
+    /// Returns the result of `work` and its cost in Lua steps. An error aborts the script.
     fn priced<T>(
         &mut self,
         work: impl FnOnce(&mut Self) -> Outcome<T>,
@@ -135,10 +137,12 @@ impl<'a> Calls<'a> {
         Ok((result, ((steps_before - budget.steps_left()) * LUA_STEPS_PER_STEP) as u64))
     }
 
-    /// Returns the length of the encoded command.
+    /// Charges the budget for copying a command's arguments. Returns the length of the encoded
+    /// command.
     fn pay_for_copy(&self, words: &[&[u8]]) -> Outcome<usize> {
         let budget = self.outer.budget();
-        // Many words can refer to the same long string, so their sum can exceed the memory of Lua.
+        // Many arguments can refer to the same long string, so their total size can exceed Lua's
+        // memory limit.
         let bytes: usize = words.iter().map(|word| size_of::<u32>() + word.len()).sum();
         if bytes > self.target.store().working_bytes() {
             return Err(Limit::Memory.into());
@@ -148,14 +152,15 @@ impl<'a> Calls<'a> {
         Ok(bytes)
     }
 
-    /// Executes a command, and leaves its reply or its error in `self.reply`.
+    /// Executes a command and leaves its reply or error in `self.reply`.
     fn call_and_pay(&mut self, words: &[&[u8]], protocol: Protocol) -> Outcome {
         let (budget, bytes) = (self.outer.budget(), self.pay_for_copy(words)?);
         for word in words {
             self.target.store().check_length(word.len())?;
         }
         let mut reply = std::mem::take(&mut self.reply);
-        // The script pays for a reply afterwards. So do not even copy one that it could never pay for.
+        // The reply is charged only afterward, so avoid copying one that the remaining budget could
+        // never cover.
         let paid_bytes_max = (budget.steps_left() + 1).saturating_mul(BYTES_PER_STEP);
         reply.restart(protocol, budget.bytes_left().min(paid_bytes_max));
         let mut command = std::mem::take(&mut self.command);
@@ -170,7 +175,8 @@ impl<'a> Calls<'a> {
         if !reply.is_complete() {
             return Err(Limit::Memory.into());
         }
-        /// The buffer of a longer command is freed, because the budget no longer counts it.
+        /// A larger command buffer is freed instead of reused, because the budget no longer
+        /// accounts for it.
         const KEPT_BYTES_MAX: usize = 64 << 10;
         if bytes <= KEPT_BYTES_MAX {
             self.command = command;
@@ -179,7 +185,7 @@ impl<'a> Calls<'a> {
         Ok(())
     }
 
-    /// Executes the few commands without data whose replies are equal on all nodes.
+    /// Executes the few non-data commands whose replies are identical on all nodes.
     fn answer(&mut self, spec: &Spec, command: Command<'_>, reply: &mut ReplyWriter) -> Outcome {
         let mut args = spec.arguments(command);
         match (spec.name, args.len()) {
@@ -190,7 +196,8 @@ impl<'a> Calls<'a> {
             ("ping", 0) => reply.status("PONG"),
             ("ping" | "echo", 1) => reply.bulk(args.word()?),
             ("ping", _) => return Err(wrong_number_of_arguments("ping").into()),
-            // These commands count the copies of the script's writes. Redis has none before the script ends.
+            // These commands count the replicas that have the script's writes. In Redis, there are
+            // none until the script finishes.
             ("wait", _) => reply.integer(0),
             ("waitaof", _) => Reply::Array(vec![Reply::Integer(0); 2]).write(reply),
             ("time", _) => {

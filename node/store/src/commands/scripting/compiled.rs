@@ -1,4 +1,5 @@
-//! Compiles the texts of scripts and libraries. Each thread has a cache, which affects nothing but the time.
+//! Compiles scripts and libraries. Each thread has its own cache, which affects only performance,
+//! never results.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -11,17 +12,17 @@ use crate::budget::Limit;
 use crate::spec::shown;
 use crate::state::{Execution, Outcome, error};
 
-/// The cache is emptied when it would take more memory than this.
+/// The cache is cleared when it would exceed this size.
 const CACHE_BYTES_MAX: usize = 8 << 20;
-/// About the memory of an entry without its text and its bytecode.
+/// Approximate size of an entry, excluding its source and bytecode.
 const ENTRY_BYTES: usize = 256;
-/// The bytes of a text that one step pays for. The price is the same if the text is in the cache.
+/// Bytes of source covered by one step. The cost is the same on a cache hit.
 const TEXT_BYTES_PER_STEP: usize = 8;
 
 pub(super) struct Compiled {
     pub(super) sha: Sha,
     pub(super) code: Script,
-    /// What the first line of a script declares. `None` if it does not begin with `#!`.
+    /// The flags declared in the script's shebang line, or `None` if it does not start with `#!`.
     pub(super) flags: Option<Flags>,
     text: Box<[u8]>,
 }
@@ -36,7 +37,7 @@ thread_local! {
     static CACHE: RefCell<Cache> = RefCell::default();
 }
 
-/// For tests: this thread must compile and load each script again, as after a restart.
+/// For tests: forces this thread to recompile and reload every script, as it would after a restart.
 pub fn forget_compiled_scripts() {
     CACHE.take();
 }
@@ -48,7 +49,8 @@ pub(super) fn get(
     text: &[u8],
 ) -> Outcome<Rc<Compiled>> {
     execution.spend(text.len() / TEXT_BYTES_PER_STEP)?;
-    // An attacker can make two texts with the same SHA-1, and nodes may have cached different ones.
+    // An attacker can craft two scripts with the same SHA-1, and nodes may have cached different
+    // ones.
     let cached = CACHE.with_borrow(|cache| cache.scripts.get(&(kind, sha)).cloned());
     if let Some(script) = cached.filter(|script| *script.text == *text) {
         return Ok(script);
@@ -65,7 +67,7 @@ pub(super) fn get(
     Ok(script)
 }
 
-/// Splits a text before its first line end, so that the line numbers of the rest stay right.
+/// Splits the source before its first newline, so that line numbers in the rest stay correct.
 pub(super) fn split_first_line(text: &[u8]) -> Option<(&[u8], &[u8])> {
     Some(text.split_at(text.iter().position(|&byte| byte == b'\n')?))
 }

@@ -1,5 +1,5 @@
-//! `FUNCTION` and `FCALL`. The store keeps the text of a library, and no state of Lua. So each call
-//! runs the body of the library again, and then the function.
+//! `FUNCTION` and `FCALL`. The store keeps only a library's source and no Lua state, so each call
+//! reruns the library body before it calls the function.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -15,7 +15,7 @@ use crate::keyspace::{FUNCTIONS, LIBRARIES};
 use crate::resp::inline;
 use crate::state::Execution;
 
-/// In a payload, this byte precedes the text of each library.
+/// The opcode that precedes each library's source in a payload.
 const LIBRARY_MARK: u8 = 245;
 /// The only engine.
 const ENGINE: &str = "LUA";
@@ -87,9 +87,10 @@ fn library_exists(name: &[u8]) -> Stop {
     error(format!("ERR Library '{}' already exists", shown(name)))
 }
 
-/// Parses the first line of a library: `#!lua name=NAME`.
+/// Parses a library's shebang line: `#!lua name=NAME`.
 fn library_name(text: &[u8]) -> Outcome<Vec<u8>> {
-    /// Each word of the line needs memory. A valid line has little more than a name.
+    /// Bounds the memory used to split the line into words. A valid line contains little more than
+    /// a name.
     const LINE_BYTES_MAX: usize = 128 << 10;
     if !text.starts_with(b"#!") {
         return Err(error("ERR Missing library metadata"));
@@ -123,7 +124,7 @@ fn library_name(text: &[u8]) -> Outcome<Vec<u8>> {
     Ok(name.to_vec())
 }
 
-/// Compiles a library, and runs its body.
+/// Compiles a library and runs its body.
 fn prepare<'a>(view: View<'_>, name: Vec<u8>, text: &'a [u8]) -> Outcome<NewLibrary<'a>> {
     let sha = lua::sha1_hex(text);
     let functions =
@@ -219,7 +220,7 @@ fn describe(function: &Function<'_>, reply: &mut ReplyWriter) {
     }
 }
 
-/// `FUNCTION STATS`. A read never sees a function that is running.
+/// `FUNCTION STATS`. A read never observes a running function.
 pub(super) fn stats(_: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let keyspace = &view.open()?.store.keyspace;
     reply.map(2);
@@ -276,7 +277,7 @@ pub(super) fn restore(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyW
     if policy == Policy::Flush {
         libraries::clear(&mut db);
     }
-    // All old libraries go first, because a function may have moved to another library.
+    // Remove all old libraries first, because a function may have moved to another library.
     let mut input = Reader::open(payload, db.execution)?;
     let (mut names, mut restored) = (BTreeSet::new(), Vec::new());
     while !input.is_at_end() {

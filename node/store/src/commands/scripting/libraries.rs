@@ -1,10 +1,10 @@
-//! The libraries of functions. They are in two hidden databases, so all nodes and all snapshots have
-//! them. Each value is a list of words, encoded like a command.
+//! Storage for function libraries. They live in two hidden databases, so they are on every node and
+//! in every snapshot. Each value is a list of strings, encoded like a command.
 //!
-//! | database | key | words |
+//! | database | key | value |
 //! |---|---|---|
-//! | `LIBRARIES` | the name | the SHA-1 of the text, the text, the keys of the functions with spaces between them |
-//! | `FUNCTIONS` | the name in small letters | the name of the library, the name, the flags, and perhaps the description |
+//! | `LIBRARIES` | library name | SHA-1 of the source, source, space-separated function keys |
+//! | `FUNCTIONS` | lowercase function name | library name, function name, flags, optional description |
 
 use super::texts::Sha;
 use crate::commands::prelude::*;
@@ -12,11 +12,11 @@ use crate::keyspace::{FUNCTIONS, Form, LIBRARIES};
 use crate::resp::{Command, CommandBuf};
 use crate::state::Store;
 
-/// The price of writing or removing one record, without its bytes.
+/// The fixed cost of writing or removing one record, excluding its bytes.
 const RECORD_STEPS: usize = 64;
 const BYTES_PER_STEP: usize = 2;
 
-/// A library whose body has run, and that is not stored yet.
+/// A library whose body has run but that has not been stored yet.
 pub(super) struct NewLibrary<'a> {
     pub(super) name: Vec<u8>,
     pub(super) sha: Sha,
@@ -52,7 +52,7 @@ impl<'a> Library<'a> {
         Some(Library { name: record.key(), sha: sha.try_into().ok()?, text, function_keys })
     }
 
-    /// Returns the functions in the order of their names.
+    /// Returns the functions, sorted by name.
     pub(super) fn functions(&self, view: View<'a>) -> Outcome<Vec<Function<'a>>> {
         let mut functions = Vec::new();
         for key in self.function_keys.split(|&byte| byte == b' ') {
@@ -73,14 +73,14 @@ pub(super) fn library<'a>(store: &'a Store, name: &[u8]) -> Option<Library<'a>> 
     Library::of(store.keyspace.find(LIBRARIES, name)?)
 }
 
-/// Ignores the case of the name.
+/// The lookup is case-insensitive.
 pub(super) fn function<'a>(store: &'a Store, name: &[u8]) -> Option<Function<'a>> {
     let mut words = words(store.keyspace.find(FUNCTIONS, &name.to_ascii_lowercase())?)?;
     let [library, name, flags] = words.words().ok()?;
     Some(Function { library, name, flags: lua::Flags(*flags.first()?), description: words.next() })
 }
 
-/// Returns all libraries in the order of their names.
+/// Returns all libraries, sorted by name.
 pub(super) fn all(view: View<'_>) -> Outcome<Vec<Library<'_>>> {
     let mut libraries = Vec::new();
     for (_, record) in view.store.keyspace.database(LIBRARIES).table.iter_from(0) {
@@ -93,7 +93,7 @@ pub(super) fn all(view: View<'_>) -> Outcome<Vec<Library<'_>>> {
     Ok(libraries)
 }
 
-/// No library may have the same name.
+/// The caller must ensure that no library with this name exists.
 pub(super) fn insert(db: &mut Db<'_>, library: &NewLibrary<'_>) -> Outcome {
     let mut keys = Vec::new();
     for lua::Function { name, description, flags } in &library.functions {
@@ -115,7 +115,7 @@ pub(super) fn insert(db: &mut Db<'_>, library: &NewLibrary<'_>) -> Outcome {
 
 fn put(db: &mut Db<'_>, database: u8, key: &[u8], words: &CommandBuf) -> Outcome {
     let value = words.as_command().encoded();
-    // Short commands read the names of functions and libraries, and pay no steps for their length.
+    // Cheap commands read function and library names without being charged for their length.
     const NAME_BYTES_MAX: usize = 64 << 10;
     if key.len() > NAME_BYTES_MAX {
         return Err(Limit::Script.into());
@@ -127,7 +127,7 @@ fn put(db: &mut Db<'_>, database: u8, key: &[u8], words: &CommandBuf) -> Outcome
     Ok(())
 }
 
-/// Removes a library with its functions. Returns false if it did not exist.
+/// Removes a library and its functions. Returns false if it did not exist.
 pub(super) fn remove(db: &mut Db<'_>, name: &[u8]) -> Outcome<bool> {
     let Some(keys) = library(db.store, name).map(|it| it.function_keys.to_vec()) else {
         return Ok(false);

@@ -1,4 +1,4 @@
-//! Runs a script, a function or the body of a library with the steps of its command.
+//! Runs a script, a function or a library body within the step budget of its command.
 
 use smallvec::SmallVec;
 
@@ -8,7 +8,7 @@ use crate::commands::prelude::*;
 use crate::resp::Protocol;
 use crate::state::{Execution, Store};
 
-/// The script or the function that a command calls.
+/// The script or function that a command calls.
 pub(super) struct Callee<'a> {
     pub(super) code: &'a lua::Script,
     /// The SHA-1 of a script, or the name of a function.
@@ -75,14 +75,14 @@ pub(super) fn run(
     if let Some(stop) = calls.into_failure() {
         return Err(stop);
     }
-    // The steps of Lua include those that its commands have paid already.
+    // The Lua step count includes the steps that the script's commands were already charged.
     let paid_steps = budget.steps - lua_steps_left(execution);
     pay(execution, outcome.steps.saturating_sub(paid_steps))?;
     reply.encoded(&outcome.reply.map_err(exceeded)?);
     Ok(())
 }
 
-/// Runs the body of a library, and returns the functions that it registers.
+/// Runs a library body and returns the functions that it registers.
 pub(super) fn register(library: &Compiled, view: View<'_>) -> Outcome<Vec<lua::Function>> {
     let View { store, execution } = view;
     // One `FUNCTION RESTORE` can compile many libraries from a short payload.
@@ -94,7 +94,7 @@ pub(super) fn register(library: &Compiled, view: View<'_>) -> Outcome<Vec<lua::F
     functions.map_err(|problem| {
         let reason = match problem {
             lua::LoadError::Failed(message) => shown(&message),
-            // Redis has a time limit for the body too.
+            // Redis also limits how long the body may run.
             lua::LoadError::Stopped(lua::Stop::OutOfSteps) if view.budget().steps_left() > 0 => {
                 "ERR FUNCTION LOAD timeout".into()
             }
@@ -104,7 +104,8 @@ pub(super) fn register(library: &Compiled, view: View<'_>) -> Outcome<Vec<lua::F
     })
 }
 
-/// Gives half of the request's memory to Lua. The other half is for its commands and their changes.
+/// Gives Lua half of the request's memory budget. The other half is for the script's commands and
+/// their changes.
 fn budget(store: &Store, execution: &Execution) -> Outcome<lua::Budget> {
     let bytes_max = (2 * store.working_bytes()).min(lua::MEMORY_BYTES);
     let memory_bytes = (execution.budget().bytes_left() / 2).min(bytes_max);

@@ -1,16 +1,17 @@
-//! The texts of scripts. They are in a hidden database, so all nodes and all snapshots have them.
+//! The script cache. Script sources live in a hidden database, so they are on every node and in
+//! every snapshot.
 //!
 //! | key | value |
 //! |---|---|
-//! | the SHA-1 in small letters | [`LOADED`] or [`EVALUATED`], and then the text |
-//! | [`ORDER`] | the SHA-1 of each text of `EVAL`, the least recently used one first |
+//! | lowercase SHA-1 | [`LOADED`] or [`EVALUATED`], followed by the source |
+//! | [`ORDER`] | the LRU list: the SHA-1 of each `EVAL` script, least recently used first |
 //!
-//! Store version 2 has a *ring* instead of the order. Version 3 converts it at the first use.
+//! Store version 2 has a *ring* instead of the LRU list. Version 3 converts it on first use.
 //!
 //! | key | value |
 //! |---|---|
-//! | a position in the ring, as two bytes | the SHA-1 of a text of `EVAL` |
-//! | [`NEXT_POSITION`] | the position that the next text of `EVAL` takes |
+//! | a position in the ring (two bytes) | the SHA-1 of an `EVAL` script |
+//! | [`NEXT_POSITION`] | the position for the next `EVAL` script |
 
 use rules::rule;
 
@@ -21,27 +22,30 @@ use crate::state::{Outcome, Store};
 pub(super) const SHA_BYTES: usize = 40;
 pub(super) type Sha = [u8; SHA_BYTES];
 
-/// A text of `SCRIPT LOAD`. It stays until `SCRIPT FLUSH`.
+/// Marks a script added by `SCRIPT LOAD`. It is kept until `SCRIPT FLUSH`.
 const LOADED: u8 = b'L';
-/// A text of `EVAL`. It stays until a new text needs its place.
+/// Marks a script added by `EVAL`. It is kept until a newer script evicts it.
 const EVALUATED: u8 = b'E';
 const ORDER: &[u8] = b"order";
 const NEXT_POSITION: &[u8] = b"next";
-/// The number of texts of `EVAL` that are kept. Some programs send a new text with each call.
+/// Maximum number of `EVAL` scripts kept. Some applications send a different script with every
+/// call.
 const EVALUATED_MAX: u16 = 500;
-/// The use of a text among this many last ones does not change the order. So most calls write nothing.
+/// Using one of this many most recent scripts does not update the LRU list, so most calls write
+/// nothing.
 const RECENT_COUNT: usize = 64;
-/// The texts may take this much even if memory is full, because clients need scripts to release locks.
+/// Scripts may use this much memory even when the store is full, because clients need scripts to
+/// release locks.
 const RESERVE_BYTES: usize = 2 << 20;
 
-/// Returns the SHA-1 in small letters, and the text.
+/// Returns the lowercase SHA-1 and the source.
 pub(super) fn find<'a>(store: &'a Store, sha: &[u8]) -> Option<(Sha, &'a [u8])> {
     let mut sha = Sha::try_from(sha).ok()?;
     sha.make_ascii_lowercase();
     Some((sha, get(store, &sha)?.get(1..)?))
 }
 
-/// Returns the number of texts.
+/// Returns the number of cached scripts.
 pub(super) fn count(store: &Store) -> usize {
     let is_ring_full = get(store, &(EVALUATED_MAX - 1).to_be_bytes()).is_some();
     let other_keys = match next_position(store) {
@@ -52,7 +56,7 @@ pub(super) fn count(store: &Store) -> usize {
     store.keyspace.database(SCRIPTS).table.len() - usize::from(other_keys)
 }
 
-/// Stores the text of `SCRIPT LOAD`.
+/// Stores a script for `SCRIPT LOAD`.
 pub(super) fn load(store: &mut Store, sha: &Sha, text: &[u8]) -> Outcome {
     if origin(store, sha) == Some(LOADED) {
         return Ok(());
@@ -61,12 +65,12 @@ pub(super) fn load(store: &mut Store, sha: &Sha, text: &[u8]) -> Outcome {
     check_memory(store)
 }
 
-/// Stores the text of `EVAL` if there is room for it. It may replace another of these texts.
+/// Stores an `EVAL` script if there is room for it. This may evict another `EVAL` script.
 pub(super) fn remember(store: &mut Store, sha: &Sha, text: &[u8]) {
     if origin(store, sha).is_some() {
         return note_use(store, sha);
     }
-    // The script runs even if its text cannot be stored.
+    // The script runs even if it cannot be cached.
     let _ = store.atomically(|store| {
         let displaced =
             if store.version() >= 3 { put_last(store, sha) } else { put_into_ring(store, sha) };
@@ -80,7 +84,7 @@ pub(super) fn remember(store: &mut Store, sha: &Sha, text: &[u8]) {
     });
 }
 
-/// Notes that a write has called a stored text, so that new texts replace others first.
+/// Records that a write called a cached script, so that other scripts are evicted first.
 pub(super) fn note_use(store: &mut Store, sha: &Sha) {
     if rule!(UsedScriptStays, store.version() >= 3)
         && origin(store, sha) == Some(EVALUATED)
@@ -94,7 +98,8 @@ fn order(store: &Store) -> &[Sha] {
     get(store, ORDER).unwrap_or_default().as_chunks().0
 }
 
-/// Moves or adds a text to the end of the order. Returns the first one if it no longer fits.
+/// Moves or appends a script to the end of the LRU list. Returns the evicted script if the list was
+/// full.
 fn put_last(store: &mut Store, sha: &Sha) -> Option<Sha> {
     let mut texts = take_ring(store).unwrap_or_else(|| order(store).to_vec());
     texts.retain(|other| other != sha);
@@ -104,7 +109,7 @@ fn put_last(store: &mut Store, sha: &Sha) -> Option<Sha> {
     displaced
 }
 
-/// Removes the ring, if there is one. Returns its texts, the oldest one first.
+/// Removes the ring, if there is one, and returns its scripts, oldest first.
 fn take_ring(store: &mut Store) -> Option<Vec<Sha>> {
     let next = u16::from_be_bytes(next_position(store)?);
     store.keyspace.remove(SCRIPTS, NEXT_POSITION);
@@ -116,7 +121,7 @@ fn take_ring(store: &mut Store) -> Option<Vec<Sha>> {
     Some(texts)
 }
 
-/// Gives a text the next position of the ring. Returns the text that had this position.
+/// Puts a script at the next position in the ring. Returns the script that it replaced.
 fn put_into_ring(store: &mut Store, sha: &Sha) -> Option<Sha> {
     let position = next_position(store).unwrap_or([0; 2]);
     let displaced = in_ring(store, position);

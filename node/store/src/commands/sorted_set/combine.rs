@@ -1,5 +1,5 @@
-//! Unions, intersections and differences. An input can also be a plain set, whose members all have
-//! the score 1.
+//! Sorted set union, intersection and difference. An input can also be a plain set, whose members
+//! all have a score of 1.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -47,7 +47,7 @@ struct Combination<'a> {
     inputs: Vec<Input<'a>>,
     aggregate: Aggregate,
     with_scores: bool,
-    /// An intersection ends after this number of members.
+    /// An intersection stops after this many members.
     limit: usize,
 }
 
@@ -61,7 +61,7 @@ impl Aggregate {
         }
     }
 
-    /// Does not use `f64::min`, because its result for 0 and -0 can differ between processors.
+    /// Avoids `f64::min`, because its result for 0 and -0 can differ between architectures.
     fn apply(self, total: f64, next: f64) -> f64 {
         match self {
             Aggregate::Sum => zero_if_nan(total + next),
@@ -85,7 +85,7 @@ impl<'a> Input<'a> {
         Ok(Input { set, weight: 1.0 })
     }
 
-    /// Returns the score of the element with this value. It is NaN for infinity times zero.
+    /// Returns the weighted score of the element with this value. Infinity times zero gives NaN.
     fn weighted(self, value: &[u8]) -> f64 {
         if self.set.kind() == Kind::Set { self.weight } else { self.weight * score(value) }
     }
@@ -96,8 +96,8 @@ impl<'a> Input<'a> {
 }
 
 impl<'a> Combination<'a> {
-    /// Reads `numkeys key [key …]` and the options. As in Redis, the types of the keys are checked
-    /// before the options.
+    /// Parses `numkeys key [key …]` and the options. As in Redis, the key types are checked before
+    /// the options.
     fn parse(
         mut args: Args<'_>,
         operation: Operation,
@@ -115,8 +115,9 @@ impl<'a> Combination<'a> {
             limit: usize::MAX,
         };
         combination.parse_options(args, output)?;
-        // An intersection is fastest from its smallest input. A union has this order too, because a
-        // sum of floats is rounded as in Redis only in the same order.
+        // An intersection is fastest when it starts from the smallest input. A union uses the same
+        // order, because a floating-point sum rounds as it does in Redis only if the terms are
+        // added in the same order.
         if operation != Operation::Difference {
             combination.inputs.sort_by_key(|input| input.set.len());
         }
@@ -145,7 +146,7 @@ impl<'a> Combination<'a> {
         Ok(())
     }
 
-    /// Returns the resulting members in any order.
+    /// Returns the resulting members in unspecified order.
     fn members(&self) -> Outcome<Vec<Member<'a>>> {
         match self.operation {
             Operation::Union => Ok(self.totals(&self.inputs)?.into_iter().collect()),
@@ -154,7 +155,7 @@ impl<'a> Combination<'a> {
         }
     }
 
-    /// Returns the union of some inputs.
+    /// Returns the union of `inputs`, with aggregated scores.
     fn totals(&self, inputs: &[Input<'a>]) -> Outcome<BTreeMap<&'a [u8], f64>> {
         let mut totals = BTreeMap::new();
         for (name, score) in inputs.iter().flat_map(|input| input.members()) {
@@ -192,7 +193,8 @@ impl<'a> Combination<'a> {
     fn difference(&self) -> Outcome<Vec<Member<'a>>> {
         let mut left = self.totals(&self.inputs[..1])?;
         for input in &self.inputs[1..] {
-            // Visit the smaller side, so that many small inputs and one huge input are both fast.
+            // Iterate over the smaller side, so that many small inputs and one huge input are both
+            // fast.
             if input.set.len() < left.len() {
                 for [name, _] in input.set.iter() {
                     self.view.spend(steps_for(name))?;
@@ -207,7 +209,7 @@ impl<'a> Combination<'a> {
     }
 }
 
-/// Reads `numkeys key [key …]`.
+/// Parses `numkeys key [key …]`.
 fn input_keys<'a>(args: &mut Args<'a>) -> Outcome<Args<'a>> {
     let count = args.integer()?;
     if count < 1 {
@@ -225,7 +227,7 @@ fn list(
 ) -> Outcome {
     let combination = Combination::parse(args, operation, Output::List, view.open()?)?;
     let mut members = combination.members()?;
-    // Adding zero turns -0 into 0, so that these scores are equal.
+    // Adding zero turns -0 into 0, so that the two compare equal.
     members.sort_unstable_by(|a, b| (a.1 + 0.0).total_cmp(&(b.1 + 0.0)).then_with(|| a.0.cmp(b.0)));
     write_members(reply, members.into_iter(), combination.with_scores);
     Ok(())
@@ -238,7 +240,7 @@ fn store(
     reply: &mut ReplyWriter,
 ) -> Outcome {
     let destination = args.word()?;
-    // A wrong number of keys must not get into the log.
+    // Validate the key count first, so that an invalid one never reaches the log.
     input_keys(&mut args.clone())?;
     let mut db = db.open()?;
     let members = Combination::parse(args, operation, Output::Store, db.view())?.members()?;

@@ -1,4 +1,4 @@
-//! Parses an interval of ranks, scores or names, and finds the ranks of the members in it.
+//! Parses a range by rank, score or member name, and finds the ranks of the members within it.
 
 use std::ops::Range;
 
@@ -6,7 +6,7 @@ use crate::commands::prelude::*;
 use crate::commands::scores::parse_decimal;
 use crate::keyspace::score;
 
-/// What the two ends of an interval are.
+/// What the bounds of a range refer to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum By {
     Rank,
@@ -21,7 +21,7 @@ pub(super) enum Interval<'a> {
     Between(Cut<'a>, Cut<'a>),
 }
 
-/// A position between two members.
+/// A range bound, expressed as a position between two members.
 #[derive(Clone, Copy)]
 pub(super) enum Cut<'a> {
     Start,
@@ -47,7 +47,7 @@ impl<'a> Interval<'a> {
         })
     }
 
-    /// The result is never reversed, and ends at `set.len()` or before.
+    /// The returned range is never inverted and never extends past `set.len()`.
     pub(super) fn ranks(self, set: Collection<'_>) -> Range<usize> {
         let (start, end) = match self {
             Interval::Ranks(first, last) => {
@@ -98,8 +98,8 @@ impl Cut<'_> {
     }
 }
 
-/// A binary search over the ranks. If the scores differ, the names are not in order, and Redis does
-/// not define the result. It must still be equal on all nodes. So this function cannot use
+/// A binary search over ranks. If the scores differ, the names are not sorted and Redis leaves the
+/// result unspecified, but it must still be identical on all nodes. That rules out
 /// [`Collection::partition_point`], whose result would depend on the shape of the tree.
 fn search_names(set: Collection<'_>, is_before: impl Fn(&[u8]) -> bool) -> usize {
     let (mut low, mut high) = (0, set.len());

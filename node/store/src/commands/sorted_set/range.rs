@@ -1,4 +1,4 @@
-//! The commands that count, list or copy the members in an interval.
+//! Commands that count, list or copy the members within a range.
 
 use std::ops::Range;
 
@@ -6,13 +6,13 @@ use super::interval::{By, Interval};
 use crate::commands::prelude::*;
 use crate::commands::scores::{Member, member, new_set, write_members};
 
-/// The forms of `ZRANGE`, which accept different options.
+/// The variants of `ZRANGE`, which accept different options.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Syntax {
     General,
     /// `ZRANGESTORE`, which has no `WITHSCORES`.
     Store,
-    /// An older command, whose name replaces the options `BYSCORE`, `BYLEX` and `REV`.
+    /// A legacy command whose name implies the `BYSCORE`, `BYLEX` and `REV` options.
     Forward(By),
     Reverse(By),
 }
@@ -22,7 +22,8 @@ struct Query<'a> {
     interval: Interval<'a>,
     is_reverse: bool,
     with_scores: bool,
-    /// The arguments of `LIMIT`. A negative offset selects nothing, and a negative count all.
+    /// The arguments of `LIMIT`. A negative offset selects nothing, and a negative count means no
+    /// limit.
     offset: i64,
     count: i64,
 }

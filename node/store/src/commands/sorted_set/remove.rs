@@ -1,4 +1,4 @@
-//! The commands that remove members.
+//! Commands that remove members from a sorted set.
 
 use std::ops::Range;
 
@@ -25,13 +25,13 @@ fn remove_ranks(db: &mut Db<'_>, key: &[u8], event: &str, ranks: Range<usize>) -
     })
 }
 
-/// Returns how many members a pop of `count` gets. `count` is not negative.
+/// Returns how many members a pop of `count` would remove. `count` must not be negative.
 fn available(db: &Db<'_>, key: &[u8], count: i64) -> Outcome<usize> {
     Ok(db.view().collection(key, Kind::SortedSet)?.len().min(count as usize))
 }
 
-/// Removes `count` members, which must exist, and writes them from the outermost on. With `nests`, each
-/// member and its score form an array.
+/// Removes `count` members, which must exist, and writes them to the reply, starting from `end`. If
+/// `nests` is true, each member and its score are wrapped in an array.
 fn pop(
     db: &mut Db<'_>,
     key: &[u8],
@@ -138,7 +138,7 @@ fn pop_from_key(
     let wanted = at_least(0, count.unwrap_or(b"1"), "ERR value is out of range, must be positive")?;
     let mut db = db.open()?;
     let popped = available(&db, key, wanted)?;
-    // Without a count, the reply is flat also in RESP3.
+    // Without a count, the reply is flat even in RESP3.
     let nests = count.is_some() && reply.is_resp3();
     reply.array(if nests { popped } else { 2 * popped });
     pop(&mut db, key, (end, popped), nests, reply)

@@ -1,14 +1,15 @@
-//! A *block* holds neighbouring entries of a stream, and is one element of its collection. The name of
-//! the element ends with the *base*: the ID of the entry with which the block began.
+//! A *block* holds a run of consecutive stream entries and is one element of the stream's
+//! collection. The element's name ends with the *base*: the ID of the entry that the block was
+//! created for.
 //!
-//! The value has the number of entries as a u8, the *shared names*, and the entries. The shared names
-//! are the field names of the entry with which the block began. An entry has these parts:
+//! The value consists of the entry count (u8), the *shared names* and the entries. The shared names
+//! are the field names of the entry that the block was created for. Each entry consists of:
 //!
-//! 1. The milliseconds of its ID minus those of the base, and its sequence number.
-//! 2. Twice the length of part 3, plus 1 if the entry has the shared names.
-//! 3. Its values. Without the shared names, each value follows its name.
+//! 1. The millisecond part of its ID relative to the base, and its sequence number.
+//! 2. Twice the length of part 3, plus 1 if the entry uses the shared names.
+//! 3. Its values. If it does not use the shared names, each value is preceded by its field name.
 //!
-//! Each byte of a number has 7 of its bits, the lowest ones first. A string follows its length.
+//! Integers are varints with 7 bits per byte, least significant first. Strings are length-prefixed.
 
 use bytes::Buf;
 
@@ -16,14 +17,16 @@ use super::id::Id;
 use crate::keyspace::Element;
 use crate::resp::Command;
 
-/// The same as in Redis, because clients see it when they trim with `~`.
+/// Maximum entries per block. Matches Redis, because clients can observe it when they trim with
+/// `~`.
 pub(super) const ENTRIES_MAX: usize = 100;
-/// Only a block with a single entry or with long shared names is longer, because each `XADD` copies
-/// and hashes one block. With its name, such a block fills an allocation of 1 KiB.
+/// Maximum block size, unless the block has a single entry or long shared names. It is small
+/// because each `XADD` copies and hashes one block. Together with its name, a full block fills a 1
+/// KiB allocation.
 const BYTES_MAX: usize = 995;
-/// Long shared names need more entries to pay off.
+/// Long shared names must be amortized over more entries.
 const BYTES_WITH_LONG_NAMES_MAX: usize = BYTES_MAX + (3 << 10);
-/// Marks each byte of a number except the last one.
+/// The varint continuation bit, set in every byte except the last.
 const MORE: u8 = 0x80;
 
 #[derive(Clone, Copy)]
@@ -93,7 +96,7 @@ impl<'a> Block<'a> {
         self.bytes.first().map_or(0, |len| (*len).into())
     }
 
-    /// Returns the bytes of the shared names, and those of the entries.
+    /// Splits the block into the encoded shared names and the encoded entries.
     fn parts(self) -> (&'a [u8], &'a [u8]) {
         let mut rest = self.bytes.get(1..).unwrap_or_default();
         (take_string(&mut rest).unwrap_or_default(), rest)
@@ -114,9 +117,9 @@ impl<'a> Block<'a> {
         })
     }
 
-    /// Whether one more entry fits. `fields` has names and values in turn.
+    /// Returns true if one more entry fits. `fields` alternates between names and values.
     pub(super) fn has_room(self, fields: Command<'_>) -> bool {
-        /// The usual length of the three numbers of an entry.
+        /// Typical combined size of an entry's three varints.
         const NUMBERS_BYTES: usize = 8;
         let bytes_max = (8 * self.parts().0.len()).clamp(BYTES_MAX, BYTES_WITH_LONG_NAMES_MAX);
         let values_bytes: usize = fields.words().skip(1).step_by(2).map(encoded_len).sum();
@@ -139,7 +142,7 @@ impl<'a> Block<'a> {
         BlockBuf { base: self.base, bytes }
     }
 
-    /// Returns a copy that has only the entries for which `stays` is true.
+    /// Returns a copy that contains only the entries for which `stays` is true.
     pub(super) fn filtered(self, mut stays: impl FnMut(Id) -> bool) -> BlockBuf {
         let mut copy = BlockBuf::with_names(self.base, self.parts().0);
         for entry in self.entries().filter(|entry| stays(entry.id)) {
@@ -151,7 +154,7 @@ impl<'a> Block<'a> {
 }
 
 impl BlockBuf {
-    /// Returns a block without entries, which is made for this first entry.
+    /// Creates an empty block whose base and shared names are taken from this first entry.
     pub(super) fn new(id: Id, fields: Command<'_>) -> BlockBuf {
         let mut names = Vec::new();
         for name in fields.words().step_by(2) {
@@ -194,7 +197,7 @@ impl<'a> Entry<'a> {
         self.shared_names.is_some()
     }
 
-    /// Returns each name with its value.
+    /// Returns the name-value pairs.
     pub(super) fn fields(self) -> impl Iterator<Item = Element<'a>> {
         let (mut names, mut rest) = (self.shared_names, self.strings);
         std::iter::from_fn(move || {
@@ -203,7 +206,7 @@ impl<'a> Entry<'a> {
         })
     }
 
-    /// About the length of all names and values.
+    /// The approximate total length of all names and values.
     pub(super) fn len_bytes(self) -> usize {
         self.shared_names.map_or(0, <[u8]>::len) + self.strings.len()
     }

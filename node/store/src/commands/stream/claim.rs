@@ -1,4 +1,4 @@
-//! `XCLAIM` and `XAUTOCLAIM`, which give pending entries to another consumer.
+//! `XCLAIM` and `XAUTOCLAIM`, which transfer ownership of pending entries to another consumer.
 
 use super::editor::{StreamEditor, edit_as_consumer};
 use super::groups::key_and_group;
@@ -6,7 +6,7 @@ use super::id::Id;
 use super::layout::{Clock, Group, Pending, Stream};
 use crate::commands::prelude::*;
 
-/// `XAUTOCLAIM` looks at this many pending entries for each entry that it may return.
+/// `XAUTOCLAIM` scans up to this many pending entries for each entry that it may return.
 const ATTEMPTS_PER_ENTRY: usize = 10;
 /// The highest `COUNT` that Redis accepts.
 const COUNT_MAX: i64 = i64::MAX / 16;
@@ -15,27 +15,28 @@ const COUNT_MAX: i64 = i64::MAX / 16;
 struct Claim<'a> {
     consumer: &'a [u8],
     idle_ms_min: i64,
-    /// The idle time that a claimed entry gets.
+    /// The idle time to set on a claimed entry.
     new_idle_ms: i64,
-    /// The delivery count that a claimed entry gets.
+    /// The delivery count to set on a claimed entry.
     retry_count: Option<i64>,
     /// Whether an entry is claimed even if it is not pending.
     is_forced: bool,
-    /// With `JUSTID`, the reply has no fields, and a claim does not count as a delivery.
+    /// With `JUSTID`, the reply omits the fields and a claim does not count as a delivery.
     just_ids: bool,
-    /// The group advances at least to this ID.
+    /// The group's last delivered ID is advanced to at least this ID.
     last_id: Id,
 }
 
 enum Attempt {
     Claimed,
     Skipped,
-    /// The stream no longer has the entry. It is no longer pending either.
+    /// The entry no longer exists in the stream, and has been removed from the pending entries
+    /// list.
     Deleted,
 }
 
 impl Claim<'_> {
-    /// Reads the options of `XCLAIM`.
+    /// Parses the options of `XCLAIM`.
     fn read_options(&mut self, mut args: Args<'_>, clock: Clock) -> Outcome {
         let now_ms = clock.wall_now_ms();
         while let Some(word) = args.peek() {
@@ -60,7 +61,7 @@ impl Claim<'_> {
                 }
             }
         }
-        // A delivery in the future or before 1970 counts as a delivery now.
+        // A delivery time in the future or before 1970 is treated as the current time.
         if !(0..=now_ms).contains(&self.new_idle_ms) {
             self.new_idle_ms = 0;
         }
@@ -106,8 +107,9 @@ fn number(args: &mut Args<'_>, what: &str, command: &str) -> Outcome<i64> {
         .ok_or_else(|| error(format!("ERR Invalid {what} argument for {command}")))
 }
 
-/// `XCLAIM key group consumer min-idle-time id [id …] [IDLE ms] [TIME unix-time-ms]
-/// [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID id]`. As in Redis, a missing group is the first error.
+/// `XCLAIM key group consumer min-idle-time id [id …] [IDLE ms] [TIME unix-time-ms] [RETRYCOUNT
+/// count] [FORCE] [JUSTID] [LASTID id]`. As in Redis, a missing group is reported before any other
+/// error.
 pub(super) fn xclaim(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let [key, name, consumer] = args.words()?;
     edit_as_consumer(&mut db.open()?, key, |editor| {
@@ -159,8 +161,8 @@ pub(super) fn xautoclaim(
     })
 }
 
-/// Claims pending entries from `start` on. Writes the next cursor, the claimed entries, and the IDs
-/// of deleted entries.
+/// Claims pending entries starting at `start`. Writes the next cursor, the claimed entries and the
+/// IDs of deleted entries.
 fn claim_from(
     editor: &mut StreamEditor<'_, '_>,
     group: Group,

@@ -1,4 +1,4 @@
-//! The commands that delete entries by their IDs.
+//! Commands that delete stream entries by ID.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use super::layout::{Group, Section};
 use super::references::{Groups, Policy};
 use crate::commands::prelude::*;
 
-// The replies of `XDELEX` and `XACKDEL` for one ID.
+// Per-ID reply codes of `XDELEX` and `XACKDEL`.
 const NOT_FOUND: i64 = -1;
 const DELETED: i64 = 1;
 const STILL_NEEDED: i64 = 2;
@@ -39,8 +39,8 @@ impl<'a> Deletion<'a> {
         Ok(Deletion { policy: policy.unwrap_or_default(), ids: ids.ok_or_else(syntax_error)? })
     }
 
-    /// Writes a reply for each ID, and returns the number of deleted entries. With a `group`, an ID is
-    /// found if it is pending there, even if its entry is gone.
+    /// Writes a reply for each ID and returns the number of deleted entries. With a `group`, an ID
+    /// counts as found if it is pending in that group, even if its entry no longer exists.
     fn apply(
         self,
         editor: &mut StreamEditor<'_, '_>,
@@ -114,7 +114,7 @@ pub(super) fn xackdel(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyW
     delete_with_policy(&mut db.open()?, key, Some(name), args, reply)
 }
 
-/// As in Redis, a wrong type is the first error.
+/// As in Redis, a wrong key type is reported before any other error.
 fn delete_with_policy(
     db: &mut Db<'_>,
     key: &[u8],

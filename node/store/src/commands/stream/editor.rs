@@ -1,4 +1,5 @@
-//! Changes a stream, and keeps the sections of `layout.rs` consistent with each other.
+//! Modifies a stream while keeping the sections described in `layout.rs` consistent with each
+//! other.
 
 use borsh::BorshSerialize;
 
@@ -17,7 +18,7 @@ pub(super) struct StreamEditor<'a, 'b> {
     has_new_consumer: bool,
 }
 
-/// Changes the stream of a key. A missing key is created when `change` sets the header.
+/// Modifies the stream at `key`. A missing key is created when `change` sets the header.
 pub(super) fn edit<T>(
     db: &mut Db<'_>,
     key: &[u8],
@@ -30,7 +31,7 @@ pub(super) fn edit<T>(
     })
 }
 
-/// Like [`edit`], for a change that has no keyspace event.
+/// Like [`edit`], but emits no keyspace event.
 pub(super) fn edit_silently<T>(
     db: &mut Db<'_>,
     key: &[u8],
@@ -42,7 +43,8 @@ pub(super) fn edit_silently<T>(
     })
 }
 
-/// Like [`edit`], for the commands of consumers. Only a new consumer has a keyspace event.
+/// Like [`edit`], but for consumer commands, which emit a keyspace event only if they create a
+/// consumer.
 pub(super) fn edit_as_consumer<T>(
     db: &mut Db<'_>,
     key: &[u8],
@@ -72,7 +74,7 @@ impl<'a> StreamEditor<'a, '_> {
 
     fn encode(&mut self, name: &Name, value: impl BorshSerialize) -> Outcome {
         let mut bytes = Vec::with_capacity(64);
-        value.serialize(&mut bytes).expect("a vector accepts all bytes");
+        value.serialize(&mut bytes).expect("writing to a Vec cannot fail");
         self.set(name, &bytes)
     }
 
@@ -85,7 +87,7 @@ impl<'a> StreamEditor<'a, '_> {
         self.encode(&Section::Header.name(), header)
     }
 
-    /// Removes the block if it has no entries. The caller must update [`Header::len`].
+    /// Stores the block, or removes it if it is empty. The caller must update [`Header::len`].
     pub(super) fn set_block(&mut self, block: &BlockBuf) -> Outcome {
         let block = block.as_block();
         if block.len() == 0 {
@@ -100,7 +102,7 @@ impl<'a> StreamEditor<'a, '_> {
         Ok(())
     }
 
-    /// Appends an entry with the highest ID. The caller must update [`Header::len`].
+    /// Appends an entry, whose ID must be the highest. The caller must update [`Header::len`].
     pub(super) fn add_entry(&mut self, id: Id, fields: Command<'_>) -> Outcome {
         let mut block = match self.view().block_of(id)? {
             Some(last) if last.has_room(fields) => last.to_buf(),
@@ -110,9 +112,9 @@ impl<'a> StreamEditor<'a, '_> {
         self.set_block(&block)
     }
 
-    /// Removes the entries with these sorted IDs, and returns the IDs that existed. A pending entry stays
-    /// pending. Writes each block only once, because the undo keeps every copy. The caller must update
-    /// [`Header::len`].
+    /// Removes the entries with these sorted IDs and returns the IDs that existed. Pending entries
+    /// stay pending. Writes each block only once, because the undo log keeps every copy. The caller
+    /// must update [`Header::len`].
     pub(super) fn remove_entries(&mut self, mut ids: &[Id]) -> Outcome<Vec<Id>> {
         let mut removed = Vec::new();
         while let Some((&first, later)) = ids.split_first() {
@@ -130,7 +132,7 @@ impl<'a> StreamEditor<'a, '_> {
         Ok(removed)
     }
 
-    /// Returns a number that no group or consumer of this stream has had.
+    /// Allocates a number that no group or consumer of this stream has used before.
     pub(super) fn new_number(&mut self) -> Outcome<u64> {
         let mut header = self.view().header()?;
         header.last_number = header.last_number.wrapping_add(1);
@@ -142,7 +144,7 @@ impl<'a> StreamEditor<'a, '_> {
         self.encode(&Section::Groups.name().and(name), group)
     }
 
-    /// Removes a group with its consumers and pending entries.
+    /// Removes a group along with its consumers and pending entries.
     pub(super) fn remove_group(&mut self, name: &[u8], group: Group) -> Outcome {
         let consumers = self.view().named::<Consumer>(&group.consumers())?;
         self.execution.budget().hold(consumers.iter().map(|(name, _)| name.len()).sum())?;
@@ -162,7 +164,8 @@ impl<'a> StreamEditor<'a, '_> {
         self.encode(&group.consumers().and(name), consumer)
     }
 
-    /// Records that a consumer tries to read or claim now. Creates it if it is new.
+    /// Updates a consumer's seen time when it attempts to read or claim. Creates the consumer if it
+    /// does not exist.
     pub(super) fn see_consumer(&mut self, group: Group, name: &[u8]) -> Outcome<Consumer> {
         let seen_ms = self.clock.now_ms;
         let consumer = match self.view().consumer(group, name)? {
@@ -179,7 +182,8 @@ impl<'a> StreamEditor<'a, '_> {
         Ok(consumer)
     }
 
-    /// Like [`Self::see_consumer`], for a consumer that gets a pending entry. Returns its number.
+    /// Like [`Self::see_consumer`], but also updates the active time, for a consumer that receives
+    /// a pending entry. Returns the consumer's number.
     pub(super) fn activate_consumer(&mut self, group: Group, name: &[u8]) -> Outcome<u64> {
         let (consumer, active_ms) = (self.see_consumer(group, name)?, self.clock.now_ms);
         if consumer.active_ms != active_ms {
@@ -188,7 +192,7 @@ impl<'a> StreamEditor<'a, '_> {
         Ok(consumer.number)
     }
 
-    /// Removes a consumer and its pending entries. Returns their number.
+    /// Removes a consumer and its pending entries. Returns the number of those entries.
     pub(super) fn remove_consumer(&mut self, group: Group, name: &[u8]) -> Outcome<usize> {
         let stream = self.view();
         let Some(consumer) = stream.consumer(group, name)? else { return Ok(0) };
@@ -201,7 +205,7 @@ impl<'a> StreamEditor<'a, '_> {
         Ok(ids.len())
     }
 
-    /// Makes an entry pending, and takes it away from its former owner.
+    /// Marks an entry as pending and removes it from its previous owner.
     pub(super) fn set_pending(&mut self, group: Group, id: Id, pending: Pending) -> Outcome {
         if let Some(old) = self.view().pending(group, id)? {
             self.remove_from_indexes(group, id, old)?;

@@ -1,4 +1,4 @@
-//! The commands that add, trim and list the entries of a stream.
+//! Commands that add, trim and list stream entries.
 
 use super::editor::{edit, edit_silently};
 use super::id::{Id, NewId};

@@ -1,4 +1,4 @@
-//! The subcommands of `XGROUP`, and the errors for a group that does not exist.
+//! The `XGROUP` subcommands, and the errors for a missing consumer group.
 
 use super::editor::edit;
 use super::id::Id;
@@ -38,7 +38,7 @@ pub(super) fn subcommand_error(command: &str, subcommand: &str) -> Stop {
     ))
 }
 
-/// Returns a group, or the error of `XGROUP` and `XINFO`.
+/// Looks up a group, failing with the `NOGROUP` message that `XGROUP` and `XINFO` use.
 pub(super) fn group_of_key(stream: Stream<'_>, key: &[u8], name: &[u8]) -> Outcome<Group> {
     stream.group(name)?.ok_or_else(|| {
         let (name, key) = (shown(name), shown(key));
@@ -46,7 +46,8 @@ pub(super) fn group_of_key(stream: Stream<'_>, key: &[u8], name: &[u8]) -> Outco
     })
 }
 
-/// Returns a group, or the error of the commands for consumers. That error ends with `suffix`.
+/// Looks up a group, failing with the `NOGROUP` message that consumer commands use, followed by
+/// `suffix`.
 pub(super) fn key_and_group(
     stream: Stream<'_>,
     key: &[u8],

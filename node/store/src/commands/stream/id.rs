@@ -1,10 +1,10 @@
-//! The ID of an entry, and its forms in arguments.
+//! Stream entry IDs and their syntax in command arguments.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 
 use crate::commands::prelude::*;
 
-/// The longest text that Redis reads as an ID.
+/// The longest string that Redis parses as an ID.
 const TEXT_BYTES_MAX: usize = 127;
 
 /// A time in milliseconds in the upper 64 bits, and a sequence number in the lower 64 bits.
@@ -40,12 +40,12 @@ impl Id {
         self.0.checked_sub(1).map(Id)
     }
 
-    /// The bytes have the same order as the IDs.
+    /// The bytes sort in the same order as the IDs.
     pub(super) fn to_bytes(self) -> [u8; 16] {
         self.0.to_be_bytes()
     }
 
-    /// Returns the ID with which the name of an element ends.
+    /// Returns the ID at the end of an element's name.
     pub(super) fn at_end_of(name: &[u8]) -> Id {
         Id(u128::from_be_bytes(name.last_chunk().copied().unwrap_or_default()))
     }
@@ -55,7 +55,7 @@ impl Id {
         reply.bulk([ms.format(self.ms()), "-", sequence.format(self.sequence())].concat());
     }
 
-    /// Parses `ms-sequence`, or `ms` with the sequence number 0.
+    /// Parses `ms-sequence`, or just `ms`, which implies sequence number 0.
     pub(super) fn parse(text: &[u8]) -> Outcome<Id> {
         parse_with_default(text, 0)
     }
@@ -69,13 +69,13 @@ impl Id {
         }
     }
 
-    /// Returns the first ID of an interval. `(` before an ID excludes it.
+    /// Parses the start of a range into its first ID. A `(` prefix makes the bound exclusive.
     pub(super) fn parse_start(text: &[u8]) -> Outcome<Id> {
         let Some(excluded) = text.strip_prefix(b"(") else { return Id::parse_bound(text, 0) };
         Id::parse(excluded)?.next().ok_or(error("ERR invalid start ID for the interval"))
     }
 
-    /// Returns the last ID of an interval. `(` before an ID excludes it.
+    /// Parses the end of a range into its last ID. A `(` prefix makes the bound exclusive.
     pub(super) fn parse_end(text: &[u8]) -> Outcome<Id> {
         let Some(excluded) = text.strip_prefix(b"(") else {
             return Id::parse_bound(text, u64::MAX);
@@ -85,7 +85,7 @@ impl Id {
     }
 }
 
-/// The ID that `XADD` asks for.
+/// The ID argument of `XADD`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum NewId {
     /// `*`
@@ -130,7 +130,7 @@ fn parse_with_default(text: &[u8], default_sequence: u64) -> Outcome<Id> {
     })
 }
 
-/// Parses one half of an ID. As in Redis, it may begin with spaces, `+` or zeros.
+/// Parses one half of an ID. As in Redis, it may have leading spaces, `+` or zeros.
 fn number(text: &[u8]) -> Outcome<u64> {
     let text = std::str::from_utf8(text.trim_ascii_start()).map_err(|_| invalid())?;
     text.parse().map_err(|_| invalid())

@@ -1,4 +1,4 @@
-//! The subcommands of `XINFO`.
+//! The `XINFO` subcommands.
 
 use super::block::ENTRIES_MAX;
 use super::groups::{group_of_key, subcommand_error};
@@ -6,7 +6,7 @@ use super::id::Id;
 use super::layout::{Clock, Consumer, Counters, Group, Name, Section, Stream, damaged};
 use crate::commands::prelude::*;
 
-/// The length of the lists of `XINFO STREAM key FULL` without `COUNT`.
+/// The default `COUNT` of `XINFO STREAM key FULL`.
 const DEFAULT_COUNT: usize = 10;
 
 fn existing<'a>(view: View<'a>, key: &[u8]) -> Outcome<Stream<'a>> {
@@ -14,7 +14,7 @@ fn existing<'a>(view: View<'a>, key: &[u8]) -> Outcome<Stream<'a>> {
     if stream.exists() { Ok(stream) } else { Err(error("ERR no such key")) }
 }
 
-/// Writes a key of a map. Returns the writer for its value.
+/// Writes a map key and returns the writer for its value.
 fn field<'a>(reply: &'a mut ReplyWriter, name: &str) -> &'a mut ReplyWriter {
     reply.bulk(name);
     reply
@@ -59,7 +59,7 @@ pub(super) fn groups(
     Ok(())
 }
 
-/// Writes the three fields that tell how far a group has read.
+/// Writes the three fields that report a group's read progress.
 fn write_progress(counters: &Counters, group: Group, reply: &mut ReplyWriter) {
     group.last_id.write(field(reply, "last-delivered-id"));
     for (name, value) in [("entries-read", group.entries_read), ("lag", counters.lag(group))] {
@@ -96,7 +96,8 @@ pub(super) fn stream(
     Ok(())
 }
 
-/// Reads `[FULL [COUNT count]]`. Returns the maximum length of each list, or `None` without `FULL`.
+/// Parses `[FULL [COUNT count]]`. Returns the maximum length of each list, or `None` without
+/// `FULL`.
 fn read_full_count(mut args: Args<'_>) -> Outcome<Option<usize>> {
     match args.len() {
         0 => Ok(None),
@@ -110,7 +111,7 @@ fn read_full_count(mut args: Args<'_>) -> Outcome<Option<usize>> {
 }
 
 fn write_counters(counters: &Counters, reply: &mut ReplyWriter) {
-    // There is no radix tree here. Clients expect its two fields, so they get estimates.
+    // This store has no radix tree, but clients expect these two fields, so report estimates.
     let node_count = counters.header.len.div_ceil(ENTRIES_MAX);
     field(reply, "length").count(counters.header.len);
     field(reply, "radix-tree-keys").count(node_count);
@@ -121,7 +122,7 @@ fn write_counters(counters: &Counters, reply: &mut ReplyWriter) {
     counters.first_id.write(field(reply, "recorded-first-entry-id"));
 }
 
-/// Writes the fields that only `XINFO STREAM key FULL` has.
+/// Writes the fields that are specific to `XINFO STREAM key FULL`.
 struct Full<'a> {
     stream: Stream<'a>,
     counters: Counters,
@@ -159,7 +160,7 @@ impl Full<'_> {
         Ok(())
     }
 
-    /// Writes two fields about the pending entries of a group or of a consumer.
+    /// Writes the `pel-count` and `pending` fields of a group or consumer.
     fn write_pending(
         &self,
         group: Group,

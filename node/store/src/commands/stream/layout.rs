@@ -1,24 +1,24 @@
-//! A stream is one [`Collection`], which is ordered by the names of its elements. The first byte of
-//! a name is a [`Section`]:
+//! The storage layout of a stream. A stream is a single [`Collection`], ordered by element name.
+//! The first byte of each name is a [`Section`]:
 //!
 //! | section | rest of the name | value |
 //! |---|---|---|
-//! | `Header` | nothing | [`Header`] |
-//! | `Entries` | ID | a [`Block`] of entries, which have this ID or higher ones |
-//! | `Groups` | name of the group | [`Group`] |
-//! | `Consumers` | number of the group, name of the consumer | [`Consumer`] |
-//! | `ConsumerNames` | number of the consumer | name of the consumer |
-//! | `PendingOfGroup` | number of the group, ID | [`Pending`] |
-//! | `PendingOfConsumer` | number of the consumer, ID | nothing |
-//! | `PendingByTime` | number of the group, time of the delivery, ID | nothing |
-//! | `Released` | ID | nothing |
+//! | `Header` | empty | [`Header`] |
+//! | `Entries` | ID | a [`Block`] of entries with this ID or higher |
+//! | `Groups` | group name | [`Group`] |
+//! | `Consumers` | group number, consumer name | [`Consumer`] |
+//! | `ConsumerNames` | consumer number | consumer name |
+//! | `PendingOfGroup` | group number, ID | [`Pending`] |
+//! | `PendingOfConsumer` | consumer number, ID | empty |
+//! | `PendingByTime` | group number, delivery time, ID | empty |
+//! | `Released` | ID | empty |
 //!
-//! The header keeps a stream without entries alive. Groups and consumers have numbers, so that a
-//! pending entry is short even if their names are long. A *pending* entry was delivered to a
-//! consumer, and is not yet acknowledged.
+//! The header keeps the key alive when the stream has no entries. A *pending* entry has been
+//! delivered to a consumer but not yet acknowledged. Groups and consumers are referenced by number,
+//! so that pending entries stay small even if the names are long.
 //!
-//! The last two sections only avoid long searches. `PendingByTime` is for `XREADGROUP … CLAIM`, and
-//! may lack deleted entries. `trim.rs` explains `Released`.
+//! The last two sections are indexes that only avoid long scans. `PendingByTime` serves
+//! `XREADGROUP … CLAIM` and may omit deleted entries. `Released` is explained in `trim.rs`.
 
 use std::ops::{Range, RangeInclusive};
 
@@ -30,13 +30,13 @@ use super::id::Id;
 use crate::commands::prelude::*;
 use crate::state::Execution;
 
-/// The steps for finding a block, and for reading the IDs in it.
+/// The cost of finding a block and reading the IDs in it.
 pub(super) const BLOCK_STEPS: usize = 16;
-/// Redis writes this number for an unknown [`Group::entries_read`], and for [`NEVER`].
+/// Redis writes this value for an unknown [`Group::entries_read`], and for [`NEVER`].
 pub(super) const UNKNOWN: i64 = -1;
 pub(super) const NEVER: i64 = i64::MIN;
 
-/// Snapshots store these numbers.
+/// These discriminants are stored in snapshots.
 #[derive(Clone, Copy)]
 pub(super) enum Section {
     Header = 0,
@@ -50,7 +50,7 @@ pub(super) enum Section {
     Released = 8,
 }
 
-/// The name of an element, or the common beginning of several names.
+/// An element name, or a prefix shared by several names.
 #[derive(Clone)]
 pub(super) struct Name(SmallVec<[u8; 36]>);
 
@@ -60,22 +60,23 @@ pub(super) struct Header {
     pub(super) len: usize,
     /// A new entry must have a higher ID.
     pub(super) last_id: Id,
-    /// The highest ID that `XDEL` has removed.
+    /// The highest ID deleted by `XDEL`.
     pub(super) max_deleted_id: Id,
-    /// The number of all entries that the stream has ever had.
+    /// The total number of entries ever added to the stream.
     pub(super) entries_added: i64,
-    /// The number of the newest group or consumer.
+    /// The most recently allocated group or consumer number.
     pub(super) last_number: u64,
-    /// Each entry up to this ID is pending in some group, or is listed in [`Section::Released`].
+    /// Every entry up to this ID is either pending in some group or listed in
+    /// [`Section::Released`].
     pub(super) checked_id: Id,
 }
 
 #[derive(Clone, Copy, BorshSerialize, BorshDeserialize)]
 pub(super) struct Group {
     pub(super) number: u64,
-    /// The ID of the last entry that was delivered.
+    /// The ID of the last delivered entry.
     pub(super) last_id: Id,
-    /// The number of entries that were ever added up to `last_id`, if it is known.
+    /// The number of entries ever added up to `last_id`, if known.
     pub(super) entries_read: Option<i64>,
 }
 
@@ -88,8 +89,8 @@ pub(super) struct Consumer {
     pub(super) number: u64,
     /// The log time of the last attempt to read or claim.
     pub(super) seen_ms: i64,
-    /// The log time at which it last got a pending entry, or [`NEVER`]. An `Option` would grow, and a
-    /// full store would refuse that.
+    /// The log time at which the consumer last received a pending entry, or [`NEVER`]. This is not
+    /// an `Option`, because its encoding would grow when set, and a full store would reject that.
     pub(super) active_ms: i64,
 }
 
@@ -99,28 +100,29 @@ impl Counted for Consumer {
 
 #[derive(Clone, Copy, BorshSerialize, BorshDeserialize)]
 pub(super) struct Pending {
-    /// The number of the consumer.
+    /// The owning consumer's number.
     pub(super) owner: u64,
     /// The log time of the last delivery.
     pub(super) delivered_ms: i64,
     pub(super) delivery_count: i64,
 }
 
-/// The time of a command. Idle times count in log time, because the wall clock can jump.
+/// The time at which a command runs. Idle times are measured in log time, because the wall clock
+/// can jump.
 #[derive(Clone, Copy)]
 pub(super) struct Clock {
     pub(super) now_ms: i64,
     behind_ms: i64,
 }
 
-/// A stream, for reading. A key that does not exist has no elements.
+/// A read-only view of a stream. A missing key has no elements.
 #[derive(Clone, Copy)]
 pub(super) struct Stream<'a> {
     pub(super) elements: Collection<'a>,
     pub(super) execution: &'a Execution<'a>,
 }
 
-/// The facts from which Redis derives `entries-read` and `lag` of a group.
+/// The values from which Redis derives a group's `entries-read` and `lag`.
 pub(super) struct Counters {
     pub(super) header: Header,
     /// [`Id::ZERO`] if the stream has no entries.
@@ -132,7 +134,7 @@ impl Section {
         Name(SmallVec::from_slice(&[self as u8]))
     }
 
-    /// Returns the beginning of the names that belong to one group or consumer.
+    /// Returns the prefix of the names that belong to one group or consumer.
     pub(super) fn of(self, number: u64) -> Name {
         self.name().and(&number.to_be_bytes())
     }
@@ -163,9 +165,9 @@ impl Group {
         Section::PendingOfGroup.of(self.number)
     }
 
-    /// Returns the beginning of the names of the pending entries that were delivered at this time.
+    /// Returns the name prefix of the pending entries that were delivered at this time.
     pub(super) fn delivered_at(self, time_ms: i64) -> Name {
-        // With the sign inverted, the bytes have the same order as the times.
+        // Flip the sign bit so that the bytes sort in the same order as the times.
         Section::PendingByTime.of(self.number).and(&(time_ms ^ i64::MIN).to_be_bytes())
     }
 }
@@ -233,17 +235,19 @@ impl<'a> Stream<'a> {
     }
 
     pub(super) fn blocks(self) -> impl ExactSizeIterator<Item = Block<'a>> {
-        // Only the header comes before the blocks. A stream that is being created has none yet.
+        // Only the header precedes the blocks, and a stream that is still being created has no
+        // header yet.
         let start = self.elements.rank_behind(Section::Header.name().bytes());
         self.elements.range(start..self.rank_behind_block_of(Id::MAX)).map(Block::of)
     }
 
-    /// Returns the number of elements up to the last block whose base is not higher than `id`.
+    /// Returns the number of elements up to and including the last block whose base is at most
+    /// `id`.
     fn rank_behind_block_of(self, id: Id) -> usize {
         self.elements.rank_behind(Section::Entries.name().and_id(id).bytes())
     }
 
-    /// Returns the only block that can have this ID.
+    /// Returns the only block that can contain this ID.
     pub(super) fn block_of(self, id: Id) -> Outcome<Option<Block<'a>>> {
         self.execution.spend(BLOCK_STEPS)?;
         let element = self.elements.at(self.rank_behind_block_of(id).saturating_sub(1));
@@ -251,13 +255,14 @@ impl<'a> Stream<'a> {
         Ok(element.filter(is_block).map(Block::of))
     }
 
-    /// Returns the entries with these IDs. The caller pays for each entry that it takes.
+    /// Returns the entries in this ID range. The caller must charge steps for each entry that it
+    /// consumes.
     pub(super) fn entries(
         self,
         ids: RangeInclusive<Id>,
     ) -> Outcome<impl DoubleEndedIterator<Item = Entry<'a>> + use<'a>> {
         self.execution.spend(BLOCK_STEPS)?;
-        // Only the header comes before the blocks.
+        // Only the header precedes the blocks.
         let start = self.rank_behind_block_of(*ids.start()).saturating_sub(1).max(1);
         let blocks = self.elements.range(start..self.rank_behind_block_of(*ids.end()).max(start));
         Ok(blocks.map(Block::of).flat_map(move |block| {
@@ -302,7 +307,7 @@ impl<'a> Stream<'a> {
         Ok(name)
     }
 
-    /// Returns the ranks of the elements whose names begin with `prefix`.
+    /// Returns the ranks of the elements whose names start with `prefix`.
     pub(super) fn ranks(self, prefix: &Name) -> Range<usize> {
         self.ranks_between(prefix.bytes(), prefix.bytes())
     }
@@ -312,12 +317,12 @@ impl<'a> Stream<'a> {
         self.ranks_between(prefix.and_id(*ids.start()).bytes(), prefix.and_id(*ids.end()).bytes())
     }
 
-    /// Like [`Self::ranks_of`], for all IDs that are higher than `id`.
+    /// Like [`Self::ranks_of`], but for all IDs greater than `id`.
     pub(super) fn ranks_after(self, prefix: &Name, id: Id) -> Range<usize> {
         id.next().map_or(0..0, |next| self.ranks_of(prefix, next..=Id::MAX))
     }
 
-    /// Returns the ranks of the pending entries that were delivered up to this time, the oldest first.
+    /// Returns the ranks of the pending entries delivered at or before this time, oldest first.
     pub(super) fn ranks_delivered_until(self, group: Group, time_ms: i64) -> Range<usize> {
         self.ranks_between(
             group.delivered_at(i64::MIN).bytes(),
@@ -331,7 +336,7 @@ impl<'a> Stream<'a> {
         start..end.max(start)
     }
 
-    /// Returns the IDs with which the names of these elements end. It costs no steps.
+    /// Returns the IDs at the end of these elements' names. Charges no steps.
     pub(super) fn ids(self, ranks: Range<usize>) -> impl DoubleEndedIterator<Item = Id> + use<'a> {
         self.elements.range(ranks).map(|[name, _]| Id::at_end_of(name))
     }
@@ -343,7 +348,7 @@ impl<'a> Stream<'a> {
         Ok(self.ids(ranks).take(count).collect())
     }
 
-    /// Returns all groups or all consumers of a group, in the order of their names.
+    /// Returns all groups, or all consumers of a group, sorted by name.
     pub(super) fn named<T: BorshDeserialize + Counted>(
         self,
         prefix: &Name,
@@ -363,7 +368,7 @@ impl<'a> Stream<'a> {
         Ok(Counters { header: self.header()?, first_id: first.map_or(Id::ZERO, |entry| entry.id) })
     }
 
-    /// Writes the ID and the fields of an entry. The fields of a deleted entry are null.
+    /// Writes an entry's ID and fields. The fields of a deleted entry are null.
     pub(super) fn write_entry(self, id: Id, reply: &mut ReplyWriter) -> Outcome {
         reply.array(2);
         self.write_fields(id, self.entry(id)?, reply)
@@ -385,7 +390,7 @@ impl<'a> Stream<'a> {
         Ok(())
     }
 
-    /// Writes two items of an array: the ID and the fields.
+    /// Writes two array elements: the ID and the fields.
     pub(super) fn write_fields(
         self,
         id: Id,
@@ -407,14 +412,15 @@ impl<'a> Stream<'a> {
     }
 }
 
-// Clients can set these counters to any value. So the arithmetic wraps, as in Redis.
+// Clients can set these counters to any value, so the arithmetic wraps, as in Redis.
 impl Counters {
-    /// Whether `XDEL` has removed an entry with this ID or a higher one.
+    /// Returns true if `XDEL` removed an entry with this ID or a higher one.
     fn has_gap_from(&self, id: Id) -> bool {
         self.header.max_deleted_id != Id::ZERO && self.header.max_deleted_id >= id
     }
 
-    /// Returns how many entries were ever added up to `id`. This is known only at the two ends.
+    /// Returns the number of entries ever added up to `id`. This is known only at the start and end
+    /// of the stream.
     pub(super) fn added_up_to(&self, id: Id) -> Option<i64> {
         let Header { last_id, entries_added, .. } = self.header;
         if entries_added == 0 || (self.header.len == 0 && id <= last_id) {
@@ -433,7 +439,7 @@ impl Counters {
         Some(removed.wrapping_add((id == self.first_id).into()))
     }
 
-    /// Moves a group to the next entry, which has this ID.
+    /// Advances a group to the next entry, which has this ID.
     pub(super) fn advance(&self, group: &mut Group, id: Id) {
         let may_skip = group.last_id < self.first_id || self.has_gap_from(group.last_id);
         let entries_read = match group.entries_read {
@@ -444,7 +450,7 @@ impl Counters {
         group.entries_read = entries_read.filter(|count| *count != UNKNOWN);
     }
 
-    /// Returns the number of entries that the group has not yet read, if it is known.
+    /// Returns the number of entries that the group has not yet read, if known.
     pub(super) fn lag(&self, group: Group) -> Option<i64> {
         let Header { len, entries_added: added, .. } = self.header;
         if len == 0 || (group.last_id < self.first_id && !self.has_gap_from(self.first_id)) {

@@ -1,9 +1,10 @@
-//! A stream in a payload of `DUMP`: the nodes with its entries, its counters, and its groups.
+//! The `DUMP` and `RESTORE` encoding of a stream: the nodes that hold its entries, then its
+//! counters and its consumer groups.
 //!
-//! A *node* has a base ID and a listpack. The listpack begins with the numbers of live and of deleted
-//! entries, the shared field names with their number, and 0. Each entry has flags, the two differences
-//! to the base ID, its fields, and the number of these items. An entry with the shared names has only
-//! values.
+//! A *node* consists of a base ID and a listpack. The listpack starts with the counts of live and
+//! deleted entries, the count of shared field names, those names and a 0. Each entry consists of
+//! flags, the millisecond and sequence deltas from the base ID, its fields and the count of these
+//! items. An entry that uses the shared names stores only its values.
 
 use std::collections::BTreeMap;
 
@@ -18,17 +19,17 @@ use crate::commands::rdb::listpack::{Items, Listpack};
 use crate::commands::rdb::{BYTES_PER_STEP, Reader, Writer, bad_format, require};
 use crate::resp::{Command, CommandBuf};
 
-// The flags of an entry.
+// Entry flags.
 const DELETED: i64 = 1;
 const SHARED_NAMES: i64 = 2;
 
-/// The first release of Redis that writes a form of streams.
+/// A stream encoding, named after the first Redis release that writes it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::commands) enum Release {
     Redis5,
     /// Adds the counters for `entries-read` and `lag`.
     Redis7,
-    /// Adds a second time to each consumer.
+    /// Adds the active time to each consumer.
     Redis7_2,
 }
 
@@ -120,7 +121,7 @@ fn write_group(stream: Stream<'_>, group: Group, clock: Clock, out: &mut Writer<
     Ok(())
 }
 
-/// Creates the stream of a key that does not exist.
+/// Creates the stream at `key`, which must not exist.
 pub(in crate::commands) fn restore(
     db: &mut Db<'_>,
     key: &[u8],
@@ -165,7 +166,7 @@ struct Builder<'a, 'b> {
     db: &'a mut Db<'b>,
     key: &'a [u8],
     release: Release,
-    /// The block that gets the next entry. It is stored only when it is complete.
+    /// The block that receives the next entry. It is stored only once it is complete.
     last_block: Option<BlockBuf>,
     /// The ID of the last entry so far.
     top_id: Id,
@@ -225,7 +226,7 @@ impl Builder<'_, '_> {
         self.edit(|editor| editor.set_block(&block))
     }
 
-    /// Without shared `names`, `items` has a name before each value.
+    /// Without shared `names`, each value in `items` is preceded by its name.
     fn read_fields<'i>(
         &self,
         pair_count: i64,
@@ -298,7 +299,7 @@ impl Builder<'_, '_> {
         Ok(if Clock::of(self.db.view()).unix_ms(time_ms) == UNKNOWN { NEVER } else { time_ms })
     }
 
-    /// Reads a wall time, and returns it as log time.
+    /// Reads a wall-clock time and converts it to log time.
     fn read_time(&self, input: &mut Reader<'_>) -> Outcome<i64> {
         Ok(i64::from_le_bytes(input.bytes()?).saturating_sub(self.db.view().behind_ms()))
     }

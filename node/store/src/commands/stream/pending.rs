@@ -1,4 +1,4 @@
-//! The commands that acknowledge and list pending entries.
+//! `XACK` and `XPENDING`, which acknowledge and list pending entries.
 
 use std::ops::RangeInclusive;
 
@@ -18,7 +18,7 @@ struct Filter<'a> {
 
 impl<'a> Filter<'a> {
     fn read(mut args: Args<'a>) -> Outcome<Filter<'a>> {
-        // Within these bounds, Redis ignores arguments behind the consumer.
+        // Within these bounds, Redis ignores any arguments after the consumer.
         if !(3..=6).contains(&args.len()) {
             return Err(syntax_error());
         }

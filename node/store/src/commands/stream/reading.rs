@@ -1,4 +1,4 @@
-//! `XREAD` and `XREADGROUP`, which read several streams at once.
+//! `XREAD` and `XREADGROUP`, which can read several streams at once.
 
 use super::block::Entry;
 use super::editor::{StreamEditor, edit_as_consumer};
@@ -7,26 +7,29 @@ use super::id::Id;
 use super::layout::{Group, Pending, Stream, damaged};
 use crate::commands::prelude::*;
 
-/// `CLAIM` stops after this many pending entries that were deleted. The next call continues behind them.
+/// `CLAIM` stops after skipping this many deleted pending entries. The next call resumes after
+/// them.
 const DELETED_MAX: usize = 10_000;
 
 pub(in crate::commands) struct StreamRead<'a> {
-    /// The most entries from each stream.
+    /// Maximum number of entries per stream.
     count: usize,
-    /// The option `BLOCK`.
+    /// The `BLOCK` option.
     pub(in crate::commands) timeout_ms: Option<u64>,
-    /// The option `CLAIM`: pending entries with at least this idle time come before the new ones.
+    /// The `CLAIM` option: pending entries that have been idle at least this long are delivered
+    /// before new ones.
     pub(in crate::commands) idle_ms_min: Option<i64>,
-    /// False with `NOACK`: new entries then do not become pending.
+    /// False with `NOACK`, in which case new entries do not become pending.
     needs_ack: bool,
     pub(super) has_group: bool,
     pub(in crate::commands) group: &'a [u8],
     pub(super) consumer: &'a [u8],
-    /// The keys, and then as many IDs.
+    /// The keys, followed by the same number of IDs.
     keys_and_ids: Args<'a>,
 }
 
-/// The reply for the streams that have something to return. Their number is known only at the end.
+/// Buffers the reply for the streams that have entries to return, because their count is known only
+/// at the end.
 struct Served {
     stream_count: usize,
     body: ReplyWriter,
@@ -128,7 +131,7 @@ impl Served {
         Served { stream_count: 0, body: ReplyWriter::new(reply.protocol(), reply.room_bytes()) }
     }
 
-    /// Begins the reply for one stream. An array of entries must follow.
+    /// Starts the reply for one stream. The caller must then write an array of entries.
     fn begin(&mut self, key: &[u8]) -> &mut ReplyWriter {
         self.stream_count += 1;
         if !self.body.is_resp3() {
@@ -164,7 +167,7 @@ pub(super) fn xread(args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWri
     served.finish(reply)
 }
 
-/// Returns the ID after which `XREAD` begins.
+/// Returns the ID after which `XREAD` starts reading.
 pub(super) fn read_start(stream: Stream<'_>, text: &[u8]) -> Outcome<Id> {
     match text {
         b"$" => Ok(stream.header()?.last_id),
@@ -194,7 +197,8 @@ pub(super) fn xreadgroup(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWr
     served.finish(reply)
 }
 
-/// Returns the ID after which a consumer wants its pending entries. `None` if it wants new entries.
+/// Returns the ID after which a consumer wants to read its pending entries, or `None` if it wants
+/// new entries.
 pub(super) fn history_start(text: &[u8]) -> Outcome<Option<Id>> {
     match text {
         b">" => Ok(None),
@@ -209,7 +213,7 @@ pub(super) fn history_start(text: &[u8]) -> Outcome<Option<Id>> {
     }
 }
 
-/// Gives the consumer the entries that it claims, and then new ones.
+/// Delivers claimed entries to the consumer, followed by new ones.
 fn deliver(
     editor: &mut StreamEditor<'_, '_>,
     request: &StreamRead<'_>,
@@ -238,8 +242,9 @@ fn deliver(
     record_delivery(editor, request, group, &new_ids)
 }
 
-/// Returns the entries that `CLAIM` takes, with the longest idle time first. Deleted entries stay
-/// pending, but leave the index. So no later call passes them, and they wake no waiting client.
+/// Returns the entries that `CLAIM` takes, longest idle first. Deleted entries stay pending but are
+/// removed from the time index, so that later calls do not scan them again and they do not wake
+/// blocked clients.
 fn idle_ids(
     editor: &mut StreamEditor<'_, '_>,
     request: &StreamRead<'_>,
@@ -279,7 +284,7 @@ fn claim(
     editor.set_pending(group, id, pending)
 }
 
-/// Writes an entry. With `CLAIM`, its idle time and the number of its earlier deliveries follow.
+/// Writes an entry. With `CLAIM`, it is followed by its idle time and previous delivery count.
 fn write_delivery(
     editor: &StreamEditor<'_, '_>,
     request: &StreamRead<'_>,
@@ -297,7 +302,7 @@ fn write_delivery(
     Ok(())
 }
 
-/// Moves the group behind these new entries, and makes them pending.
+/// Advances the group past these new entries and marks them as pending.
 fn record_delivery(
     editor: &mut StreamEditor<'_, '_>,
     request: &StreamRead<'_>,
@@ -319,7 +324,7 @@ fn record_delivery(
     editor.set_group(request.group, group)
 }
 
-/// Writes the pending entries of the consumer that follow `after`.
+/// Writes the consumer's pending entries with IDs greater than `after`.
 fn deliver_again(
     editor: &mut StreamEditor<'_, '_>,
     request: &StreamRead<'_>,

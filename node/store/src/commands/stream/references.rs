@@ -1,5 +1,5 @@
-//! A group has a *reference* to an entry if the entry is pending there. The options `KEEPREF`, `DELREF`
-//! and `ACKED` say what a deletion does about references.
+//! A consumer group holds a *reference* to an entry while that entry is pending in the group. The
+//! `KEEPREF`, `DELREF` and `ACKED` options control how a deletion treats references.
 
 use super::editor::StreamEditor;
 use super::id::Id;
@@ -11,15 +11,15 @@ pub(super) enum Policy {
     #[default]
     KeepReferences,
     DeleteReferences,
-    /// An entry stays until all groups have read and acknowledged it.
+    /// An entry is kept until all groups have read and acknowledged it.
     OnlyAcknowledged,
 }
 
-/// The groups that a deletion must look at.
+/// The groups that a deletion must check.
 pub(super) struct Groups(Vec<Group>);
 
 impl Policy {
-    /// Reads the next argument if it names a policy.
+    /// Consumes the next argument if it names a policy.
     pub(super) fn read(args: &mut Args<'_>) -> Option<Policy> {
         if args.flag("keepref") {
             Some(Policy::KeepReferences)
@@ -47,7 +47,7 @@ impl Groups {
         self.0.iter().map(|group| group.last_id).min().unwrap_or(Id::MAX)
     }
 
-    /// Whether some group has not yet read or acknowledged this ID.
+    /// Returns true if any group has not yet read or acknowledged this ID.
     pub(super) fn need(&self, stream: Stream<'_>, id: Id) -> Outcome<bool> {
         for &group in &self.0 {
             if id > group.last_id || stream.pending(group, id)?.is_some() {
@@ -57,7 +57,7 @@ impl Groups {
         Ok(false)
     }
 
-    /// Returns those of the sorted IDs that are pending in no group.
+    /// Filters the sorted IDs down to those that are not pending in any group.
     pub(super) fn without_pending(&self, stream: Stream<'_>, mut ids: Vec<Id>) -> Outcome<Vec<Id>> {
         for &group in &self.0 {
             if ids.is_empty() {
@@ -80,11 +80,12 @@ impl Groups {
     }
 }
 
-/// Returns those of the sorted IDs that are pending. The memory is not counted, so pass only few IDs.
+/// Filters the sorted IDs down to those that are pending. The memory is not charged to the budget,
+/// so pass only a few IDs.
 fn pending_among(stream: Stream<'_>, group: Group, ids: &[Id]) -> Outcome<Vec<Id>> {
     let mut pending = Vec::new();
     stream.execution.spend(2 * TREE_STEPS)?;
-    // Most old blocks have no pending entry at all.
+    // Most old blocks have no pending entries.
     if let [first, .., last] = *ids
         && stream.ranks_of(&group.pending(), first..=last).is_empty()
     {

@@ -1,8 +1,9 @@
-//! Removes the oldest entries of a stream, for `XTRIM` and `XADD`.
+//! Stream trimming, which removes the oldest entries for `XTRIM` and `XADD`.
 //!
-//! With `ACKED`, pending entries stay. Each `XADD` would have to pass all of them again. So the header
-//! remembers how far the entries were checked. If a group acknowledges such an entry later, its ID is
-//! listed as *released*. The next trim checks only the released entries and the unchecked ones.
+//! With `ACKED`, pending entries are kept. So that each `XADD` does not have to rescan all of them,
+//! the header records how far the entries have been checked. If a group later acknowledges such an
+//! entry, its ID is listed as *released*. The next trim checks only the released and the unchecked
+//! entries.
 
 use super::block::{Block, ENTRIES_MAX};
 use super::editor::StreamEditor;
@@ -11,7 +12,7 @@ use super::layout::{BLOCK_STEPS, Header, Section, damaged};
 use super::references::{Groups, Policy};
 use crate::commands::prelude::*;
 
-/// The most entries that one command with `~` removes if it has no `LIMIT`, as in Redis.
+/// Maximum number of entries that a trim with `~` and no `LIMIT` removes, as in Redis.
 const DEFAULT_LIMIT: usize = 10_000;
 
 /// Which entries remain after trimming.
@@ -22,7 +23,7 @@ enum Threshold {
 }
 
 impl Threshold {
-    /// Returns how many entries at the beginning of the first block are beyond the threshold.
+    /// Returns how many entries at the start of the first block are beyond the threshold.
     fn surplus(self, first: Block<'_>, stream_len: usize) -> usize {
         match self {
             Threshold::MaxLen(len) => stream_len.saturating_sub(len).min(first.len()),
@@ -42,7 +43,8 @@ pub(super) struct Trim {
 }
 
 impl Trim {
-    /// Reads the next option. Returns false, and reads nothing, if it is not about trimming.
+    /// Parses the next option. Returns false, without consuming anything, if it is not a trimming
+    /// option.
     pub(super) fn read_option(&mut self, args: &mut Args<'_>) -> Outcome<bool> {
         if self.policy.is_none()
             && let Some(policy) = Policy::read(args)
@@ -91,7 +93,7 @@ impl Trim {
         Err(error(format!("ERR syntax error, {fault}")))
     }
 
-    /// The most entries that the command may remove.
+    /// The maximum number of entries that the command may remove.
     fn count_max(&self) -> usize {
         match self.limit {
             Some(limit @ 1..) => limit,
@@ -182,7 +184,7 @@ impl Trim {
     }
 }
 
-/// Returns at most `count` of the lowest IDs that are released or unchecked. They are checked from now on.
+/// Returns up to `count` of the lowest released or unchecked IDs and marks them as checked.
 fn take_unchecked(
     editor: &mut StreamEditor<'_, '_>,
     header: &mut Header,
@@ -190,7 +192,7 @@ fn take_unchecked(
     count: usize,
 ) -> Outcome<Vec<Id>> {
     let (stream, released) = (editor.view(), Section::Released.name());
-    // After `XSETID`, a released ID can be higher than the checked one.
+    // After `XSETID`, a released ID can be higher than `checked_id`.
     let ranks = stream.ranks_of(&released, Id::ZERO..=highest_id.min(header.checked_id));
     stream.execution.spend(2 * TREE_STEPS + count)?;
     if ranks.is_empty() {

@@ -1,24 +1,26 @@
-//! What a node needs to know about an `XREAD` or `XREADGROUP` that waits.
+//! Queries that the node uses to handle a blocked `XREAD` or `XREADGROUP`.
 
 use super::layout::{Stream, damaged};
 use super::reading::{StreamRead, history_start, read_start};
 use crate::commands::prelude::*;
 use crate::resp::{Command, CommandBuf};
 
-/// More consumers are woken after these have taken their entries.
+/// Maximum number of consumers to wake at once. More are woken after these have taken their
+/// entries.
 const CONSUMERS_MAX: usize = 64;
-/// A consumer that only waits causes at most one write in this time.
+/// A consumer that stays blocked causes at most one write per interval.
 const SEEN_INTERVAL_MS: i64 = 5_000;
 
-/// What one stream has for requests of the same kind.
+/// What one stream has available for requests of the same kind.
 pub(in crate::commands) enum Supply {
-    /// At most this many requests would get something. It may be 0.
+    /// At most this many requests can be served. May be 0.
     Now(usize),
-    /// There is nothing before this log time. Then a pending entry is idle enough for `CLAIM`.
+    /// Nothing is available until this log time, when a pending entry becomes idle enough for
+    /// `CLAIM`.
     At(u64),
 }
 
-/// Looks at one stream at the log time `now_ms`.
+/// Checks what one stream has available at the log time `now_ms`.
 pub(in crate::commands) fn supply(
     view: View<'_>,
     request: &StreamRead<'_>,
@@ -49,7 +51,8 @@ pub(in crate::commands) fn supply(
     Ok(Supply::Now(count.min(CONSUMERS_MAX)))
 }
 
-/// Whether one of the streams does not know the consumer, or has not seen it for some time.
+/// Returns true if the consumer does not exist in one of the streams, or has not been seen there
+/// recently.
 pub(in crate::commands) fn has_unseen_consumer(
     view: View<'_>,
     request: &StreamRead<'_>,
@@ -66,7 +69,7 @@ pub(in crate::commands) fn has_unseen_consumer(
     Ok(false)
 }
 
-/// Returns a valid `XREADGROUP` without its option `BLOCK`.
+/// Removes the `BLOCK` option from a valid `XREADGROUP`.
 pub(in crate::commands) fn without_block(command: Command<'_>) -> CommandBuf {
     let (mut args, mut words) = (command.words(), Vec::new());
     while let Some(option) = args.clone().keyword() {
@@ -80,7 +83,8 @@ pub(in crate::commands) fn without_block(command: Command<'_>) -> CommandBuf {
     CommandBuf::of(words)
 }
 
-/// Returns the `XREAD` with the last ID of each stream in the place of `$`. `None` if it would fail.
+/// Returns the `XREAD` with each `$` replaced by the last ID of its stream, or `None` if the
+/// command would fail.
 pub(in crate::commands) fn pinned(
     view: View<'_>,
     command: Command<'_>,

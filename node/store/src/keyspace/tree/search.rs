@@ -1,19 +1,21 @@
-//! The search for a key in one node of a tree.
+//! Interpolation search for a key within one tree node.
 
 use std::cmp::Ordering;
 
 use super::{Key, Tree, Value};
 use crate::keyspace::pointer::prefetch;
 
-/// A search looks at this many items beside its guess, before it begins a binary search.
+/// How many items next to the guess are scanned linearly before falling back to binary search.
 const NEAR: usize = if cfg!(test) { 2 } else { 16 };
 
-/// A key, and a guess where it is in the current node. Hashes are spread evenly, so the guess is
-/// good. A search then reads little of a node, and mostly does not have to wait for the memory.
+/// A key, and a guess at where it is in the current node. Hashes are uniformly distributed, so the
+/// guess is usually close. A search then reads only a small part of the node, and usually avoids
+/// cache misses.
 #[derive(Clone, Copy)]
 pub(super) struct Wanted<K> {
     pub(super) key: K,
-    /// The part of the node's range that is below the key. `None` if the parent does not know this range.
+    /// The fraction of the node's key range that lies below the key. `None` if the parent does not
+    /// know that range.
     guess: Option<f32>,
 }
 
@@ -36,13 +38,13 @@ impl<K: Key> Wanted<K> {
         items.len().min((part * items.len() as f32) as usize)
     }
 
-    /// Begins to load the items around the guess.
+    /// Prefetches the items around the guess.
     pub(super) fn prefetch<T>(self, items: &[(K, T)]) {
         let first = self.guessed_index(items).saturating_sub(NEAR / 2);
         prefetch(items[first..].as_ptr(), (NEAR + 1) * size_of::<(K, T)>());
     }
 
-    /// Returns the number of items at the beginning for which `is_before` is true.
+    /// Returns the number of leading items for which `is_before` is true.
     pub(super) fn count<T>(self, items: &[(K, T)], is_before: impl Fn(K) -> bool) -> usize {
         let is_before = |(key, _): &(K, T)| is_before(*key);
         let (lower, upper) = items.split_at(self.guessed_index(items));
@@ -56,7 +58,7 @@ impl<K: Key> Wanted<K> {
         }
     }
 
-    /// Returns the index of the child to which the wanted entry belongs, and makes the guess for this
+    /// Returns the index of the child where the entry belongs, and updates the guess for that
     /// child.
     pub(super) fn child<V: Value>(
         &mut self,
@@ -65,7 +67,7 @@ impl<K: Key> Wanted<K> {
     ) -> usize {
         let mut at = self.count(&children[1..], |first| first <= self.key);
         if children[at].0 == self.key {
-            // Several children may have entries with this key. Their first entries decide.
+            // Several children may contain this key, so compare their first entries.
             let is_reached = |(key, value): &(K, V)| *key == self.key && compare(value).is_le();
             at = children[1..=at].partition_point(|(begin, child)| {
                 *begin < self.key || child.first().is_some_and(is_reached)
@@ -76,7 +78,8 @@ impl<K: Key> Wanted<K> {
         at
     }
 
-    /// Returns the index of the wanted entry, or as an error the index at which it belongs.
+    /// Returns `Ok` with the index of the matching entry, or `Err` with the index where it would be
+    /// inserted.
     pub(super) fn entry<V>(
         self,
         entries: &[(K, V)],
@@ -84,7 +87,7 @@ impl<K: Key> Wanted<K> {
     ) -> Result<usize, usize> {
         let at = self.count(entries, |key| key < self.key);
         let has_key = |(key, _): &(K, V)| *key == self.key;
-        // Most keys are unique. Then no search is needed, which would wait for the memory.
+        // Most keys are unique. Skip the search in that case, because it would cause cache misses.
         let count = match entries.get(at + 1).is_some_and(has_key) {
             true => entries[at..].partition_point(has_key),
             false => entries.get(at).is_some_and(has_key).into(),

@@ -5,7 +5,7 @@ use rand::{Rng, SeedableRng};
 
 use super::*;
 
-/// A value is a name, which orders the entries with the same key, and a content.
+/// Each value is a name, which orders entries with the same key, and a payload.
 type Tested = Tree<u32, (u32, u32)>;
 type Model = BTreeMap<(u32, u32), u32>;
 
@@ -51,7 +51,8 @@ fn nodes(tree: &Tested) -> Vec<*const Node<u32, (u32, u32)>> {
     all
 }
 
-/// The tree grows and shrinks in turn. Each copy must keep the entries that it had.
+/// The tree alternately grows and shrinks. Each clone must keep the entries that it had when it was
+/// made.
 #[test]
 fn tree_and_its_copies_behave_like_a_sorted_map() {
     for seed in 0..60 {

@@ -1,29 +1,31 @@
-//! Shortens the undo of a long transaction or script. Each push to a list keeps a whole old list
-//! chunk, so 100 000 pushes would keep many times the size of the list. But between two commands,
-//! the undo needs only the oldest value of each record and of each element.
+//! Compacts the undo log of a long transaction or script. Each push to a list retains an entire old
+//! list chunk, so 100,000 pushes would retain many times the size of the list. Between commands,
+//! however, the undo log needs only the oldest value of each record and each element.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Change, Keyspace, Place};
 
-/// The undo is compacted whenever it has grown by this much, and by [`BYTES_PER_CHANGE`] for each change
-/// that the last compaction has kept. So the time of all compactions is proportional to the written bytes.
+/// The undo log is compacted whenever it has grown by this much, plus [`BYTES_PER_CHANGE`] for each
+/// change that survived the previous compaction. This keeps the total compaction time proportional
+/// to the bytes written.
 const EVERY_BYTES: usize = 256 << 10;
 const BYTES_PER_CHANGE: usize = 256;
-/// A change of more elements stays as it is. It rarely repeats earlier changes, and a search would be slow.
+/// Changes to more elements than this are not compacted. They rarely overlap earlier changes, and
+/// searching them would be slow.
 const ELEMENTS_MAX: usize = 8;
 
-/// The progress of one transaction or script.
+/// The compaction state of one transaction or script.
 pub(crate) struct Compaction {
     /// The index of its first change.
     start: usize,
-    /// The memory of the undo at which the next compaction is due.
+    /// The undo log size that triggers the next compaction.
     due_bytes: usize,
 }
 
-/// What the undo of earlier changes restores of one key.
+/// How much of one key is already restored by undoing earlier changes.
 struct Restored {
-    /// The index of the first of these changes. It stands for the key in the set of restored elements.
+    /// The index of the first such change. It identifies the key in the set of restored elements.
     first: usize,
     is_whole: bool,
 }
@@ -33,15 +35,16 @@ impl Keyspace {
         Compaction { start: self.recorded_count(), due_bytes: self.undo.old_bytes + EVERY_BYTES }
     }
 
-    /// Call this between two commands. Afterwards, the changes since [`Keyspace::begin_compaction`] can
-    /// only be undone together.
+    /// Compacts the undo log if it has grown enough. Call this only between commands. Afterward,
+    /// the changes since [`Keyspace::begin_compaction`] can only be undone as a unit.
     pub(crate) fn compact(&mut self, progress: &mut Compaction) {
         let undo = &mut self.undo;
         if undo.old_bytes < progress.due_bytes {
             return;
         }
         let mut answers = find_needed(&undo.changes[progress.start..]).into_iter();
-        let mut next_is_needed = || answers.next().expect("each change and element has an answer");
+        let mut next_is_needed =
+            || answers.next().expect("there is a flag for each change and element");
         let needless = undo.changes.extract_if(progress.start.., |(_, _, change)| {
             let is_needed = match change {
                 Change::Elements { formers, .. } if formers.len() <= ELEMENTS_MAX => {
@@ -65,7 +68,8 @@ impl Keyspace {
     }
 }
 
-/// Returns for each change whether the undo needs it. A change of few elements gets an answer for each.
+/// Returns a flag for each change, which is true if the undo log still needs it. A change to only a
+/// few elements gets one flag per element.
 fn find_needed(changes: &[(u8, Place, Change)]) -> Vec<bool> {
     let mut keys: BTreeMap<(u8, &[u8]), Restored> = BTreeMap::new();
     let mut elements = BTreeSet::new();
@@ -91,7 +95,7 @@ fn find_needed(changes: &[(u8, Place, Change)]) -> Vec<bool> {
             Change::Elements { .. } | Change::Expires { .. } | Change::Written { .. } => {
                 answers.push(!keys.get(&name).is_some_and(|restored| restored.is_whole));
             }
-            // Behind these changes, a name stands for another record.
+            // After these changes, a key name refers to a different record.
             Change::Renamed { from, .. } => {
                 keys.remove(&name);
                 keys.remove(&(from.db, &from.key[..]));

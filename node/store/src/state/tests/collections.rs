@@ -1,4 +1,4 @@
-//! Tests collections, by the commands on hashes. `tests/redis_equivalence` checks their replies.
+//! Tests collections through the hash commands. `tests/redis_equivalence` checks their replies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,7 @@ fn with_fields(count: usize) -> Store {
     store
 }
 
-/// The hash is spread over several chunks of the snapshot.
+/// The hash spans several snapshot chunks.
 #[test]
 fn large_hash_is_the_same_after_a_snapshot() {
     let mut store = with_fields(50_000);
@@ -59,7 +59,7 @@ fn scan_returns_each_field_that_stays_once() {
     let (mut cursor, mut seen) = ("0".to_owned(), Vec::new());
     for step in 0..2_000 {
         let Reply::Array(parts) = ask(&store, 0, &format!("HSCAN h {cursor} MATCH f*")) else {
-            panic!("an error")
+            panic!("HSCAN did not return an array")
         };
         let [Reply::Bulk(next), Reply::Array(found)] = &parts[..] else { panic!("{parts:?}") };
         assert!(found.len() <= 2 * 10);
@@ -101,8 +101,8 @@ fn replies_are_limited() {
     }
 }
 
-/// Even while a copy of the store lives, a write must not visit all fields. If it did, the loop would
-/// visit billions of them.
+/// Even while a copy of the store exists, a write must not visit every field. If it did, this loop
+/// would visit billions of them.
 #[test]
 fn writes_to_a_large_hash_are_fast() {
     let mut store = with_fields(200_000);

@@ -1,4 +1,4 @@
-//! Tests how fast expired keys leave the memory.
+//! Tests how quickly expired keys are removed from memory.
 
 use super::*;
 
@@ -14,7 +14,7 @@ fn with_expired_keys() -> Store {
     store
 }
 
-/// A removal takes about as long as a write.
+/// Removing a key takes about as long as a write.
 #[test]
 fn pipeline_removes_fewer_expired_keys_than_it_has_writes() {
     let mut store = with_expired_keys();

@@ -1,4 +1,4 @@
-//! Tests the expiry of hash fields while time passes. `tests/redis/hash.rs` checks the other replies.
+//! Tests hash field expiration over time. `tests/redis/hash.rs` checks the other replies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -122,14 +122,15 @@ fn check_reads(store: &Store, model: &Model, name: &str) {
     }
 }
 
-/// The test sets log time directly. So expired fields stay in memory, as they do behind many expired keys.
+/// Sets log time directly, so expired fields stay in memory, as they do when there is a backlog of
+/// expired keys.
 #[test]
 fn hash_follows_a_model_while_both_clocks_move() {
     let mut hidden_count = 0;
     for seed in 0..6 {
         let random = &mut SmallRng::seed_from_u64(seed);
         let (mut store, mut model) = (store_after(&[]), Model::new());
-        // Few long names are too much for a packed hash.
+        // A few long names are enough to outgrow the packed encoding.
         let (name_count, width) = [(3, 1), (40, 1), (40, 400)][seed as usize % 3];
         for _ in 0..600 {
             let name = format!("{:0width$}", random.random_range(0..name_count));
@@ -265,7 +266,10 @@ fn many_fields_with_one_deadline_leave_slowly_and_keep_commands_cheap() {
     }
     let before = store.stats().expiring_fields;
     run(&mut store, "HSETEX h PX 1 FIELDS 3 a 1 b 2 c 3");
-    assert!(store.stats().expiring_fields <= before, "a write removes as many as it adds");
+    assert!(
+        store.stats().expiring_fields <= before,
+        "a write must remove as many expiring fields as it adds"
+    );
 
     for entry in 1..=COUNT as u64 / 2_000 {
         assert!(store.take_expired_field_count() < 2_100);

@@ -1,4 +1,4 @@
-//! Tests the limits that the store checks when it applies a command.
+//! Tests the limits that the store enforces when it applies a command.
 
 use super::*;
 use crate::tests::thread_time;
@@ -21,7 +21,8 @@ fn leave_room(store: &mut Store, bytes: usize) {
     store.set_limits(Limits { data_bytes_max, ..Limits::default() });
 }
 
-/// The limit for data shows how much memory the members have. Replies must fit into it too.
+/// The data limit reflects how much memory the members have, and replies must fit in that memory
+/// too.
 #[test]
 fn replies_are_shorter_if_a_member_has_little_memory() {
     let mut store = Store::new();

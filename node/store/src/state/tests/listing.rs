@@ -20,8 +20,8 @@ fn a_scan_meets_every_key_that_stays() {
     let mut store = Store::new();
     for index in 0..2_000 {
         apply(&mut store, 1, &["SET", &format!("k{index}"), "v"]);
-        // All keys with the tag `{t}` are in one hash slot. There are more of them than one call of
-        // `SCAN` returns.
+        // All keys with the hash tag `{t}` are in one hash slot. There are more of them than one
+        // `SCAN` call returns.
         apply(&mut store, 1, &["SET", &format!("{{t}}{index}"), "v"]);
     }
     let mut cursor = "0".to_owned();
@@ -31,7 +31,7 @@ fn a_scan_meets_every_key_that_stays() {
         let (next, keys) = scan_step(&store, &cursor, 50);
         keys.into_iter().for_each(|key| *seen.entry(key).or_default() += 1);
         cursor = next;
-        assert!(cursor.parse::<u64>().unwrap() < 1 << 53, "a double must hold the cursor");
+        assert!(cursor.parse::<u64>().unwrap() < 1 << 53, "the cursor must fit in a double");
         if cursor == "0" {
             break;
         }
@@ -45,8 +45,8 @@ fn a_scan_meets_every_key_that_stays() {
     }
 }
 
-/// One call of `SCAN` copies only a limited number of bytes, even if the keys are long. The calls
-/// together still return each key once.
+/// A single `SCAN` call copies only a limited number of bytes, even if the keys are long. The full
+/// iteration still returns each key once.
 #[test]
 fn scan_of_long_keys_returns_few_at_once() {
     const KEYS: usize = 400;
@@ -103,7 +103,7 @@ fn keys_of_one_hash_slot_are_counted_and_listed() {
     }
 }
 
-/// The shape of the tree depends on keys that were removed. The order of the keys must not.
+/// The shape of the tree depends on which keys were removed, but the key order must not.
 #[test]
 fn order_of_keys_does_not_depend_on_removed_keys() {
     let mut grown = Store::new();

@@ -1,4 +1,4 @@
-//! Tests long lists, and how much of them a change writes. `tests/redis` checks the replies.
+//! Tests long lists, and how much of a list each change rewrites. `tests/redis` checks the replies.
 
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};

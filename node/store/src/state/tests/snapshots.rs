@@ -1,4 +1,4 @@
-//! Tests that a snapshot contains exactly the state from the moment when it began.
+//! Tests that a snapshot contains exactly the state at the time it was started.
 
 use super::*;
 
@@ -52,7 +52,7 @@ fn a_damaged_snapshot_is_refused() {
         let mut damaged = bytes.clone();
         damaged[index] ^= 1;
         assert!(load(&head, &[damaged]).is_err(), "byte {index}");
-        assert!(load(&head, &[bytes[..index].to_vec()]).is_err(), "cut at {index}");
+        assert!(load(&head, &[bytes[..index].to_vec()]).is_err(), "truncated at {index}");
     }
 }
 
@@ -67,7 +67,7 @@ fn state_hash_includes_the_store_version() {
     assert_ne!(store.state_hash(), first);
     check_state_hash(&store);
 
-    // The snapshot of this store has only records that each version can read.
+    // This store's snapshot contains only records that every version can read.
     let mut store = Store::new();
     store.set_version(STORE_VERSION_NEWEST);
     apply(&mut store, 1, &["SET", "a", "1"]);
@@ -89,7 +89,7 @@ fn state_hash_includes_the_store_version() {
     }
 }
 
-/// The node throttles writers by this estimate. It must count each old value once.
+/// The node uses this estimate to throttle writers. It must count each old value once.
 #[test]
 fn memory_that_a_copy_keeps_is_estimated() {
     let (mut store, value) = (Store::new(), "v".repeat(100_000));
@@ -110,7 +110,7 @@ fn memory_that_a_copy_keeps_is_estimated() {
     assert!((100..110).contains(&kept_values(&store)));
 }
 
-/// Chunks must end between two records (PITFALLS 6, 7). Otherwise the snapshot file would look
+/// Chunks must end at record boundaries (PITFALLS 6, 7). Otherwise the snapshot file would look
 /// complete, but could not be loaded.
 #[test]
 fn a_snapshot_is_cut_between_records() {
@@ -125,17 +125,17 @@ fn a_snapshot_is_cut_between_records() {
     let mut verifier = Loader::only_checking(head.clone(), STORE_VERSION_OLDEST);
     for chunk in &chunks {
         assert!(chunk.len() <= (3 << 20) + (512 << 10) + 100, "a chunk of {} bytes", chunk.len());
-        verifier.add(chunk).expect("each chunk holds whole records");
+        verifier.add(chunk).expect("each chunk holds complete records");
     }
-    verifier.finish().expect("all of them are what the head promised");
+    verifier.finish().expect("the records match the header");
     assert!(chunks.len() >= 25, "{} chunks of about a mebibyte", chunks.len());
-    let loaded = load(&head, &chunks).expect("it loads");
+    let loaded = load(&head, &chunks).expect("the snapshot loads");
     assert_eq!(loaded.len(), keys.len() + 1);
-    assert!(verify_tampered(&head, &chunks), "a verifier that accepts anything proves nothing");
+    assert!(verify_tampered(&head, &chunks), "the verifier accepted a corrupt snapshot");
 }
 
-/// Checks two damaged copies of the snapshot: one with a changed byte, and one without the first
-/// chunk. Returns whether both are refused.
+/// Verifies two corrupt copies of the snapshot: one with a flipped bit, and one without the first
+/// chunk. Returns whether both are rejected.
 fn verify_tampered(head: &SnapshotHead, chunks: &[Vec<u8>]) -> bool {
     let refused = |chunks: &[Vec<u8>]| {
         let mut verifier = Loader::only_checking(head.clone(), STORE_VERSION_OLDEST);
@@ -143,7 +143,7 @@ fn verify_tampered(head: &SnapshotHead, chunks: &[Vec<u8>]) -> bool {
     };
     let chunks: Vec<Vec<u8>> = chunks.iter().filter(|chunk| !chunk.is_empty()).cloned().collect();
     let mut flipped = chunks.clone();
-    *flipped[0].last_mut().expect("it is not empty") ^= 1;
+    *flipped[0].last_mut().expect("the chunk is not empty") ^= 1;
     refused(&flipped) && refused(&chunks[1..])
 }
 
@@ -164,7 +164,7 @@ fn snapshot_keeps_no_old_values_of_keys_that_it_has_written() {
         }
         Ok::<_, std::convert::Infallible>(())
     });
-    // Three of four chunks were written before the change.
+    // Three of the four chunks were written before the keys were overwritten.
     assert_eq!(chunk_count, 4);
     let kept_bytes = store.stats().kept_by_copy_bytes(&at_start);
     assert!((400_000..800_000).contains(&kept_bytes), "{kept_bytes}");
@@ -172,7 +172,7 @@ fn snapshot_keeps_no_old_values_of_keys_that_it_has_written() {
 
 #[test]
 fn scripts_have_equal_results_after_a_restart_and_after_they_were_unloaded() {
-    // Stores and returns what a script can learn about its heap and its steps.
+    // Stores and returns everything that a script can observe about its heap and its steps.
     let body = "local seen = tostring({}) .. collectgarbage('count') .. ' ' .. os.clock() \
                 redis.call('RPUSH', 'seen', seen) return seen";
     let library = format!("#!lua name=a\nredis.register_function('f', function() {body} end)");

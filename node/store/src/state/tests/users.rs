@@ -1,4 +1,5 @@
-//! Users as a part of the state. `tests/redis/acl.rs` compares their rules with those of Redis.
+//! Tests users as part of the replicated state. `tests/redis/acl.rs` compares ACL rule behavior
+//! with Redis.
 
 use super::*;
 use crate::activity::CallLog;
@@ -17,7 +18,7 @@ fn change_at(
     store.apply_users_request(APPLYING, request.command().as_command())
 }
 
-/// Returns the login of a new password.
+/// Applies a change. If it adds a password, the result is that password's user ID.
 fn change(store: &mut Store, name: &str, change: UserChange) -> LoginId {
     change_at(store, store.users().revision(), name, change).expect("a valid change");
     LoginId(store.users().revision())
@@ -44,7 +45,7 @@ fn expect(store: &mut Store, login: LoginId, line: &str, start: &str) {
         &CallLog::default(),
         &mut reply,
     );
-    let reply = String::from_utf8(reply.into_bytes()).expect("the tests use text");
+    let reply = String::from_utf8(reply.into_bytes()).expect("the reply is UTF-8");
     assert!(reply.starts_with(start), "{reply}");
 }
 
@@ -57,7 +58,7 @@ fn users_are_hashed_and_survive_a_flush_and_a_snapshot() {
     expect(&mut store, app, "SET a 1", "+OK");
     expect(&mut store, app, "SET b 1", "-NOPERM");
     let mut loader = Loader::only_checking(store.snapshot_head(), store.version());
-    store.snapshot_chunks(|chunk| loader.add(chunk)).expect("whole pieces");
+    store.snapshot_chunks(|chunk| loader.add(chunk)).expect("each chunk holds complete pieces");
     assert!(loader.finish().expect("a valid snapshot").users().of(app).is_some());
 }
 
