@@ -1,9 +1,10 @@
-//! Measures the speed of the journal on this machine. For comparison, it also writes the same bytes
-//! to a plain file of zeroes, with a sync after each group. That is the limit set by the disk.
+//! Benchmarks the journal on this machine. As a baseline, it also writes the same bytes to a plain
+//! zero-filled file, with an fsync after each group. That is the best the disk can do.
 //!
-//! `cargo run -p journal --example throughput --release [directory]` takes about ten seconds. It
-//! creates a subdirectory in `directory` (default: the current one) and removes it at the end. The
-//! last column shows groups per second; each group is synced on its own.
+//! `cargo run -p journal --example throughput --release
+//! [directory]` takes about ten seconds. It creates a subdirectory in `directory` (default: the
+//! current one) and removes it at the end. The last column shows groups per second; each group gets
+//! its own fsync.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,13 +15,13 @@ use journal::{Disk, Entry, Group, Journal, Options, RealDisk};
 const RUN: Duration = Duration::from_millis(1500);
 const RECORD_BYTES: usize = 100;
 
-#[expect(clippy::print_stdout, reason = "a program for people to read")]
+#[expect(clippy::print_stdout, reason = "the benchmark prints its results")]
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let parent = std::env::args_os().nth(1).map_or_else(|| PathBuf::from("."), PathBuf::from);
     let directory = parent.join(format!("throughput-{}", std::process::id()));
     println!("{:<34} {:>12} {:>10} {:>10} {:>12}", "", "records/s", "p50 us", "p99 us", "groups/s");
     for records in [1, 16, 256] {
-        let label = |what: &str| format!("{what}, {records} x {RECORD_BYTES} B a sync");
+        let label = |what: &str| format!("{what}, {records} x {RECORD_BYTES} B/fsync");
         show(&label("bare file"), records, bare(&directory.join("bare"), records)?);
         show(&label("journal"), records, journal(&directory.join("journal"), records)?);
     }
@@ -29,7 +30,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-#[expect(clippy::print_stdout, reason = "a program for people to read")]
+#[expect(clippy::print_stdout, reason = "the benchmark prints its results")]
 fn show(what: &str, records: usize, mut took: Vec<Duration>) {
     took.sort_unstable();
     let total: Duration = took.iter().sum();
@@ -43,7 +44,7 @@ fn show(what: &str, records: usize, mut took: Vec<Duration>) {
     );
 }
 
-/// Repeats `work` for the time [`RUN`]. Returns the duration of each call.
+/// Calls `work` repeatedly until [`RUN`] has elapsed. Returns the duration of each call.
 fn repeat(
     mut work: impl FnMut() -> Result<(), Box<dyn std::error::Error>>,
 ) -> Result<Vec<Duration>, Box<dyn std::error::Error>> {
@@ -88,7 +89,7 @@ fn journal(directory: &Path, records: usize) -> Result<Vec<Duration>, Box<dyn st
         let group: Vec<(u64, &[u8])> = vec![(label, &record); records];
         journal.append(Group { records: &group, checkpoint: b"checkpoint" })?;
         journal.sync()?;
-        // Trim the journal from time to time, like a node after a snapshot.
+        // Trim the journal periodically, as a node does after a snapshot.
         if label % 10_000 == 0 {
             journal.trim(label - 5_000)?;
         }

@@ -1,4 +1,5 @@
-//! The active segment, to which new groups (records that are written together) are appended.
+//! The active segment: the file to which the journal appends new groups. A group is a set of
+//! records that are written atomically.
 
 use std::io::ErrorKind;
 
@@ -10,38 +11,38 @@ use crate::frame::{self, GROUP_HEADER_BYTES, Kind, TRIM_BODY_BYTES, group_bytes}
 use crate::pool::{Pool, Purpose};
 use crate::segment::{SEGMENT, SEGMENT_HEADER_BYTES, SPARE, Segment, SegmentHeader, file_name};
 
-/// The active segment and its buffer. These offsets in the file are always in this order:
-/// `synced ≤ segment.end ≤ segment.end + buffer.len() ≤ file_bytes`
+/// The active segment and its write buffer. The file offsets always satisfy `synced ≤ segment.end ≤
+/// segment.end + buffer.len() ≤ file_bytes`.
 pub(crate) struct Active {
-    /// Describes this segment without the groups that are only in the buffer.
+    /// The segment as written to the file, excluding groups that are still in the buffer.
     pub(crate) segment: Segment,
     name: String,
     file: Box<dyn DiskFile>,
-    /// What the directory must show under `name`.
+    /// The expected inode and size of `name`, used to detect that the file was removed, truncated
+    /// or replaced.
     stat: Option<FileStat>,
-    /// True if a write has replaced a bad sector. Earlier groups in this sector are lost.
+    /// True if a write replaced a bad sector. Earlier groups in that sector are lost.
     pub(crate) had_bad_sector: bool,
-    /// Encoded groups that are not yet written to the file.
+    /// Encoded groups that have not been written to the file yet.
     buffer: Vec<u8>,
     synced: u64,
-    /// True if a group was added after the last seal. A seal is a note that all earlier groups are
-    /// synced.
+    /// True if a group was added since the last seal. A seal is a control record stating that all
+    /// earlier groups are durable.
     pub(crate) needs_seal: bool,
-    /// The synced offset in the last seal, until [`Active::echo_seal`] has repeated it.
+    /// The `synced` offset of the last seal, until [`Active::echo_seal`] has written a copy of it.
     unechoed: Option<u64>,
 }
 
-/// Number of bytes at the end of a segment that records must not use. This space is kept for four
-/// short notes of the journal: a trim (the removal of old segments), a seal before and after it,
-/// and the existence of a next segment. So the journal can trim on a full disk, to free space.
+/// Space at the end of a segment that is reserved for four small control records: a trim (removal
+/// of old segments), a seal before and after it, and the record that announces the next segment.
+/// This lets the journal trim, and thus free space, even when the disk is full.
 const TAIL_ROOM_BYTES: u64 = 3 * GROUP_HEADER_BYTES + GROUP_HEADER_BYTES + TRIM_BODY_BYTES;
 
 impl Active {
-    /// Creates the segment after `previous`, with space for `room` bytes of records. It uses a
-    /// spare file: an unused file that already has its full size. `first` is the number of the
-    /// oldest segment that is still needed.
+    /// Creates the segment that follows `previous` from a preallocated spare file, with space for
+    /// `room` bytes of records. `first` is the number of the oldest segment that is still needed.
     ///
-    /// The file gets its segment name only after header and checkpoint are synced.
+    /// The file is renamed to its segment name only after its header and checkpoint are fsynced.
     pub(crate) fn begin(
         pool: &mut Pool,
         purpose: Purpose,
@@ -76,14 +77,14 @@ impl Active {
             }
             return Err(error);
         }
-        file.sync_data().map_err(disk.error("sync", &spare))?;
+        file.sync_data().map_err(disk.error("fsync", &spare))?;
         disk.rename(&spare, &name).map_err(disk.spare_error("rename the spare file", &spare))?;
-        rule!(SegmentNameIsSynced, disk.sync_dir().map_err(disk.error("sync the directory", ""))?);
+        rule!(SegmentNameIsSynced, disk.sync_dir().map_err(disk.error("fsync the directory", ""))?);
         Active::resume(&*disk, Segment { header, end, max_label: 0 }, file, false)
     }
 
-    /// Returns the active segment for a file to which groups can be appended. The present content
-    /// of the file must be synced.
+    /// Makes an existing segment file the active segment. The file's current contents must already
+    /// be durable.
     pub(crate) fn resume(
         disk: &dyn Disk,
         segment: Segment,
@@ -92,7 +93,7 @@ impl Active {
     ) -> Result<Active> {
         let name = file_name(SEGMENT, segment.header.number);
         let (buffer, synced) = (Vec::new(), segment.end);
-        // If the file was just deleted, the next append notices this, and begins a new segment.
+        // If the file was just deleted, the next append detects that and starts a new segment.
         let stat = match disk.stat(&name) {
             Err(error) if error.kind() == ErrorKind::NotFound => None,
             stat => Some(stat.map_err(disk.error("find", &name))?),
@@ -110,7 +111,8 @@ impl Active {
         })
     }
 
-    /// Returns false if the file was removed, cut or replaced. Writes to it still succeed then.
+    /// Returns false if the file was removed, truncated or replaced. Writes to the open handle
+    /// would still succeed, so they cannot detect this.
     pub(crate) fn is_in_place(&self, disk: &dyn Disk) -> bool {
         disk.stat(&self.name).is_ok_and(|stat| Some(stat) == self.stat)
     }
@@ -131,9 +133,9 @@ impl Active {
         bytes + TAIL_ROOM_BYTES <= self.free_bytes()
     }
 
-    /// Returns whether a note of this size fits into the segment. A note is a group that the
-    /// journal writes for itself, for example about a trim. Space for the last note, that a next
-    /// segment exists, must remain.
+    /// Returns whether a control record of this size fits in the segment, leaving room for the
+    /// final one that announces the next segment. A control record is a group that the journal
+    /// writes for its own bookkeeping, such as a trim.
     pub(crate) fn has_room_for_note(&self, bytes: u64) -> bool {
         bytes + GROUP_HEADER_BYTES <= self.free_bytes()
     }
@@ -155,8 +157,8 @@ impl Active {
         self.unechoed = (kind == Kind::Seal).then_some(self.synced);
     }
 
-    /// Writes a copy of the last seal into the next sector, where later groups overwrite it. Returns false
-    /// if there was nothing to do.
+    /// Writes a copy of the last seal to the next sector, where later groups will overwrite it.
+    /// Returns false if there was nothing to do.
     pub(crate) fn echo_seal(&mut self, disk: &dyn Disk) -> Result<bool> {
         let offset = (self.end() + 1).next_multiple_of(SECTOR_BYTES);
         let fits = offset + GROUP_HEADER_BYTES <= self.segment.header.file_bytes;
@@ -170,12 +172,12 @@ impl Active {
             |_| (),
         );
         self.had_bad_sector |= write(disk, (&self.name, &*self.file), offset, &bytes)?;
-        self.file.sync_data().map_err(disk.error("sync", &self.name))?;
+        self.file.sync_data().map_err(disk.error("fsync", &self.name))?;
         Ok(true)
     }
 
-    /// Writes the buffer to the file. If this fails, the buffer keeps its content, and the next
-    /// call writes it again. Returns the number of written bytes.
+    /// Writes the buffer to the file and returns the number of bytes written. On failure the buffer
+    /// is kept, and the next call retries the write.
     pub(crate) fn flush(&mut self, disk: &dyn Disk) -> Result<u64> {
         let bytes = self.buffered_bytes();
         if bytes > 0 {
@@ -189,17 +191,17 @@ impl Active {
 
     pub(crate) fn sync(&mut self, disk: &dyn Disk) -> Result<()> {
         if self.synced < self.segment.end {
-            self.file.sync_data().map_err(disk.error("sync", &self.name))?;
+            self.file.sync_data().map_err(disk.error("fsync", &self.name))?;
             self.synced = self.segment.end;
         }
         Ok(())
     }
 }
 
-/// Writes `bytes`, also into a bad sector. Returns true if it has met one.
+/// Writes `bytes`, overwriting bad sectors if necessary. Returns true if it encountered one.
 ///
-/// The kernel must read a sector to change a part of it. If this fails, the function writes whole
-/// sectors, which lets the disk replace the bad one.
+/// To modify part of a sector, the kernel has to read it first. If that read fails, this function
+/// writes whole sectors instead, which lets the disk remap the bad one.
 fn write(
     disk: &dyn Disk,
     (name, file): (&str, &dyn DiskFile),

@@ -1,13 +1,14 @@
-//! Access to the disk. Only this file asks the operating system to sync the journal. The crate
-//! `faulty_disk` simulates a disk that crashes, for tests.
+//! The disk abstraction, and its implementation on a real directory. All of the journal's fsync
+//! calls go through this module. For tests, the `faulty_disk` crate provides a simulated disk that
+//! can crash.
 //!
 //! The journal relies only on these guarantees:
-//! * File contents are safe after `sync_data`, file names after `sync_dir`. Before that, a crash
-//!   may lose any part of them.
-//! * A crash cannot damage synced bytes that are being overwritten with identical bytes.
+//! * File contents are durable after `sync_data`, and file names after `sync_dir`. Until then, a
+//!   crash may lose any part of them.
+//! * A crash cannot corrupt durable bytes that are being overwritten with identical bytes.
 //!
-//! After a failed sync, the content of the disk is unknown, even if a second sync succeeds: the
-//! kernel may have dropped the unwritten data.
+//! After a failed fsync, the contents of the disk are unknown even if a second fsync succeeds,
+//! because the kernel may have dropped the dirty pages.
 
 use std::collections::hash_map::RandomState;
 use std::fs::{self, File, OpenOptions};
@@ -26,10 +27,10 @@ use rustix::io::Errno;
 use crate::error::{Error, Result};
 use crate::owner::Owner;
 
-/// A disk loses or damages whole sectors of up to this size.
+/// The largest sector size supported. A disk loses or corrupts data in units of whole sectors.
 pub(crate) const SECTOR_BYTES: u64 = 4096;
 
-/// A directory of files, without subdirectories.
+/// A flat directory of files.
 pub trait Disk: Send + Sync {
     /// Returns the names of all files, in no particular order.
     fn list(&self) -> io::Result<Vec<String>>;
@@ -38,16 +39,16 @@ pub trait Disk: Send + Sync {
     fn open(&self, name: &str) -> io::Result<Box<dyn DiskFile>>;
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     fn remove(&self, name: &str) -> io::Result<()>;
-    /// Makes every creation, renaming and removal of a file durable.
+    /// Makes all earlier file creations, renames and removals durable.
     fn sync_dir(&self) -> io::Result<()>;
-    /// Returns the space for new files. It is 0 if the disk has no inode for a new file.
+    /// Returns the space available for new files, or 0 if the file system is out of inodes.
     fn free_bytes(&self) -> io::Result<u64>;
-    /// Returns a new random number that clients cannot guess. The checksums of the journal depend
-    /// on it, so that no client can send a value that looks like valid journal data.
+    /// Returns a fresh random number that clients cannot guess. The journal salts its checksums
+    /// with it, so a client cannot craft a value that looks like valid journal data.
     fn random_u64(&self) -> u64;
-    /// Returns the path of the file for error messages.
+    /// Returns the file's path, for use in error messages.
     fn path(&self, name: &str) -> PathBuf;
-    /// Returns the owner that all files must have. `None` accepts the files of any owner.
+    /// Returns the owner that all files must have. With `None`, files of any owner are accepted.
     fn owner(&self) -> Option<Owner>;
 
     fn stat(&self, name: &str) -> io::Result<FileStat> {
@@ -69,42 +70,45 @@ pub struct FileStat {
 #[expect(clippy::len_without_is_empty, reason = "no caller needs it")]
 pub trait DiskFile: Send {
     fn len(&self) -> io::Result<u64>;
-    /// Fills `bytes`, beginning at `offset`. Fails with `UnexpectedEof` if the file ends too early.
+    /// Fills `bytes` with the data at `offset`. Fails with `UnexpectedEof` if the file is too
+    /// short.
     fn read_at(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()>;
-    /// Asks the operating system to load the next `bytes` bytes from `offset` on into memory, so
-    /// that a later `read_at` need not wait for the disk.
+    /// Asks the operating system to prefetch `bytes` bytes starting at `offset`, so that a later
+    /// `read_at` does not have to wait for the disk.
     fn read_ahead(&self, _offset: u64, _bytes: u64) {}
-    /// Asks the operating system to read each sector alone from now on. If it reads larger pieces, one
-    /// bad sector can hide its neighbours.
+    /// Disables the operating system's read-ahead for this file. With larger reads, one bad sector
+    /// can make its neighbors unreadable too.
     fn stop_read_ahead(&self) {}
-    /// Writes all of `bytes`. If this fails, any part of them may be in the file.
+    /// Writes all of `bytes`. On failure, any part of them may have been written.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
-    /// Shortens the file to this many bytes.
+    /// Truncates the file to this length.
     fn truncate(&self, bytes: u64) -> io::Result<()>;
-    /// Makes the file's content and length durable.
+    /// Makes the file's contents and length durable.
     fn sync_data(&self) -> io::Result<()>;
-    /// Returns true if another process has locked the file for reading. The caller must not change
-    /// the file then.
+    /// Returns true if another process holds a read lock on the file, in which case the caller must
+    /// not modify it.
     fn is_read_elsewhere(&self) -> io::Result<bool> {
         Ok(false)
     }
 
-    /// Gives an empty file this length and the disk space for it. Its bytes read as zeroes.
+    /// Extends an empty file to this length and allocates disk space for it. The new bytes read as
+    /// zeroes.
     fn allocate(&self, bytes: u64) -> io::Result<()> {
         self.write_zeroes(0, bytes)
     }
 
-    /// Returns about how many bytes of the file have no disk space, as in a sparse copy.
+    /// Returns the approximate size of the file's holes (ranges without allocated disk space), such
+    /// as a sparse copy leaves behind.
     fn hole_bytes(&self) -> io::Result<u64> {
         Ok(0)
     }
 
-    /// Allocates disk space for the holes of the file. Its content does not change.
+    /// Allocates disk space for the file's holes without changing its contents.
     fn fill_holes(&self) -> io::Result<()> {
         Ok(())
     }
 
-    /// Writes zeroes to the bytes `from..to`.
+    /// Zeroes the byte range `from..to`.
     fn write_zeroes(&self, from: u64, to: u64) -> io::Result<()> {
         const ZEROES: &[u8] = &[0; 64 * 1024];
         let mut offset = from;
@@ -118,14 +122,14 @@ pub trait DiskFile: Send {
 }
 
 impl dyn Disk + '_ {
-    /// Returns a function that adds the failed operation and the path of the file `name` to an
-    /// error. An empty name means the directory.
+    /// Returns a closure that wraps an I/O error with the failed operation and the path of the file
+    /// `name`. An empty name refers to the directory.
     pub(crate) fn error(&self, doing: &str, name: &str) -> impl FnOnce(io::Error) -> Error {
         move |source| Error::io(doing, &self.path(name))(source)
     }
 
-    /// Like `error`, for an operation on a file without records. If the file or the directory was
-    /// deleted, nothing is lost, but the journal cannot grow. So this gives [`Error::Full`].
+    /// Like `error`, but for a file that holds no records. If the file or the directory was
+    /// deleted, no data is lost but the journal cannot grow, so that case maps to [`Error::Full`].
     pub(crate) fn spare_error(&self, doing: &str, name: &str) -> impl FnOnce(io::Error) -> Error {
         move |source| match source.kind() {
             io::ErrorKind::NotFound => self.full(doing, name, 0),
@@ -133,9 +137,9 @@ impl dyn Disk + '_ {
         }
     }
 
-    /// Writes to the file `name`, which is open as `file`. Returns [`Error::Full`] if the disk has
-    /// no space: a copy-on-write file system needs space even to replace bytes. The caller can then
-    /// write the same bytes again later.
+    /// Writes to the open file `file`, whose name is `name`. Returns [`Error::Full`] if the disk is
+    /// out of space, which can happen even for an overwrite on a copy-on-write file system. The
+    /// caller can retry the same write later.
     pub(crate) fn write(&self, file: (&str, &dyn DiskFile), at: u64, bytes: &[u8]) -> Result<()> {
         let (name, file) = file;
         file.write_at(at, bytes).map_err(|source| {
@@ -159,38 +163,40 @@ pub fn is_full(error: &io::Error) -> bool {
 
 const LOCK_NAME: &str = "lock";
 
-/// A directory of this machine. Only one process at a time can own it.
+/// A directory on the local file system. Only one process at a time can own it.
 ///
-/// All file operations are relative to an open directory. So they still reach the same files after
-/// the path was renamed or lazily unmounted, and never touch what has taken its place.
+/// All file operations are relative to an open directory handle. They therefore keep reaching the
+/// same files if the path is renamed or lazily unmounted, and never touch whatever replaced it.
 #[derive(Debug)]
 pub struct RealDisk {
-    /// Only for messages, and for [`Disk::is_in_place`].
+    /// Used only for messages and for [`Disk::is_in_place`].
     directory: PathBuf,
-    /// An open directory, and the path from there to the files.
+    /// An open directory handle, and the relative path from it to the files.
     base: (File, PathBuf),
-    /// The open directory. Syncing it makes creations, renamings and removals of files durable.
+    /// The directory's handle. An fsync on it makes file creations, renames and removals durable.
     directory_file: File,
     /// `None` if this process only reads the files.
     lock: Option<Lock>,
     owner: Option<Owner>,
 }
 
-/// The open and locked lock file. The kernel releases the lock when the process ends, even after a
-/// crash.
+/// The lock file, open and locked. The kernel releases the lock when the process exits, even if it
+/// crashes.
 #[derive(Debug)]
 struct Lock(File);
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        // Closing the file is not enough if a child process has just started and still has a copy
-        // of the handle. If unlocking fails, the lock disappears when the child closes its copy.
+        // Closing the file is not enough, because a child process that was just forked may still
+        // hold a copy of the descriptor. If unlocking fails, the lock is released when the child
+        // closes its copy.
         let _ = flock(&self.0, FlockOperation::Unlock);
     }
 }
 
 impl RealDisk {
-    /// Opens and locks an existing directory. If it is locked, the error names the other process.
+    /// Opens and locks an existing directory. If it is already locked, the error identifies the
+    /// process that holds the lock.
     pub fn open(directory: impl Into<PathBuf>) -> Result<RealDisk> {
         let mut disk = RealDisk::open_to_read(directory)?;
         disk.lock = Some(lock(&disk.directory.join(LOCK_NAME))?);
@@ -215,8 +221,8 @@ impl RealDisk {
         RealDisk::open(directory)
     }
 
-    /// Like [`RealDisk::create`], but holds on to `parent`. So the directory `name` can be deleted
-    /// and created again while this value exists.
+    /// Like [`RealDisk::create`], but keeps a handle to `parent`, so that the directory `name` can
+    /// be deleted and recreated while this value exists.
     pub fn create_in(parent: &Path, name: &str) -> Result<RealDisk> {
         let disk = RealDisk::create(parent.join(name))?;
         let parent = File::open(parent).map_err(Error::io("open the directory", parent))?;
@@ -235,7 +241,7 @@ impl RealDisk {
     }
 }
 
-/// Creates a directory and its missing parents, durably.
+/// Durably creates a directory and any missing parents.
 fn make_directory(directory: &Path) -> io::Result<()> {
     if directory.is_dir() {
         return Ok(());
@@ -250,8 +256,8 @@ fn make_directory(directory: &Path) -> io::Result<()> {
     File::open(parent)?.sync_all()
 }
 
-/// Locks the lock file and writes the id of this process into it. If another process tries to open
-/// the directory, its error names this id.
+/// Locks the lock file and writes this process's PID into it, so that another process that tries to
+/// open the directory can report who holds the lock.
 fn lock(path: &Path) -> Result<Lock> {
     let mut options = OpenOptions::new();
     options.read(true).write(true).create(true).truncate(false).mode(0o600);
@@ -266,7 +272,7 @@ fn lock(path: &Path) -> Result<Lock> {
         }
         Err(errno) => return Err(Error::io("lock", path)(errno.into())),
     }
-    // On a full disk, the process id may not fit into the file. The lock works without the id.
+    // Writing the PID may fail on a full disk. The lock works without it.
     if file.set_len(0).is_ok() {
         let _ = file.write_all(own.to_string().as_bytes());
     }
@@ -277,7 +283,7 @@ impl Disk for RealDisk {
     fn list(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in Dir::new(self.open_with("", OFlags::RDONLY | OFlags::DIRECTORY)?)? {
-            // Skip names that are not UTF-8, because the journal never writes such names.
+            // Skip names that are not UTF-8: the journal never creates such files.
             match entry?.file_name().to_str() {
                 Ok("." | "..") | Err(_) => {}
                 Ok(name) => names.push(name.to_owned()),
@@ -306,7 +312,7 @@ impl Disk for RealDisk {
     }
 
     fn sync_dir(&self) -> io::Result<()> {
-        // The owner may have created a removed directory again.
+        // The owner may have recreated the directory after it was removed.
         let opened = self.directory_file.metadata()?.ino();
         if self.stat("").is_ok_and(|now| now.inode != opened) {
             match self.open_with("", OFlags::RDONLY) {
@@ -319,13 +325,13 @@ impl Disk for RealDisk {
 
     fn free_bytes(&self) -> io::Result<u64> {
         let stats = fstatvfs(&self.directory_file)?;
-        // A file system that creates inodes on demand reports that it has none.
+        // A file system that allocates inodes on demand reports a total of zero inodes.
         let lacks_inodes = stats.f_files > 0 && stats.f_favail == 0;
         Ok(if lacks_inodes { 0 } else { stats.f_bavail.saturating_mul(stats.f_frsize) })
     }
 
     fn random_u64(&self) -> u64 {
-        // `RandomState` has random seeds from the kernel, so even an empty input has a random hash.
+        // `RandomState` is seeded by the kernel, so even the hash of an empty input is random.
         RandomState::new().build_hasher().finish()
     }
 
@@ -338,7 +344,8 @@ impl Disk for RealDisk {
     }
 
     fn stat(&self, name: &str) -> io::Result<FileStat> {
-        // Do not ask for the times of the file. Linux would then update them at the next write.
+        // Do not request the file's timestamps, because that makes Linux update them on the next
+        // write.
         let (base, path) = &self.base;
         match statx(base, path.join(name), AtFlags::empty(), StatxFlags::INO | StatxFlags::SIZE) {
             Ok(found) => Ok(FileStat { inode: found.stx_ino, bytes: found.stx_size }),
@@ -361,7 +368,8 @@ impl Disk for RealDisk {
 struct RealFile(File);
 
 impl RealFile {
-    /// Allocates disk space for the first `bytes`. Returns false if the file system cannot do this.
+    /// Allocates disk space for the first `bytes` bytes. Returns false if the file system does not
+    /// support `fallocate`.
     fn try_allocate(&self, bytes: u64) -> io::Result<bool> {
         loop {
             match fallocate(&self.0, FallocateFlags::empty(), 0, bytes) {
@@ -383,12 +391,12 @@ impl DiskFile for RealFile {
     }
 
     fn read_ahead(&self, offset: u64, bytes: u64) {
-        // Without this help, reading is only slower. So ignore an error.
+        // Ignore errors: this is only a hint, and reads are merely slower without it.
         let _ = fadvise(&self.0, offset, NonZeroU64::new(bytes), Advice::WillNeed);
     }
 
     fn stop_read_ahead(&self) {
-        // The cache may already hold a large piece that has failed as a whole.
+        // The page cache may already hold a large chunk whose read failed as a whole.
         let _ = fadvise(&self.0, 0, None, Advice::DontNeed);
         let _ = fadvise(&self.0, 0, None, Advice::Random);
     }
@@ -414,7 +422,7 @@ impl DiskFile for RealFile {
         const ZEROES: [u8; SECTOR_BYTES as usize] = [0; SECTOR_BYTES as usize];
         let bytes = self.len()?;
         if !self.try_allocate(bytes)? {
-            // A hole reads as zeroes, and it is safe to overwrite bytes with identical bytes.
+            // A hole reads as zeroes, and overwriting bytes with identical bytes is safe.
             let mut sector = ZEROES;
             for offset in (0..bytes).step_by(sector.len()) {
                 if self.read_at(offset, &mut sector).is_ok() && sector == ZEROES {
@@ -442,15 +450,15 @@ impl DiskFile for RealFile {
 mod tests {
     use super::*;
 
-    // PITFALLS 9: two processes try to open the same directory. The second process is refused, and
-    // its error names both processes.
+    // PITFALLS 9: if two processes open the same directory, the second one is rejected with an
+    // error that names both.
     #[test]
     fn a_second_owner_is_refused_and_both_are_named() {
         let directory = tempfile::tempdir().unwrap();
         let first = RealDisk::open(directory.path()).unwrap();
         let message = RealDisk::open(directory.path()).unwrap_err().to_string();
         let pid = std::process::id();
-        assert!(message.contains(&format!("process {pid} already uses it")), "{message}");
+        assert!(message.contains(&format!("in use by process {pid}")), "{message}");
         assert!(message.contains(&format!("this is process {pid}")), "{message}");
         drop(first);
         RealDisk::open(directory.path()).unwrap();

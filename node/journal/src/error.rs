@@ -7,19 +7,19 @@ pub(crate) type Result<T> = std::result::Result<T, Error>;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Synced data is damaged. The files of the journal are unchanged. `offset` is 0 if the header
-    /// or the length of the file is wrong.
+    /// Durable data is corrupt. The journal's files were not modified. `offset` is 0 if the file's
+    /// header or length is wrong.
     #[error("cannot read {file}: {what}")]
     Corrupt { file: PathBuf, offset: u64, what: String },
-    #[error("cannot read {file}: the file is missing, but the journal file {by} needs it")]
+    #[error("cannot read {file}: the file is missing, but the journal file {by} depends on it")]
     Missing { file: PathBuf, by: String },
-    /// The journal was never created, or all segments are gone.
-    #[error("cannot open the journal in {directory}: the folder contains no journal file")]
+    /// The journal was never created, or all of its segments are missing.
+    #[error("cannot open the journal in {directory}: the directory contains no journal files")]
     NotCreated { directory: PathBuf },
     /// `Journal::create` found an existing journal that holds records.
     #[error(
-        "cannot create a journal in {directory}: the folder already contains {file}, which holds \
-         records"
+        "cannot create a journal in {directory}: the directory already contains {file}, which \
+         holds records"
     )]
     AlreadyCreated { directory: PathBuf, file: String },
     #[error(
@@ -27,27 +27,26 @@ pub enum Error {
          {known}; nothing was changed. Start the release that wrote it"
     )]
     Version { file: PathBuf, found: u32, known: u32 },
-    /// The caller rejected a record during replay. The files of the journal are unchanged.
+    /// The caller rejected a record during replay. The journal's files were not modified.
     #[error("cannot read {file}: a record in the group at byte {offset} is not valid")]
     Refused { file: PathBuf, offset: u64, source: Box<dyn std::error::Error + Send + Sync> },
-    /// The disk is full. No record was lost. The caller can repeat the call when there is space
-    /// again.
+    /// The disk is full. No records were lost, and the caller can retry once space is available.
     #[error("cannot {doing}: no space left ({free_bytes} bytes free, {needed_bytes} needed)")]
     Full { doing: String, needed_bytes: u64, free_bytes: u64 },
-    /// The records that must be written together are larger than the limit. Nothing was written.
+    /// The group of records exceeds the size limit. Nothing was written.
     #[error(
         "cannot append {bytes} bytes to the journal at once: at most {limit} bytes are allowed"
     )]
     TooLarge { bytes: u64, limit: u64 },
-    /// An earlier disk operation failed, so the content of the disk is unknown until a restart.
+    /// An earlier disk operation failed, so the contents of the disk are unknown until a restart.
     #[error(
-        "the journal accepts no more records until the program is restarted, because an earlier \
+        "the journal accepts no more records until the process is restarted, because an earlier \
          disk operation failed ({cause})"
     )]
     Poisoned { cause: String },
     #[error(
-        "cannot open the journal: process {owner} already uses it and holds the lock {file}; this \
-         is process {own}"
+        "cannot open the journal: it is in use by process {owner}, which holds the lock {file}; \
+         this is process {own}"
     )]
     Locked { file: PathBuf, owner: String, own: u32 },
     #[error("cannot {doing} {path}")]
@@ -59,12 +58,12 @@ impl Error {
         move |source| Error::Io { doing: doing.to_owned(), path: path.to_owned(), source }
     }
 
-    /// True if synced data is changed, missing, or on a sector that the disk cannot read.
+    /// True if durable data was altered, is missing, or is on an unreadable sector.
     pub fn is_damage(&self) -> bool {
         self.damaged_file().is_some()
     }
 
-    /// Returns the file of an error for which [`Error::is_damage`] is true.
+    /// Returns the affected file if [`Error::is_damage`] is true for this error.
     pub fn damaged_file(&self) -> Option<&Path> {
         match self {
             Error::Corrupt { file, .. } | Error::Missing { file, .. } => Some(file),
@@ -77,14 +76,14 @@ impl Error {
         matches!(self, Error::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
     }
 
-    /// True if the disk is full. The same call may then succeed later, without a restart.
+    /// True if the disk is full. The same call may succeed later, without a restart.
     pub fn is_full(&self) -> bool {
         matches!(self, Error::Full { .. })
     }
 }
 
-/// Treats the error of a full disk as a success. Use this function only for work that is repeated
-/// later, or for a note that replay does not need.
+/// Treats a disk-full error as success. Use this only for work that is retried later, or for a
+/// control record that replay does not depend on.
 pub fn unless_full<T: Default>(result: Result<T>) -> Result<T> {
     match result {
         Err(Error::Full { .. }) => Ok(T::default()),
@@ -92,7 +91,7 @@ pub fn unless_full<T: Default>(result: Result<T>) -> Result<T> {
     }
 }
 
-/// True for the error of a bad sector, and for a wrong checksum of the file system.
+/// True if the error indicates a bad sector or a file system checksum mismatch.
 pub fn is_unreadable(error: &io::Error) -> bool {
     matches!(Errno::from_io_error(error), Some(Errno::IO | Errno::BADMSG | Errno::UCLEAN))
 }

@@ -1,4 +1,5 @@
-//! The bytes of one group: a header, then the records.
+//! The on-disk format of a group (records that are written atomically): a header followed by the
+//! records.
 //!
 //! ```text
 //!  0  magic        u32     12  record_count  u32     24  offset  u64    40  body_crc    u32
@@ -6,17 +7,16 @@
 //!  8  body_bytes   u32         (all little-endian)                      48  body …, padded to 8
 //! ```
 //!
-//! * The checksum of the header starts from the segment's secret `salt`. So old bytes of a recycled
-//!   file are not valid groups of the new segment. Neither are bytes that a client put into a
-//!   record to imitate a group.
-//! * All bytes of the segment before the offset `synced` were known to be on disk when this group
-//!   was written. Replay uses this offset to tell corruption from an unfinished write
-//!   (`replay.rs`).
+//! * The header checksum is seeded with the segment's secret `salt`. As a result, neither stale
+//!   data in a recycled file nor bytes that a client put into a record to imitate a group can pass
+//!   for a valid group.
+//! * `synced` is the offset up to which the segment was known to be durable when this group was
+//!   written. Replay uses it to distinguish corruption from a torn write (`replay.rs`).
 //! * The header has its own checksum, so a corrupt length never causes an allocation.
 
 pub(crate) const GROUP_HEADER_BYTES: u64 = 48;
 pub(crate) const ALIGNMENT: u64 = 8;
-/// The content of a [`Kind::Trim`] group is one segment number.
+/// The body of a [`Kind::Trim`] group is a single segment number.
 pub(crate) const TRIM_BODY_BYTES: u64 = 8;
 /// Size of a record's label (8 bytes) and length (4 bytes).
 const RECORD_HEADER_BYTES: u64 = 12;
@@ -25,18 +25,19 @@ pub(crate) const MAGIC_BYTES: [u8; 4] = MAGIC.to_le_bytes();
 
 const _: () = assert!(GROUP_HEADER_BYTES.is_multiple_of(ALIGNMENT));
 
-/// The kind of a group. Its number is the field `kind` of the header.
+/// The type of a group. The discriminant is stored in the header's `kind` field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Records = 1,
-    /// The caller's state. Every segment begins with a group of this kind.
+    /// The caller's state. Every segment starts with a group of this kind.
     Checkpoint = 2,
-    /// A group without records. Its field `synced` says how far the segment is synced.
+    /// A group without records, whose `synced` field states how much of the segment is durable.
     Seal = 3,
-    /// Older segments were deleted. Contains the number of the oldest segment that is still needed.
+    /// Records the removal of older segments. Contains the number of the oldest segment that is
+    /// still needed.
     Trim = 4,
-    /// The last group of a full segment. It says that the next segment exists, so replay reports
-    /// an error if that file is missing.
+    /// The last group of a full segment. It states that the next segment exists, so that replay can
+    /// report an error if that file is missing.
     Followed = 5,
 }
 
@@ -45,8 +46,8 @@ impl Kind {
         [Kind::Records, Kind::Checkpoint, Kind::Seal, Kind::Trim, Kind::Followed];
 }
 
-/// The position of a group. Its checksum depends on this position, so a copy of the group at
-/// another position is invalid.
+/// The location of a group. The header checksum covers the location, so a copy of the group is
+/// invalid anywhere else.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Place {
     pub(crate) segment: u64,
@@ -54,11 +55,10 @@ pub(crate) struct Place {
     pub(crate) offset: u64,
 }
 
-/// A checkpoint or a record. Replay returns them in the order in which they were appended.
+/// A checkpoint or a record. Replay returns them in append order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entry<'a> {
-    /// The caller's state at the beginning of a segment. It replaces all older records with the
-    /// label 0.
+    /// The caller's state at the start of a segment. It supersedes all older records with label 0.
     Checkpoint(&'a [u8]),
     /// A record with its label.
     Record { label: u64, bytes: &'a [u8] },
@@ -102,7 +102,7 @@ impl GroupHeader {
     }
 }
 
-/// Returns the size of a group in the segment: header, body and padding.
+/// Returns the on-disk size of a group: header, body and padding.
 pub(crate) fn group_bytes(body_bytes: u64) -> u64 {
     GROUP_HEADER_BYTES + body_bytes.next_multiple_of(ALIGNMENT)
 }
@@ -119,7 +119,7 @@ pub(crate) fn put_records(out: &mut Vec<u8>, records: &[(u64, &[u8])]) {
     }
 }
 
-/// Encodes a group that is valid only at `place`. `put_body` appends the body of the group.
+/// Encodes a group that is valid only at `place`. `put_body` appends the group's body.
 pub(crate) fn encode(
     out: &mut Vec<u8>,
     place: Place,
@@ -150,8 +150,8 @@ pub(crate) fn encode(
     header[44..48].copy_from_slice(&crc.to_le_bytes());
 }
 
-/// Returns the entries of a group, or `None` if the lengths in the body are inconsistent. The
-/// checksum was checked before, so only a bug in the writer can cause this.
+/// Returns the entries of a group, or `None` if the lengths in its body are inconsistent. The
+/// checksum has already been verified, so only a bug in the writer can cause that.
 pub(crate) fn entries<'a>(group: &GroupHeader, mut body: &'a [u8]) -> Option<Vec<Entry<'a>>> {
     match group.kind {
         Kind::Records => {}
@@ -210,8 +210,8 @@ mod tests {
         assert_eq!(entries(&header, body).unwrap(), expected);
     }
 
-    // PITFALLS 3 and 4: if any bit of a group of records is flipped, the journal does not accept
-    // this group.
+    // PITFALLS 3 and 4: flipping any single bit in a group of records makes the journal reject the
+    // group.
     #[test]
     fn no_flipped_bit_is_believed() {
         let good = sample();
@@ -243,7 +243,7 @@ mod tests {
         let header = GroupHeader::decode(PLACE, &bytes).unwrap();
         let body = &bytes[48..48 + header.body_bytes as usize];
         for cut in 0..body.len() {
-            assert_eq!(entries(&header, &body[..cut]), None, "body cut to {cut} bytes");
+            assert_eq!(entries(&header, &body[..cut]), None, "body truncated to {cut} bytes");
         }
         let fewer = GroupHeader { record_count: 2, ..header };
         assert_eq!(entries(&fewer, body), None);

@@ -1,43 +1,47 @@
-//! Finds the synced records with given labels. The index is only in memory, and replay builds it.
+//! An in-memory index for looking up durable records by label. Replay builds it at startup.
 //!
-//! A journal may have a billion records. So the index does not list records, but *spans*: parts of
-//! a segment with whole groups. Most labels in a span are consecutive, so a few ranges describe them.
+//! A journal may hold a billion records, so the index does not list individual records. It lists
+//! *spans*: parts of a segment that consist of whole groups. Most labels in a span are consecutive,
+//! so a few ranges are enough to describe them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Range, RangeInclusive};
 
-/// Maximum length of a span with more than one group.
+/// Maximum length of a span that contains more than one group.
 const SPAN_BYTES: u64 = 256 << 10;
-/// A new label may extend one of this many ranges. Records of several sequences may alternate.
+/// How many of the most recent ranges a new label may extend. Records from several label sequences
+/// may be interleaved.
 const OPEN_RUNS: usize = 4;
 
 #[derive(Default)]
 pub(crate) struct Index {
     /// Oldest first.
     segments: VecDeque<SegmentIndex>,
-    /// The number of each segment that a replay needs, and the offset up to which it is synced.
+    /// Maps each segment that replay needs to the offset up to which it is durable.
     pub(crate) synced_ends: BTreeMap<u64, u64>,
-    /// The newest segment that is known to be damaged, or 0.
+    /// The number of the newest segment known to be corrupt, or 0 if there is none.
     pub(crate) damaged: u64,
-    /// Damaged segments that [`Reader::take_damaged`](crate::Reader::take_damaged) has not returned yet.
+    /// Corrupt segments that [`Reader::take_damaged`](crate::Reader::take_damaged) has not returned
+    /// yet.
     pub(crate) unreported: Vec<u64>,
 }
 
 struct SegmentIndex {
     number: u64,
-    /// The lowest and the highest label.
+    /// The lowest and highest label in the segment.
     labels: RangeInclusive<u64>,
     spans: Vec<Span>,
 }
 
 pub(crate) struct Span {
     pub(crate) offsets: Range<u64>,
-    /// The span has a record for each label in these ranges, and for no other label except 0.
+    /// The span contains a record for every label in these ranges, and for no other label except 0.
     pub(crate) runs: Vec<RangeInclusive<u64>>,
 }
 
 impl Index {
-    /// Adds a record of the group at the offsets `group`. Call this in the order of the journal.
+    /// Adds a record from the group at the byte range `group`. Records must be added in journal
+    /// order.
     pub(crate) fn add(&mut self, number: u64, group: Range<u64>, label: u64) {
         if label == 0 {
             return;
@@ -45,7 +49,8 @@ impl Index {
         if self.segments.back().is_none_or(|segment| segment.number != number) {
             self.segments.push_back(SegmentIndex { number, labels: label..=label, spans: vec![] });
         }
-        let SegmentIndex { labels, spans, .. } = self.segments.back_mut().expect("it was added");
+        let SegmentIndex { labels, spans, .. } =
+            self.segments.back_mut().expect("a segment was just added");
         *labels = label.min(*labels.start())..=label.max(*labels.end());
         let takes_group = |span: &&mut Span| {
             span.offsets.end == group.end || group.end - span.offsets.start <= SPAN_BYTES
@@ -60,8 +65,8 @@ impl Index {
         }
     }
 
-    /// Notes damage that the caller of the journal has not been told of. A segment before a damaged one
-    /// needs no report, because the same trim removes both.
+    /// Queues a corrupt segment to be reported to the journal's caller. Segments older than one
+    /// that is already known to be corrupt need no report, because the same trim removes both.
     pub(crate) fn report_damage(&mut self, number: u64) {
         if number > self.damaged && self.synced_ends.contains_key(&number) {
             self.damaged = number;
@@ -78,7 +83,8 @@ impl Index {
         self.synced_ends.retain(|number, _| *number >= first_number);
     }
 
-    /// Returns the spans with any of these labels, oldest first, each with its segment's number.
+    /// Returns the spans that contain any of these labels, oldest first, each with its segment
+    /// number.
     pub(crate) fn spans(&self, labels: &RangeInclusive<u64>) -> Vec<(u64, &Span)> {
         let overlaps =
             |run: &RangeInclusive<u64>| run.start() <= labels.end() && labels.start() <= run.end();

@@ -1,4 +1,5 @@
-//! The open journal: appends and syncs records, starts new segments, and trims old segments.
+//! The writer side of an open journal: appends and fsyncs records, rolls over to new segments, and
+//! trims old ones.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -15,84 +16,86 @@ use crate::reader::Reader;
 use crate::replay::{self, ReplaySummary, Replayer, Strict, Visit};
 use crate::segment::{SEGMENT, Segment, file_name};
 
-/// Records that are written together. After a crash, replay returns all of them or none.
+/// Records that are written atomically: after a crash, replay returns either all of them or none.
 #[derive(Clone, Copy, Debug)]
 pub struct Group<'a> {
-    /// Label and bytes of each record: see [`Journal::trim`]. Label 0 means that the record is no
-    /// longer needed after the next checkpoint.
+    /// The label and bytes of each record. For labels, see [`Journal::trim`]. Label 0 means that
+    /// the next checkpoint makes the record obsolete.
     pub records: &'a [(u64, &'a [u8])],
-    /// The caller's state, which must survive when all older records are deleted. It need not
-    /// contain the effect of `records`. It is written only if a new segment begins.
+    /// The caller's state that must survive the deletion of all older records. It does not have to
+    /// reflect `records`. It is written only if this append starts a new segment.
     pub checkpoint: &'a [u8],
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// Size of all files: the segments and the spare files.
+    /// Total size of all segments and spare files.
     pub bytes: u64,
     pub segments: u64,
     /// Number of spare files that are ready to become segments, including the reserve.
     pub spares: u64,
-    /// Bytes written into segments since the journal was opened.
+    /// Bytes written to segments since the journal was opened.
     pub written_bytes: u64,
 }
 
-/// Free space for the records of earlier requests, while the node accepts no new requests because
-/// the disk is nearly full. Does not include spare files of the reserve, but may include the free
-/// part of an active segment that took such a file.
+/// The space left for the records of in-flight requests once the node rejects new requests because
+/// the disk is nearly full. It excludes the reserve's spare files, but may include the free part of
+/// an active segment that was created from one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leeway {
-    /// Space for urgent records. The node cannot continue until these records are written.
+    /// Space for urgent records, without which the node cannot make progress.
     pub urgent_bytes: u64,
-    /// Space for records that can also be written later. They must leave space for urgent records.
+    /// Space for records that can be deferred. They must leave room for urgent records.
     pub patient_bytes: u64,
 }
 
 pub struct Journal {
     pool: Pool,
-    /// Full segments, oldest first. All of them are synced.
+    /// Full segments, oldest first. All of them are durable.
     closed: VecDeque<Segment>,
     active: Active,
     /// The result of the last [`Journal::inspect_active`].
     condition: Condition,
-    /// Trimmed segments whose files are not recycled yet.
+    /// Trimmed segments whose files have not been recycled yet.
     trimmed: VecDeque<Segment>,
     reader: Reader,
-    /// The records that enter the index at the next sync: the offsets of the group, and the label.
+    /// Records to add to the index at the next fsync, as (byte range of the group, label).
     unindexed: Vec<(Range<u64>, u64)>,
-    /// True if the active segment was started for [`Purpose::MustWrite`], and so may occupy a file
-    /// of the reserve. False after a restart, because this is not stored. A wrong `true` could
-    /// block the records of earlier requests forever.
+    /// True if the active segment was started for [`Purpose::MustWrite`] and may therefore occupy
+    /// one of the reserve's files. This is not persisted, so it is false after a restart. A wrong
+    /// `true` could block the records of in-flight requests forever.
     is_in_reserve: bool,
-    /// True from the opening until the active segment and the spare files have their disk space.
+    /// True from opening the journal until the active segment and the spare files are fully
+    /// allocated.
     has_holes: bool,
-    /// The first error after which the content of the disk is unknown.
+    /// The first error that left the contents of the disk unknown.
     poison: Option<String>,
     written_bytes: u64,
 }
 
-/// What has happened to the file of the active segment.
+/// The state of the active segment's file.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Condition {
     Whole,
-    /// New groups should go into a new segment, so that a trim can remove this one.
+    /// New groups should go to a new segment, so that a trim can remove this one.
     Damaged,
-    /// The file was removed, cut or replaced. No replay would find a new group in it.
+    /// The file was removed, truncated or replaced, so replay would never find new groups written
+    /// to it.
     FileLost,
-    /// The directory is no longer at its path. It may only be renamed or unmounted, so the journal
-    /// keeps using it for the records that must be written.
+    /// The directory is no longer at its path. It may just have been renamed or unmounted, so the
+    /// journal keeps using it for records that must be written.
     DirectoryLost,
 }
 
-/// When the buffer has this size, it is written to the file without waiting for the next sync.
+/// The buffer is flushed to the file when it reaches this size, without waiting for the next fsync.
 const FLUSH_BYTES: u64 = 1 << 20;
-/// A trim recycles this many files at once, and each later append one more. Deleting hundreds of
-/// files would delay the next sync by seconds.
+/// The number of files that a trim recycles immediately. Each later append recycles one more.
+/// Deleting hundreds of files at once would delay the next fsync by seconds.
 const RECYCLED_AT_ONCE: usize = 8;
 
 impl Journal {
     /// Creates a journal whose first segment starts with `checkpoint`. Fails if a journal with
-    /// records exists. Replaces the result of an interrupted creation.
+    /// records already exists, but overwrites what an interrupted creation left behind.
     pub fn create(disk: Arc<dyn Disk>, options: Options, checkpoint: &[u8]) -> Result<Journal> {
         match replay::survey(&*disk, &mut Strict(&mut |_| Ok(()))) {
             Err(Error::NotCreated { .. }) => {}
@@ -113,8 +116,8 @@ impl Journal {
         Ok(Journal::open(disk, options, &mut |_| Ok(()))?.0)
     }
 
-    /// Opens an existing journal and passes its content to `visit`, oldest first. Nothing on disk
-    /// changes before `visit` has accepted the whole content.
+    /// Opens an existing journal and passes its entries to `visit`, oldest first. Nothing on disk
+    /// is modified until `visit` has accepted all of them.
     pub fn open(
         disk: Arc<dyn Disk>,
         options: Options,
@@ -123,7 +126,8 @@ impl Journal {
         Journal::open_for(disk, options, &mut Strict(visit))
     }
 
-    /// Like [`Journal::open`], but `replayer` decides whether the journal opens although it is damaged.
+    /// Like [`Journal::open`], but `replayer` decides whether to open the journal despite
+    /// corruption.
     pub fn open_for(
         disk: Arc<dyn Disk>,
         options: Options,
@@ -162,29 +166,30 @@ impl Journal {
         self.reader.clone()
     }
 
-    /// Appends the records to the buffer. They are durable after the next [`Journal::sync`].
+    /// Appends the records to the write buffer. They become durable with the next
+    /// [`Journal::sync`].
     ///
-    /// After [`Error::Full`] or [`Error::TooLarge`] nothing was appended and the journal stays
+    /// After [`Error::Full`] or [`Error::TooLarge`], nothing was appended and the journal remains
     /// usable. After any other error, all later calls fail.
     pub fn append(&mut self, group: Group<'_>) -> Result<()> {
         self.guarded(|journal| journal.append_for(group, Purpose::Ordinary))
     }
 
-    /// Like [`Journal::append`], but may use the reserve: disk space that is kept for records that
+    /// Like [`Journal::append`], but may use the reserve: disk space set aside for records that
     /// must be written even when the disk is full.
     pub fn append_reserved(&mut self, group: Group<'_>) -> Result<()> {
         self.guarded(|journal| journal.append_for(group, Purpose::MustWrite))
     }
 
-    /// Makes all appended records durable. After [`Error::Full`] the records stay in the buffer for
-    /// the next call. After any other error, all later calls fail.
+    /// Makes all appended records durable. After [`Error::Full`], the records stay buffered for the
+    /// next call. After any other error, all later calls fail.
     pub fn sync(&mut self) -> Result<()> {
         self.guarded(Journal::sync_active)
     }
 
-    /// Syncs the journal, then writes a seal: a note that all records before it are durable.
-    /// Replay needs it to detect damage in the last records. Call this function when the node is
-    /// idle. Returns whether it wrote a seal.
+    /// Fsyncs the journal and writes a seal: a control record stating that everything before it is
+    /// durable. Without it, replay cannot detect corruption in the last records. Call this when the
+    /// node is idle. Returns whether a seal was written.
     pub fn seal(&mut self) -> Result<bool> {
         self.guarded(|journal| {
             journal.sync_active()?;
@@ -198,20 +203,22 @@ impl Journal {
         })
     }
 
-    /// Repeats the last seal in another sector, unless records have followed it. Otherwise the loss of one
-    /// sector could take the seal together with the groups before it. Returns whether it wrote something.
+    /// Writes a copy of the last seal to another sector, unless records have been appended since.
+    /// Otherwise losing a single sector could destroy both the seal and the groups before it.
+    /// Returns whether anything was written.
     pub fn echo_seal(&mut self) -> Result<bool> {
         self.guarded(|journal| journal.active.echo_seal(&*journal.pool.disk))
     }
 
     /// Removes the oldest segments whose labels are all below `below_label`, but never the active
-    /// segment. Returns the number of removed segments.
+    /// segment. Returns the number of segments removed.
     pub fn trim(&mut self, below_label: u64) -> Result<u64> {
         self.guarded(|journal| journal.trim_below(below_label))
     }
 
-    /// Recycles a trimmed file, creates a missing spare file, or writes up to `budget_bytes` of zeroes into
-    /// a new one. Call this function when the node is idle. Returns false if there was nothing to do.
+    /// Performs one step of background maintenance: recycles a trimmed file, creates a missing
+    /// spare file, or writes up to `budget_bytes` of zeroes to a new one. Call this when the node
+    /// is idle. Returns false if there was nothing to do.
     pub fn prepare(&mut self, budget_bytes: u64) -> Result<bool> {
         self.guarded(|journal| {
             if journal.inspect_active() == Condition::DirectoryLost {
@@ -226,17 +233,18 @@ impl Journal {
         })
     }
 
-    /// Returns whether there is space for the records of new requests. When the result becomes
-    /// false, there is still enough space for earlier requests, even if their records have to be
-    /// written twice (for example after a change of leader). A journal without its directory cannot grow.
+    /// Returns whether there is space for the records of new requests. When this becomes false,
+    /// there is still enough space for in-flight requests, even if their records have to be written
+    /// twice (for example after a leader change). A journal whose directory is gone cannot grow.
     pub fn can_grow(&self) -> bool {
         self.condition != Condition::DirectoryLost
             && !self.has_holes
             && self.room_above(3, self.pool.ordinary_bytes()) > 0
     }
 
-    /// Returns true if the active segment or the reserve is a sparse file, and the disk has no space
-    /// for its holes. Then any write can fail. The journal tries again at each append and when idle.
+    /// Returns true if the active segment or the reserve is sparse and the disk has no space to
+    /// fill the holes, in which case any write can fail. The journal retries the allocation on each
+    /// append and when idle.
     pub fn has_holes(&self) -> bool {
         self.has_holes
     }
@@ -253,10 +261,10 @@ impl Journal {
 
     pub fn leeway(&self) -> Leeway {
         let ordinary_bytes = self.pool.ordinary_bytes();
-        // The reserve can lack files although `is_in_reserve` is false: the disk became full right
-        // after the first start, or an ordinary segment took a file. Then do not subtract the
-        // missing files. Otherwise the node could not write the records of earlier requests, and
-        // these requests would block all later ones, even deletions.
+        // The reserve can be short of files even though `is_in_reserve` is false, if the disk
+        // filled up right after the first start or an ordinary segment took one of its files. Do
+        // not subtract the missing files in that case. Otherwise the node could not write the
+        // records of in-flight requests, which would then block all later ones, even deletions.
         let spare_bytes = if self.is_in_reserve { ordinary_bytes } else { ordinary_bytes.max(0) };
         Leeway {
             urgent_bytes: self.room_above(1, spare_bytes),
@@ -264,9 +272,9 @@ impl Journal {
         }
     }
 
-    /// Returns the free bytes in the active segment plus `spare_bytes`, minus a part that is kept
-    /// for more urgent records: `quarters` times a quarter of a segment (at most 16 MiB each). If
-    /// nothing is left, returns `u64::MAX` if the disk has space for new files, and otherwise 0.
+    /// Returns the free bytes in the active segment plus `spare_bytes`, minus the space set aside
+    /// for more urgent records: `quarters` quarter-segments of at most 16 MiB each. If nothing
+    /// remains, returns `u64::MAX` if the disk has space for new files, and 0 if it does not.
     fn room_above(&self, quarters: i64, spare_bytes: i64) -> u64 {
         let quarter = (self.pool.options.segment_bytes / 4).min(16 << 20) as i64;
         let active = self.active.free_bytes() as i64;
@@ -290,7 +298,8 @@ impl Journal {
         }
     }
 
-    /// Runs `work`, unless an earlier error made the content of the disk unknown.
+    /// Runs `work`, unless an earlier error poisoned the journal by leaving the contents of the
+    /// disk unknown.
     fn guarded<T>(&mut self, work: impl FnOnce(&mut Journal) -> Result<T>) -> Result<T> {
         if let Some(cause) = &self.poison {
             return Err(Error::Poisoned { cause: cause.clone() });
@@ -331,14 +340,15 @@ impl Journal {
         if self.active.buffered_bytes() >= FLUSH_BYTES {
             unless_full(self.flush())?;
         }
-        // A node that is never idle needs its reserve too.
+        // Replenish the reserve here too, because a busy node may never be idle.
         if self.active.free_bytes() < self.pool.options.segment_bytes / 2 {
             unless_full(self.pool.add_missing())?;
         }
         Ok(())
     }
 
-    /// Looks for damage of the active segment, and reports it. This costs three `stat` calls.
+    /// Checks the active segment for corruption and reports any that it finds. Costs three `stat`
+    /// calls.
     fn inspect_active(&mut self) -> Condition {
         let (disk, number) = (&*self.pool.disk, self.active.segment.header.number);
         let is_lost = rule!(RemovedSegmentGetsNoRecords, !self.active.is_in_place(disk));
@@ -357,7 +367,7 @@ impl Journal {
         self.condition
     }
 
-    /// Starts the next segment. If the disk has no space for a new segment, nothing changes.
+    /// Rolls over to a new segment. If the disk has no space for one, nothing changes.
     fn roll(&mut self, checkpoint: &[u8], room: u64, purpose: Purpose) -> Result<()> {
         self.sync_active()?;
         let closed = self.active.segment;
@@ -367,8 +377,8 @@ impl Journal {
         let mut old = std::mem::replace(&mut self.active, next);
         self.is_in_reserve = purpose == Purpose::MustWrite;
         old.add_note(Kind::Followed, &[]);
-        // The `Followed` note lets replay notice if the file of the next segment is lost. The
-        // journal also works without this note, so ignore the error if the disk is full.
+        // The `Followed` record lets replay detect that the next segment's file is missing. The
+        // journal works without it, so ignore a disk-full error.
         unless_full(old.flush(&*self.pool.disk))?;
         old.sync(&*self.pool.disk)?;
         self.closed.push_back(closed);
@@ -394,34 +404,34 @@ impl Journal {
     fn trim_below(&mut self, below_label: u64) -> Result<u64> {
         let is_needed = |closed: &Segment| closed.max_label >= below_label;
         let count = self.closed.iter().position(is_needed).unwrap_or(self.closed.len());
-        // If the active segment has no space for the note about this trim, trim nothing now. The
-        // next call can do it, because a new segment will start soon.
+        // Skip the trim if the active segment has no room for the trim record. A new segment will
+        // start soon, so a later call can do it.
         if count == 0 || !self.active.has_room_for_note(group_bytes(TRIM_BODY_BYTES)) {
             return Ok(0);
         }
         let first = self.closed.get(count).unwrap_or(&self.active.segment).header.number;
-        // Sync the note about this trim before deleting the first file. Without the note, replay
-        // reports a missing segment as lost data. The note also tells replay to ignore deleted
-        // files that exist again after a crash.
+        // Fsync the trim record before deleting any file, or replay would report the missing
+        // segments as data loss. The record also tells replay to ignore deleted files that reappear
+        // after a crash.
         self.active.add_note(Kind::Trim, &first.to_le_bytes());
         self.sync_active()?;
         self.reader.index().trim(first);
         self.trimmed.extend(self.closed.drain(..count));
-        // The journal will about double until the next trim.
+        // The journal will roughly double in size before the next trim.
         self.pool.expect_segments(self.closed.len());
         self.recycle(RECYCLED_AT_ONCE)?;
         Ok(count as u64)
     }
 
-    /// Recycles the files of up to `count` trimmed segments, or else removes a surplus spare file.
-    /// Returns false if there was nothing to do.
+    /// Recycles the files of up to `count` trimmed segments. If there are none, removes one surplus
+    /// spare file instead. Returns false if there was nothing to do.
     fn recycle(&mut self, count: usize) -> Result<bool> {
         if self.trimmed.is_empty() {
             return self.pool.remove_surplus();
         }
         for closed in self.trimmed.drain(..count.min(self.trimmed.len())) {
             let name = file_name(SEGMENT, closed.header.number);
-            // A damaged file may lie on bad sectors.
+            // Do not reuse a corrupt file, because it may occupy bad sectors.
             if closed.header.number <= self.reader.index().damaged {
                 self.pool.remove(&name)?;
             } else {
@@ -429,7 +439,7 @@ impl Journal {
             }
         }
         let disk = &self.pool.disk;
-        disk.sync_dir().map_err(disk.error("sync the directory", ""))?;
+        disk.sync_dir().map_err(disk.error("fsync the directory", ""))?;
         Ok(true)
     }
 }

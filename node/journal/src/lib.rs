@@ -1,44 +1,48 @@
-//! The durable log: append, sync, replay, trim. Records are plain bytes.
+//! The journal: a segmented write-ahead log that supports append, fsync, replay and trim. Records
+//! are opaque bytes.
 //!
 //! ```text
-//! segment-000000000007   [header | checkpoint | group | group | … ]          all synced
+//! segment-000000000007   [header | checkpoint | group | group | … ]          all fsynced
 //! segment-000000000008   [header | checkpoint | group | group | seal | … 0 0 0 0 ]   active segment
-//! spare-000000000003     full size, ready to become the next segment
-//! lock                   names the process that owns the directory
+//! spare-000000000003     preallocated, ready to become the next segment
+//! lock                   holds the PID of the process that owns the directory
 //! ```
 //!
-//! A [`Group`] consists of records that are written together. After a crash, replay returns all of
-//! them or none. One [`Journal::sync`] makes all appended groups durable.
+//! A [`Group`] is a set of records that are written atomically: after a crash, replay returns
+//! either all of them or none. A single [`Journal::sync`] makes all appended groups durable.
 //!
-//! When a group does not fit into the active segment, a spare file becomes the next segment. It
-//! begins with a *checkpoint*: the caller's state that must survive when the older records are
-//! deleted. Each record has a number as its label. [`Journal::trim`] removes the oldest segments in
-//! which all labels are below a limit. Their files become spare files.
+//! When a group does not fit in the active segment, a spare file becomes the next segment. Each
+//! segment starts with a *checkpoint*: the caller's state that must survive the deletion of older
+//! records. Each record has a numeric *label*. [`Journal::trim`] removes the oldest segments whose
+//! labels are all below a given limit, and recycles their files as spares.
 //!
-//! The journal guarantees:
-//! * Opening replays every group that a successful `sync` covered, in order. If it cannot, it fails
-//!   and reports file and offset. Only a [`Replayer`] can let it continue behind the damage.
-//! * Groups that were not synced may be lost in a crash. If one of them is lost, replay leaves out
-//!   all later groups too. It never returns a part of a group, old bytes of a recycled file, or
-//!   groups that an earlier replay has cut off.
-//! * A sector that the disk cannot read costs only the groups in it. A segment of another [`Owner`]
-//!   counts as damaged.
-//! * If the active segment is removed, cut or replaced, later groups go into a new segment.
+//! The journal guarantees the following:
+//! * Opening it replays, in order, every group that a successful `sync` covered. If that is
+//!   impossible, it fails and reports the file and offset. Only a [`Replayer`] can make it continue
+//!   past corruption.
+//! * Groups that were not fsynced may be lost in a crash. If one is lost, replay drops all later
+//!   groups too. It never returns a partial group, stale data from a recycled file, or groups that
+//!   an earlier replay discarded.
+//! * An unreadable sector destroys only the groups in that sector. A segment with a different
+//!   [`Owner`] is treated as corrupt.
+//! * If the active segment is removed, truncated or replaced, later groups go to a new segment.
 //! * If the directory is renamed, unmounted or deleted, the journal reports a full disk until the
-//!   directory is back. This is no failure.
-//! * Opening allocates the disk space that a sparse copy has lost, or does so when there is space.
-//! * After a failed sync every call fails until a restart.
-//! * When the disk is full, `append` and `sync` return [`Error::Full`] and lose nothing. They work
-//!   again as soon as there is space. Small, necessary records can use a reserve until then.
-//! * The journal needs memory only for the largest group and a sparse index, even if lengths on
-//!   disk are corrupt.
+//!   directory is back. This is not a fatal error.
+//! * If the files are a sparse copy, their disk space is reallocated on opening, or as soon as
+//!   space is available.
+//! * After a failed fsync, every call fails until the process restarts.
+//! * When the disk is full, `append` and `sync` return [`Error::Full`] without losing data, and
+//!   succeed again as soon as there is space. In the meantime, small essential records can use a
+//!   reserve.
+//! * Memory use is bounded by the largest group plus a sparse index, even if lengths on disk are
+//!   corrupt.
 //!
-//! A [`Reader`] finds synced records by their labels. The journal has no threads; the caller syncs
-//! and reads on its own threads.
+//! A [`Reader`] looks up durable records by label. The journal spawns no threads: fsyncs and reads
+//! run on the caller's threads.
 //!
-//! Known limitation: nothing on disk says that the newest groups were synced. If the disk loses
-//! exactly these groups, replay takes them for an unfinished write and reports no error.
-//! [`Journal::seal`] and [`Journal::echo_seal`] reduce this risk, so an idle caller should call them.
+//! Known limitation: nothing on disk records that the newest groups were fsynced. If the disk loses
+//! exactly those groups, replay mistakes this for a torn write and reports no error.
+//! [`Journal::seal`] and [`Journal::echo_seal`] reduce this risk, so call them when idle.
 
 #![forbid(unsafe_code)]
 

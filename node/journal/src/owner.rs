@@ -1,4 +1,5 @@
-//! The owner of a directory. Each file names its owner, so that a file from elsewhere is never used.
+//! Identifies the node that owns a directory. Every file records its owner, so that a file from
+//! another node or cluster is never used by mistake.
 
 use std::fmt;
 
@@ -8,7 +9,7 @@ use crate::frame::{u32_at, u64_at};
 pub struct Owner {
     pub cluster: [u8; 16],
     pub node: u32,
-    /// The random number that the node has drawn when its disk was formatted.
+    /// The random number that the node generated when its disk was formatted.
     pub incarnation: u64,
 }
 
@@ -19,7 +20,8 @@ impl Owner {
         [&self.cluster[..], &self.node.to_le_bytes(), &self.incarnation.to_le_bytes()].concat()
     }
 
-    /// Reads the first [`Owner::BYTES`] bytes. Returns `None` for zeroes, which release 0.2 writes there.
+    /// Decodes the first [`Owner::BYTES`] bytes. Returns `None` if they are all zero, which is what
+    /// release 0.2 writes.
     pub fn decode(bytes: &[u8]) -> Option<Owner> {
         (bytes[..Owner::BYTES] != [0; Owner::BYTES]).then(|| Owner {
             cluster: bytes[..16].try_into().expect("16 bytes"),

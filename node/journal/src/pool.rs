@@ -1,17 +1,18 @@
-//! Spare files: synced files of full size that can become segments. The last `reserve` files are
-//! kept for records that must be written even when the disk is full.
+//! The pool of spare files: preallocated, fsynced files that are ready to become segments. The last
+//! `reserve` files are set aside for records that must be written even when the disk is full.
 //!
-//! Snapshots do not use the reserve. Otherwise the reserve would have to be as large as the whole
-//! state. On a full disk, a snapshot can use only the space that the journal leaves free
-//! (`keep_free_bytes`). If the snapshot needs more space, clients can first delete keys: the
-//! reserve has room for the records of `DEL` commands.
+//! Snapshots do not use the reserve, which would otherwise have to be as large as the entire state.
+//! On a full disk, a snapshot can use only the space that the journal leaves free
+//! (`keep_free_bytes`). If it needs more, clients can delete keys first: the reserve has room for
+//! the records of `DEL` commands.
 //!
-//! A new file first only gets its disk space. The first write to each of its blocks then changes metadata,
-//! which makes that sync slower. So an idle journal fills the file with zeroes. A busy one does not, because
-//! it would write everything twice.
+//! A new file starts out allocated but unwritten. The first write to each of its blocks updates
+//! file system metadata, which slows down the following fsync. An idle journal therefore fills the
+//! file with zeroes in advance. A busy one does not, because it would write everything twice.
 //!
-//! A sparse copy of the directory has files of full size without disk space. So the journal fills the
-//! holes of each file that it has not created itself, before it relies on this file.
+//! In a sparse copy of the directory, files have their full length but no allocated space. The
+//! journal therefore fills the holes in any file that it did not create itself before relying on
+//! it.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -20,27 +21,27 @@ use crate::disk::{Disk, is_full};
 use crate::error::{Error, Result};
 use crate::segment::{FILLING, SEGMENT_HEADER_BYTES, SPARE, file_name, file_number};
 
-/// The file format stores the size of a group (records that are written together) in 32 bits.
+/// The file format stores the size of a group of records in 32 bits.
 const GROUP_BYTES_MAX: u64 = u32::MAX as u64 - 4096;
 /// Number of spare files to keep ready in addition to the reserve.
 const READY_BEYOND_RESERVE: usize = 1;
-/// This many recycled files may always be kept in addition to the reserve. A recycled file need not
-/// be filled with zeroes.
+/// The number of recycled files that may always be kept in addition to the reserve. Recycled files
+/// do not have to be filled with zeroes.
 const KEPT_BEYOND_RESERVE: usize = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// Size of a segment file, a multiple of 4096.
+    /// Size of a segment file. Must be a multiple of 4096.
     pub segment_bytes: u64,
     /// Disk space for [`Journal::append_reserved`], rounded up to whole segments.
     ///
     /// [`Journal::append_reserved`]: crate::Journal::append_reserved
     pub reserve_bytes: u64,
-    /// Maximum size of a checkpoint, and of a group (records that are written together). If a group
-    /// does not fit into a normal segment, the journal creates a larger file, which takes time.
-    /// This happens when a new leader lacks many entries, because it writes them in one group.
+    /// Maximum size of a checkpoint or of a group of records. For a group that does not fit in a
+    /// normal segment, the journal creates a larger file on demand, which is slow. This happens
+    /// when a new leader is missing many entries, because it writes them as one group.
     pub group_bytes_max: u64,
-    /// Free space that the journal leaves on the disk for the program's text output.
+    /// Disk space that the journal leaves free for the process's text output.
     pub keep_free_bytes: u64,
 }
 
@@ -83,7 +84,8 @@ pub(crate) struct Pool {
 pub(crate) struct Spare {
     pub(crate) number: u64,
     pub(crate) file_bytes: u64,
-    /// The blocks below this offset have been written. A restart forgets it, and assumes that all were.
+    /// The blocks below this offset have been written. Not persisted: after a restart, all blocks
+    /// are assumed to be written.
     filled: u64,
 }
 
@@ -95,7 +97,7 @@ pub(crate) enum Purpose {
 }
 
 impl Pool {
-    /// Opens the pool with the spare files on the disk. Removes incomplete and unnecessary files.
+    /// Opens the pool from the spare files on disk, removing incomplete and surplus files.
     pub(crate) fn open(disk: Arc<dyn Disk>, options: Options) -> Result<Pool> {
         options.check();
         let reserve = options.reserve_bytes.div_ceil(options.segment_bytes) as usize;
@@ -122,15 +124,14 @@ impl Pool {
         self.ready.len() as u64 * self.options.segment_bytes
     }
 
-    /// Returns the total size of the spare files that do not belong to the reserve. Negative if the
-    /// reserve itself lacks files.
+    /// Returns the total size of the spare files outside the reserve. Negative if the reserve
+    /// itself is short of files.
     pub(crate) fn ordinary_bytes(&self) -> i64 {
         (self.ready.len() as i64 - self.reserve as i64) * self.options.segment_bytes as i64
     }
 
-    /// Returns true if the disk has space for the missing part of the reserve and for one more
-    /// file. Then ordinary records may use a file of the reserve, because a new file can replace it
-    /// at once.
+    /// Returns true if the disk has space to complete the reserve and add one more file. Ordinary
+    /// records may then take a file from the reserve, because it can be replaced immediately.
     pub(crate) fn disk_has_room(&self) -> Result<bool> {
         let missing = (self.reserve + 1).saturating_sub(self.ready.len()).max(1) as u64;
         self.has_free(missing * self.options.segment_bytes)
@@ -141,13 +142,13 @@ impl Pool {
         Ok(free >= bytes + self.options.keep_free_bytes)
     }
 
-    /// Lets the pool keep files for `count` new segments, but not more than a part of the free space.
+    /// Allows the pool to keep files for `count` new segments, up to half of the free disk space.
     pub(crate) fn expect_segments(&mut self, count: usize) {
         let affordable = self.disk.free_bytes().unwrap_or(0) / 2 / self.options.segment_bytes;
         self.kept_max = self.reserve + count.min(affordable as usize).max(KEPT_BEYOND_RESERVE);
     }
 
-    /// Removes one spare file if there are too many. Returns false if there are not.
+    /// Removes one surplus spare file. Returns false if there is none.
     pub(crate) fn remove_surplus(&mut self) -> Result<bool> {
         let has_surplus = self.ready.len() > self.kept_max;
         if has_surplus {
@@ -167,7 +168,8 @@ impl Pool {
         Ok(is_missing)
     }
 
-    /// Fills the holes of all spare files. Removes a file beyond the reserve if it does not fit.
+    /// Fills the holes in all spare files. Removes files outside the reserve that do not fit on the
+    /// disk.
     pub(crate) fn allocate_spares(&mut self) -> Result<()> {
         let mut index = 0;
         while index < self.ready.len() {
@@ -187,7 +189,7 @@ impl Pool {
         Ok(())
     }
 
-    /// Allocates disk space for the holes of a file.
+    /// Allocates disk space for the holes in a file.
     pub(crate) fn fill_holes(&self, name: &str) -> Result<()> {
         let disk = &self.disk;
         let file = disk.open(name).map_err(disk.spare_error("open", name))?;
@@ -199,13 +201,14 @@ impl Pool {
             return Err(self.full(bytes));
         }
         match file.fill_holes() {
-            Ok(()) => file.sync_data().map_err(disk.error("sync", name)),
+            Ok(()) => file.sync_data().map_err(disk.error("fsync", name)),
             Err(error) if is_full(&error) => Err(self.full(bytes)),
             Err(error) => Err(disk.error("reserve disk space for", name)(error)),
         }
     }
 
-    /// Writes up to `budget_bytes` of zeroes into a new spare file. Returns false if all are filled.
+    /// Writes up to `budget_bytes` of zeroes to a new spare file. Returns false if all spare files
+    /// are already filled.
     pub(crate) fn fill(&mut self, budget_bytes: u64) -> Result<bool> {
         let Some(index) = self.ready.iter().position(|spare| spare.filled < spare.file_bytes)
         else {
@@ -220,15 +223,16 @@ impl Pool {
         let file = disk.open(&name).map_err(disk.spare_error("open", &name))?;
         match file.write_zeroes(spare.filled, end) {
             Ok(()) => spare.filled = end,
-            // A copy-on-write file system needs new space for each write. So zeroes do not help there.
+            // On a copy-on-write file system every write needs new space, so zero-filling is
+            // pointless.
             Err(error) if is_full(&error) => spare.filled = spare.file_bytes,
-            Err(error) => return Err(disk.error("write zeroes into", &name)(error)),
+            Err(error) => return Err(disk.error("write zeroes to", &name)(error)),
         }
-        file.sync_data().map_err(disk.error("sync", &name))?;
+        file.sync_data().map_err(disk.error("fsync", &name))?;
         Ok(true)
     }
 
-    /// Creates a spare file of this size. If the disk is full, no file is left.
+    /// Creates a spare file of this size. If the disk is full, no partial file is left behind.
     fn create(&mut self, file_bytes: u64) -> Result<Spare> {
         if !self.has_free(file_bytes)? {
             return Err(self.full(file_bytes));
@@ -248,17 +252,17 @@ impl Pool {
             }
             Err(error) => return Err(self.disk.error("reserve disk space for", &name)(error)),
         }
-        file.sync_data().map_err(self.disk.error("sync", &name))?;
+        file.sync_data().map_err(self.disk.error("fsync", &name))?;
         self.make_spare(&name, number)?;
-        self.disk.sync_dir().map_err(self.disk.error("sync the directory", ""))?;
+        self.disk.sync_dir().map_err(self.disk.error("fsync the directory", ""))?;
         Ok(Spare { number, file_bytes, filled: 0 })
     }
 
-    /// Takes a file of at least `needed_bytes` that will become a segment. After `Error::Full` nothing
-    /// has changed.
+    /// Takes a file of at least `needed_bytes` for use as a segment. On `Error::Full`, nothing has
+    /// changed.
     pub(crate) fn take(&mut self, needed_bytes: u64, purpose: Purpose) -> Result<Spare> {
         if needed_bytes > self.options.segment_bytes {
-            // The content is larger than a normal spare file. So create a larger file for it now.
+            // The data does not fit in a normal spare file, so create a larger one on demand.
             return self.create(needed_bytes.next_multiple_of(4096));
         }
         while !self.ready.is_empty() && self.discard_if_damaged(0)? {}
@@ -269,7 +273,8 @@ impl Pool {
         Ok(self.ready.remove(0))
     }
 
-    /// Takes a spare file out of the pool if someone has removed or cut it. Returns false if it is whole.
+    /// Drops a spare file from the pool if it was removed or truncated externally. Returns false if
+    /// it is intact.
     fn discard_if_damaged(&mut self, index: usize) -> Result<bool> {
         let name = file_name(SPARE, self.ready[index].number);
         match self.file_bytes(&name) {
@@ -282,7 +287,7 @@ impl Pool {
         Ok(true)
     }
 
-    /// Puts a file from `take` back into the pool, because the caller could not use it.
+    /// Puts back a file from `take` that the caller could not use.
     pub(crate) fn give_back(&mut self, spare: Spare) -> Result<()> {
         if spare.file_bytes == self.options.segment_bytes {
             self.ready.insert(0, spare);
@@ -291,7 +296,7 @@ impl Pool {
         self.remove(&file_name(SPARE, spare.number))
     }
 
-    /// Turns the file of an old segment into a spare file, or removes it.
+    /// Turns an old segment's file into a spare file, or removes it.
     pub(crate) fn recycle(&mut self, name: &str) -> Result<()> {
         if self.file_bytes(name).ok() != Some(self.options.segment_bytes)
             || self.ready.len() >= self.kept_max
@@ -325,7 +330,7 @@ impl Pool {
         Ok(self.disk.stat(name).map_err(self.disk.error("open", name))?.bytes)
     }
 
-    /// A file that is missing already is no error.
+    /// Removes a file. It is not an error if the file is already gone.
     pub(crate) fn remove(&self, name: &str) -> Result<()> {
         match self.disk.remove(name) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
@@ -335,6 +340,8 @@ impl Pool {
 
     fn make_spare(&self, name: &str, number: u64) -> Result<()> {
         let spare = file_name(SPARE, number);
-        self.disk.rename(name, &spare).map_err(self.disk.spare_error("make a spare file of", name))
+        self.disk
+            .rename(name, &spare)
+            .map_err(self.disk.spare_error("create a spare file from", name))
     }
 }

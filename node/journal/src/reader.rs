@@ -1,4 +1,4 @@
-//! Reads synced records by their labels, while another thread appends to the journal.
+//! Reads durable records by label while another thread appends to the journal.
 
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -14,7 +14,7 @@ use crate::segment::{SEGMENT, file_name};
 #[derive(Clone)]
 pub struct Reader {
     disk: Arc<dyn Disk>,
-    /// No thread uses the disk while it holds this lock.
+    /// No thread performs disk I/O while holding this lock.
     index: Arc<Mutex<Index>>,
 }
 
@@ -24,17 +24,17 @@ impl Reader {
     }
 
     pub(crate) fn index(&self) -> MutexGuard<'_, Index> {
-        self.index.lock().expect("no thread panics while it holds the index")
+        self.index.lock().expect("no thread panics while holding the index lock")
     }
 
-    /// Returns the number and the path of each segment that a replay needs.
+    /// Returns the number and path of each segment that replay needs.
     pub fn segments(&self) -> Vec<(u64, PathBuf)> {
         let path = |number| self.disk.path(&file_name(SEGMENT, number));
         self.index().synced_ends.keys().map(|number| (*number, path(*number))).collect()
     }
 
-    /// Returns the names of the segments in which ordinary reads and writes have found damage since the
-    /// last call. The caller should save their records elsewhere, and trim them.
+    /// Returns the names of the segments in which normal reads and writes have found corruption
+    /// since the last call. The caller should preserve their records elsewhere and then trim them.
     pub fn take_damaged(&self) -> Vec<String> {
         self.index().unreported.drain(..).map(|number| file_name(SEGMENT, number)).collect()
     }
@@ -44,10 +44,11 @@ impl Reader {
         self.disk.is_in_place()
     }
 
-    /// Checks that a replay could read this segment. Calls `has_read` with the size of each piece.
+    /// Checks that replay could read this segment. Calls `has_read` with the size of each chunk it
+    /// reads.
     ///
-    /// After an error, new records go into a later segment, so that a trim can remove this one. A segment
-    /// that is trimmed during the call counts as whole.
+    /// After an error, new records go to a later segment, so that a trim can remove this one. A
+    /// segment that is trimmed during the call is treated as intact.
     pub fn verify(&self, number: u64, has_read: &mut dyn FnMut(u64)) -> Result<()> {
         let Some(end) = self.index().synced_ends.get(&number).copied() else { return Ok(()) };
         let Err(error) = verify(&*self.disk, number, end, has_read) else { return Ok(()) };
@@ -59,16 +60,17 @@ impl Reader {
         Err(error)
     }
 
-    /// Returns consecutive labels from `first` on, whose records are close to each other: in one
-    /// group, or within some hundred KB. Returns `None` if no synced record has the label `first`.
+    /// Returns a run of consecutive labels, starting at `first`, whose records are stored close
+    /// together: in one group, or within a few hundred KB. Returns `None` if no durable record has
+    /// the label `first`.
     pub fn run_from(&self, first: u64) -> Option<RangeInclusive<u64>> {
         let index = self.index();
         let (_, span) = index.spans(&(first..=first)).pop()?;
         span.runs.iter().rfind(|run| run.contains(&first)).map(|run| first..=*run.end())
     }
 
-    /// Calls `visit` with each synced record that has one of these labels, oldest first. Labels
-    /// begin at 1. Fails if a record is damaged, or if its segment is trimmed during the call.
+    /// Calls `visit` for each durable record with one of these labels, oldest first. Labels start
+    /// at 1. Fails if a record is corrupt, or if its segment is trimmed during the call.
     pub fn read(
         &self,
         labels: RangeInclusive<u64>,

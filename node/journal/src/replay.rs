@@ -1,32 +1,33 @@
-//! Reads a journal after a restart. Replay decides which records are returned, which are
-//! discarded as an unfinished write, and which damage is an error.
+//! Crash recovery: reads the journal after a restart, and decides which records to return, which to
+//! discard as a torn write, and what to report as corruption.
 //!
-//! After a crash, any part of the bytes written since the last sync may be missing on disk. So a
-//! damaged group (records that were written together) is either part of an unfinished write, which
-//! replay may discard, or corruption of synced data, which it must report.
+//! After a crash, any part of the data written since the last fsync may be missing. An invalid
+//! group (a set of records written atomically) is therefore either part of a torn write, which
+//! replay may discard, or corruption of durable data, which it must report.
 //!
-//! Replay distinguishes these two cases by the following facts:
-//! * Every segment except the newest is synced to its end. The header of the next segment stores
-//!   this end.
-//! * The newest segment's header and checkpoint were synced before the file got its name.
-//! * Every group stores the offset up to which the segment was synced when the group was written.
-//!   If a later group shows that a damaged group had been synced, the damage is corruption.
-//! * All segments from the oldest needed one to the newest must exist. A note at the end of a
-//!   segment says that a next segment exists.
+//! Replay distinguishes the two cases using these facts:
+//! * Every segment except the newest is durable up to its end, and the next segment's header stores
+//!   that end offset.
+//! * The newest segment's header and checkpoint were fsynced before the file was given its name.
+//! * Every group stores the offset up to which the segment was durable when the group was written.
+//!   If a later group shows that an invalid group had been fsynced, that group is corrupt.
+//! * All segments from the oldest needed one to the newest must exist. A control record at the end
+//!   of a segment states that it has a successor.
 //!
-//! If a damaged group is part of an unfinished write, the journal ends before this group. Valid
-//! group headers after this end must never be replayed later, so replay overwrites them with
-//! zeroes.
+//! If an invalid group is part of a torn write, the journal ends just before it. Valid group
+//! headers beyond that point must never be replayed later, so replay zeroes them.
 //!
-//! A crash leaves no unreadable sector. So a group in such a sector never counts as an unfinished write.
+//! A crash does not leave unreadable sectors, so a group in such a sector is never treated as a
+//! torn write.
 //!
-//! If a sync failed before the restart, the last groups may be only in the kernel's cache. So
-//! replay writes and syncs them again before the caller may rely on them.
+//! If an fsync failed before the restart, the last groups may exist only in the page cache. Replay
+//! therefore rewrites and fsyncs them before the caller can rely on them.
 //!
-//! A [`Replayer`] may accept corruption. Replay then continues with the next whole group. The end of
-//! the journal must still be certain, so the newest segment must exist, with its header and its length.
+//! A [`Replayer`] may tolerate corruption, in which case replay continues with the next intact
+//! group. The end of the journal must still be known for certain, so the newest segment must exist
+//! and have a valid header and length.
 //!
-//! Nothing on disk changes until the caller has accepted every record.
+//! Nothing on disk is modified until the caller has accepted every record.
 
 use std::ops::Range;
 
@@ -39,25 +40,27 @@ use crate::index::Index;
 use crate::segment::{SEGMENT, SEGMENT_HEADER_BYTES, Segment, file_name, file_number};
 use crate::segment_reader::{SegmentReader, WINDOW_BYTES};
 
-/// The reason why the caller rejects an [`Entry`].
+/// The caller's reason for rejecting an [`Entry`].
 pub type Refusal = Box<dyn std::error::Error + Send + Sync>;
 
 pub type Visit<'a> = dyn FnMut(Entry<'_>) -> std::result::Result<(), Refusal> + 'a;
 
-/// A caller that can get lost records back from somewhere else.
+/// Receives the entries during replay, on behalf of a caller that can recover lost records from
+/// another source.
 pub trait Replayer {
     fn visit(&mut self, entry: Entry<'_>) -> std::result::Result<(), Refusal>;
 
-    /// Synced records are lost at this place. Return the error to end the replay. Otherwise a
-    /// [`Reader`](crate::Reader) finds only later records, because a lost one may have replaced an earlier one.
+    /// Called at a point where durable records were lost. Return the error to abort the replay. If
+    /// replay continues, a [`Reader`](crate::Reader) finds only later records, because a lost
+    /// record may have superseded an earlier one.
     fn damaged(&mut self, error: Error) -> Result<()>;
 
-    /// Called after the last entry. Returns the highest label that a lost record may have. The damaged
-    /// segments stay on the disk until this label is trimmed.
+    /// Called after the last entry. Returns the highest label that a lost record may have had. The
+    /// corrupt segments stay on disk until that label is trimmed.
     fn finish(&mut self) -> Result<u64>;
 }
 
-/// A replayer that accepts no damage.
+/// A replayer that fails on any corruption.
 pub(crate) struct Strict<'a, 'b>(pub(crate) &'a mut Visit<'b>);
 
 impl Replayer for Strict<'_, '_> {
@@ -78,18 +81,18 @@ impl Replayer for Strict<'_, '_> {
 pub struct ReplaySummary {
     pub groups: u64,
     pub records: u64,
-    /// Size of all records and checkpoints.
+    /// Total size of all records and checkpoints.
     pub bytes: u64,
-    /// File and offset at which replay cut off an unfinished write; `None` if there was none.
+    /// The file and offset at which replay discarded a torn write, if any.
     pub cut: Option<String>,
 }
 
-/// The result of reading a whole journal.
+/// The result of scanning the entire journal.
 pub(crate) struct Survey {
-    /// All segments, oldest first. New records are appended to the last segment.
+    /// All segments, oldest first. New records are appended to the last one.
     pub(crate) segments: Vec<Segment>,
     pub(crate) tail: Tail,
-    /// Segments that were trimmed, but whose files still exist because of a crash.
+    /// Trimmed segments whose files still exist because of a crash.
     pub(crate) leftovers: Vec<u64>,
     pub(crate) index: Index,
     pub(crate) summary: ReplaySummary,
@@ -99,28 +102,29 @@ pub(crate) struct Survey {
 pub(crate) struct Tail {
     /// Offset at which the last group ends.
     end: u64,
-    /// Highest offset that a group header in the newest segment reports as synced.
+    /// The highest offset that any group header in the newest segment reports as durable.
     pub(crate) claimed: u64,
     /// End of the last group that is not a seal. (A seal only confirms that earlier groups are
-    /// synced.)
+    /// durable.)
     pub(crate) data_end: u64,
     /// Number of the oldest segment that is still needed.
     first: u64,
-    /// Offsets of valid headers from unfinished writes after the end of the journal.
+    /// Offsets of valid headers that torn writes left beyond the end of the journal.
     stale: Vec<u64>,
 }
 
-/// Reads a journal without changing it. Tools use this function while no process owns the journal.
+/// Reads a journal without modifying it. Intended for tools that run while no process owns the
+/// journal.
 pub fn read(disk: &dyn Disk, visit: &mut Visit<'_>) -> Result<ReplaySummary> {
     Ok(survey(disk, &mut Strict(visit))?.summary)
 }
 
-/// Reads every group that is whole, even if other groups are damaged or missing. A node must never
-/// start from the result, because newer records may be missing. `paxosctl recover` uses this
-/// function after a majority of the disks was lost.
+/// Reads every intact group, even if other groups are corrupt or missing. A node must never start
+/// from the result, because newer records may be missing. `paxosctl recover` uses this after a
+/// majority of the disks has been lost.
 pub fn salvage(disk: &dyn Disk, visit: &mut dyn FnMut(Entry<'_>)) -> Result<()> {
     for number in segment_numbers(disk)? {
-        // Skip the segment: without its header, the checksums of its groups cannot be checked.
+        // Skip the segment: the checksums of its groups cannot be verified without its header.
         let Ok(mut reader) = SegmentReader::open(disk, number) else { continue };
         let mut from = SEGMENT_HEADER_BYTES;
         while let Ok(Some((offset, group))) = reader.next_header(from) {
@@ -134,7 +138,7 @@ pub fn salvage(disk: &dyn Disk, visit: &mut dyn FnMut(Entry<'_>)) -> Result<()> 
     Ok(())
 }
 
-/// Calls `visit` with the content of the synced groups at `offsets` in the segment `number`.
+/// Calls `visit` for each entry of the durable groups at `offsets` in segment `number`.
 pub(crate) fn read_span(
     disk: &dyn Disk,
     number: u64,
@@ -160,8 +164,8 @@ pub(crate) fn read_span(
     Ok(())
 }
 
-/// Checks the groups of a segment below the offset `end`, and that the rest of the file can be read. Calls
-/// `has_read` with the size of each piece.
+/// Verifies a segment's groups below the offset `end`, and checks that the rest of the file is
+/// readable. Calls `has_read` with the size of each chunk it reads.
 pub(crate) fn verify(
     disk: &dyn Disk,
     number: u64,
@@ -261,7 +265,7 @@ impl Survey {
         Ok(())
     }
 
-    /// Passes the content of a segment to `replayer`, up to the offset `end`.
+    /// Passes a segment's entries up to the offset `end` to `replayer`.
     fn replay(
         &mut self,
         mut reader: SegmentReader,
@@ -309,8 +313,8 @@ impl Survey {
         Ok(())
     }
 
-    /// Prepares the end of the newest segment for new records, and makes all replayed records
-    /// durable. After a crash during this function, the next replay repeats the work.
+    /// Prepares the tail of the newest segment for new records, and makes all replayed records
+    /// durable. If a crash interrupts this, the next replay redoes the work.
     pub(crate) fn repair(&self, disk: &dyn Disk) -> Result<Box<dyn DiskFile>> {
         let newest = self.newest();
         let name = file_name(SEGMENT, newest.header.number);
@@ -328,9 +332,9 @@ impl Survey {
             write(offset, chunk)?;
             offset += count;
         }
-        file.sync_data().map_err(disk.error("sync", &name))?;
-        // Sync the directory too: the newest segment may have been renamed just before the crash.
-        disk.sync_dir().map_err(disk.error("sync the directory", ""))?;
+        file.sync_data().map_err(disk.error("fsync", &name))?;
+        // Fsync the directory too: the newest segment may have been renamed just before the crash.
+        disk.sync_dir().map_err(disk.error("fsync the directory", ""))?;
         Ok(file)
     }
 }
@@ -357,27 +361,28 @@ fn find_tail(disk: &dyn Disk, reader: &mut SegmentReader) -> Result<Tail> {
         later.retain(|(offset, _)| *offset >= tail.end);
     }
     rule!(UnreadableEndIsError, reader.check_group_readable(tail.end)?);
-    // The stale headers are erased. If only they show that the damaged group was synced, the next replay
-    // would take it for an unfinished write.
+    // Stale headers get erased. If they are the only evidence that the corrupt group was durable,
+    // the next replay would mistake it for a torn write.
     if let Some(damage) = last_damage
         && rule!(DamageStaysKnown, tail.claimed <= damage)
     {
-        return Err(reader.corrupt(damage, "the newest synced data is damaged"));
+        return Err(reader.corrupt(damage, "the newest fsynced data is corrupt"));
     }
-    // A seal has no records, and what it says stays true. It may be the echo of the last seal.
+    // Keep seals: they hold no records, and what they state remains true. One of them may be the
+    // copy of the last seal.
     later.retain(|(_, group)| required!(EchoOfSealStays, group.kind != Kind::Seal));
     tail.stale = later.into_iter().map(|(offset, _)| offset).collect();
     Ok(tail)
 }
 
 impl Tail {
-    /// Moves the end behind the whole groups that follow it.
+    /// Advances `end` past the intact groups that follow it.
     fn follow_groups(&mut self, disk: &dyn Disk, reader: &mut SegmentReader) -> Result<()> {
         let header = reader.header;
         while let Some(group) = reader.group_at(self.end)? {
             let opens = self.end == SEGMENT_HEADER_BYTES;
             if opens != (group.kind == Kind::Checkpoint) {
-                return Err(reader.corrupt(self.end, "unexpected kind of group"));
+                return Err(reader.corrupt(self.end, "unexpected group type"));
             }
             if group.kind == Kind::Followed {
                 return Err(missing(disk, header.number + 1, header.number));

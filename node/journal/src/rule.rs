@@ -1,5 +1,5 @@
-//! Names of the rules that the code of the journal follows. In test builds, each rule can be
-//! broken on purpose, to check that a test then fails. The crate `rules` explains this.
+//! The named rules that the journal's code enforces. In test builds, each rule can be broken
+//! deliberately to verify that a test catches it. See the `rules` crate.
 
 rules::names! {
     GroupBelongsToItsSegment,

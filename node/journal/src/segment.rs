@@ -1,22 +1,23 @@
-//! One segment of the journal: a file of fixed size. It is first filled with zeroes, so that a sync
-//! writes no file metadata. A new segment is created after the previous one is completely synced.
+//! The on-disk format of a segment: one fixed-size file of the journal. The file is filled with
+//! zeroes in advance, so that an fsync does not have to write file metadata. A new segment is
+//! created only after the previous one is fully durable.
 //!
 //! ```text
 //!  0  magic    8 bytes    16  number  u64    32  file_bytes    u64    48  first  u64
 //!  8  version  u32        24  salt    u64    40  previous_end  u64    56  crc    u32
 //! 60  owner    28 bytes; release 0.2 writes zeroes, and ignores them
-//! 4096  the checkpoint group, then groups one after the other, each at a multiple of 8
+//! 4096  the checkpoint group, followed by the other groups, each aligned to 8 bytes
 //! ```
 //!
-//! A file gets its name `segment-…` only after its first page and its checkpoint are synced. So
-//! damage in the first page is corruption, and not the result of an unfinished write.
+//! A file is renamed to `segment-…` only after its first page and its checkpoint are fsynced. An
+//! invalid first page therefore always means corruption, never a torn write.
 
 use rules::rule;
 
 use crate::frame::{Place, u32_at, u64_at};
 use crate::owner::Owner;
 
-/// The header has a page of its own, so that an unfinished write of a group cannot damage it.
+/// The header occupies a page of its own, so that a torn write of a group cannot corrupt it.
 pub(crate) const SEGMENT_HEADER_BYTES: u64 = 4096;
 const HEADER_FIELDS_BYTES: usize = 60;
 const MAGIC: &[u8; 8] = b"JOURNAL\0";
@@ -24,17 +25,18 @@ pub(crate) const VERSION: u32 = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
-    /// Segments are numbered 1, 2, 3, … without gaps. A number is never used again.
+    /// Segments are numbered 1, 2, 3, … without gaps. Numbers are never reused.
     pub(crate) number: u64,
-    /// Random number that is part of the checksum of every group header in this segment. So old
-    /// groups in a recycled file are not valid: see `frame.rs`.
+    /// A random number that is mixed into the checksum of every group header in this segment, which
+    /// invalidates stale groups in a recycled file. See `frame.rs`.
     pub(crate) salt: u64,
     pub(crate) file_bytes: u64,
     /// Offset at which the last group of the previous segment ends; 0 if this is the first segment.
     pub(crate) previous_end: u64,
     /// Number of the oldest segment that was still needed when this segment was created.
     pub(crate) first: u64,
-    /// It needs no checksum, because any other value than the expected one counts as damage.
+    /// Not covered by the checksum, because any value other than the expected one is treated as
+    /// corruption.
     pub(crate) owner: Option<Owner>,
 }
 
@@ -43,12 +45,13 @@ pub(crate) struct Segment {
     pub(crate) header: SegmentHeader,
     /// Offset at which the last group ends.
     pub(crate) end: u64,
-    /// The highest label of a record in this segment. It decides when the segment can be trimmed.
+    /// The highest record label in this segment, which determines when the segment can be trimmed.
     pub(crate) max_label: u64,
 }
 
 impl Segment {
-    /// Stands for a segment that replay has skipped. It must be trimmed like any other.
+    /// Returns a placeholder for a segment that replay skipped. It has to be trimmed like any
+    /// other.
     pub(crate) fn unreadable(number: u64) -> Segment {
         let header = SegmentHeader {
             number,
@@ -84,7 +87,7 @@ impl SegmentHeader {
         page
     }
 
-    /// Returns the header and its format version, or `None` if it is damaged.
+    /// Returns the format version and the header, or `None` if the header is corrupt.
     pub(crate) fn decode(page: &[u8]) -> Option<(u32, SegmentHeader)> {
         let crc = crc32fast::hash(&page[..HEADER_FIELDS_BYTES - 4]);
         let is_whole = &page[0..8] == MAGIC && u32_at(page, HEADER_FIELDS_BYTES - 4) == crc;
@@ -102,19 +105,19 @@ impl SegmentHeader {
 
 // The kinds of files in the journal's directory.
 
-/// A file with a part of the journal.
+/// A file that holds part of the journal.
 pub(crate) const SEGMENT: &str = "segment";
-/// A synced file of full size that can become a segment. The content of the file has no meaning.
+/// A preallocated, fsynced file that is ready to become a segment. Its contents are meaningless.
 pub(crate) const SPARE: &str = "spare";
-/// A file that becomes a spare file when it has its full size.
+/// A file that is being allocated. It becomes a spare file once it has reached its full size.
 pub(crate) const FILLING: &str = "filling";
 
 pub(crate) fn file_name(kind: &str, number: u64) -> String {
     format!("{kind}-{number:012}")
 }
 
-/// Returns the number of the file with this name, if it is of this kind. Accepts only the exact
-/// names that [`file_name`] returns.
+/// Parses the number from the name of a file of this kind. Accepts only the exact names that
+/// [`file_name`] produces.
 pub(crate) fn file_number(kind: &str, name: &str) -> Option<u64> {
     let number = name.strip_prefix(kind)?.strip_prefix('-')?.parse().ok()?;
     (file_name(kind, number) == name).then_some(number)
@@ -124,7 +127,7 @@ pub(crate) fn file_number(kind: &str, name: &str) -> Option<u64> {
 mod tests {
     use super::*;
 
-    // PITFALLS 58: if any bit in the header of a segment is flipped, `decode` returns `None`.
+    // PITFALLS 58: flipping any single bit in a segment header makes `decode` return `None`.
     #[test]
     fn a_header_comes_back_or_is_refused() {
         let header = SegmentHeader {

@@ -1,5 +1,5 @@
-//! Reads the groups of one segment. A sector that the disk cannot read gives zeroes. So the checksums
-//! show which groups are lost, as they do for changed bytes.
+//! Reads the groups of one segment. Unreadable sectors are returned as zeroes, so the checksums
+//! reveal which groups are lost, just as they do for altered bytes.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -13,14 +13,16 @@ use crate::error::{Error, Result, is_unreadable};
 use crate::frame::{ALIGNMENT, GROUP_HEADER_BYTES, GroupHeader, MAGIC_BYTES};
 use crate::segment::{SEGMENT, SEGMENT_HEADER_BYTES, SegmentHeader, VERSION, file_name};
 
-/// With more bad sectors, the rest of a segment counts as lost. A disk may need seconds for each.
+/// After this many bad sectors, the rest of the segment is treated as lost, because each failed
+/// read can take seconds.
 const UNREADABLE_SECTORS_MAX: usize = 256;
 pub(crate) const WINDOW_BYTES: u64 = 1 << 20;
-/// A search for headers takes pieces of this size, so that most of them are in the window already.
+/// The chunk size for scanning for headers. It is small, so that most chunks are already in the
+/// window.
 const SEARCH_BYTES: u64 = 4096;
 
-/// Reads one segment through a buffer in memory. The buffer grows only for larger records, and only
-/// after their header was checked.
+/// A buffered reader for one segment. The buffer (the *window*) grows only for larger records, and
+/// only after their header has been verified.
 pub(crate) struct SegmentReader {
     file: Box<dyn DiskFile>,
     pub(crate) path: PathBuf,
@@ -29,7 +31,7 @@ pub(crate) struct SegmentReader {
     window_start: u64,
     /// Minimum length of a read.
     pub(crate) window_bytes: u64,
-    /// The numbers of the sectors that the disk has failed to read.
+    /// The numbers of the sectors that could not be read.
     unreadable: BTreeSet<u64>,
 }
 
@@ -41,7 +43,7 @@ impl SegmentReader {
         let file = disk.open(&name).map_err(disk.error("read", &name))?;
         let file_bytes = file.len().map_err(disk.error("read", &name))?;
         if file_bytes < SEGMENT_HEADER_BYTES {
-            return Err(corrupt(format!("the file was cut to {file_bytes} bytes")));
+            return Err(corrupt(format!("the file was truncated to {file_bytes} bytes")));
         }
         let mut page = vec![0; SEGMENT_HEADER_BYTES as usize];
         if file.read_at(0, &mut page).is_err() {
@@ -49,7 +51,7 @@ impl SegmentReader {
             file.read_at(0, &mut page).map_err(disk.error("read", &name))?;
         }
         let Some((found, header)) = SegmentHeader::decode(&page) else {
-            return Err(corrupt("the segment header at byte 0 is damaged".to_owned()));
+            return Err(corrupt("the segment header at byte 0 is corrupt".to_owned()));
         };
         if found != VERSION {
             return Err(Error::Version { file: path, found, known: VERSION });
@@ -57,13 +59,13 @@ impl SegmentReader {
         let SegmentHeader { number: own, first, file_bytes: was, .. } = header;
         let other_owner = header.owner.filter(|it| disk.owner().is_some_and(|ours| ours != *it));
         let what = if let Some(other) = rule!(SegmentBelongsToItsOwner, other_owner) {
-            format!("its header names another owner: {other}")
+            format!("its header names a different owner: {other}")
         } else if own != number {
             format!("the header belongs to segment {own}")
         } else if !(1..=number).contains(&first) {
-            format!("the header gives {first} as the oldest segment, which is impossible")
+            format!("the header lists {first} as the oldest segment, which is impossible")
         } else if was != file_bytes {
-            format!("the file has {file_bytes} bytes, but its header says {was} bytes")
+            format!("the file is {file_bytes} bytes long, but its header says {was} bytes")
         } else {
             return Ok(SegmentReader {
                 file,
@@ -78,8 +80,8 @@ impl SegmentReader {
         Err(corrupt(what))
     }
 
-    /// Returns the header of the group at `offset`, or `None` if its header or its records are
-    /// damaged.
+    /// Returns the header of the group at `offset`, or `None` if the header or the records are
+    /// invalid.
     pub(crate) fn group_at(&mut self, offset: u64) -> Result<Option<GroupHeader>> {
         let Some(group) = self.header_at(offset)? else { return Ok(None) };
         let body = self.body(offset, &group)?;
@@ -99,7 +101,8 @@ impl SegmentReader {
         self.bytes(offset + GROUP_HEADER_BYTES, u64::from(group.body_bytes))
     }
 
-    /// Returns all valid headers from offset `from` on, even if the records after them are damaged.
+    /// Returns all valid headers at or after offset `from`, even if the records that follow them
+    /// are invalid.
     pub(crate) fn headers_from(&mut self, mut from: u64) -> Result<Vec<(u64, GroupHeader)>> {
         let mut found = Vec::new();
         while let Some((offset, group)) = self.next_header(from)? {
@@ -109,7 +112,7 @@ impl SegmentReader {
         Ok(found)
     }
 
-    /// Returns the first valid header from offset `from` on.
+    /// Returns the first valid header at or after offset `from`.
     pub(crate) fn next_header(&mut self, mut from: u64) -> Result<Option<(u64, GroupHeader)>> {
         while from + GROUP_HEADER_BYTES <= self.header.file_bytes {
             let count = (self.header.file_bytes - from).min(SEARCH_BYTES);
@@ -173,28 +176,28 @@ impl SegmentReader {
         !self.unreadable.is_empty()
     }
 
-    /// Returns the offset of the first bad sector that a read has met at these offsets.
+    /// Returns the offset of the first known bad sector in this byte range.
     fn first_unreadable(&self, offsets: Range<u64>) -> Option<u64> {
         self.unreadable.range(sectors(offsets)).next().map(|sector| sector * SECTOR_BYTES)
     }
 
     pub(crate) fn check_readable(&self, offsets: Range<u64>) -> Result<()> {
         match self.first_unreadable(offsets) {
-            Some(offset) => Err(self.corrupt(offset, "the disk fails to read the sector")),
+            Some(offset) => Err(self.corrupt(offset, "the disk cannot read the sector")),
             None => Ok(()),
         }
     }
 
-    /// Returns an error if a bad sector is the reason why there is no whole group at `offset`.
+    /// Returns an error if the group at `offset` is invalid because of a bad sector.
     pub(crate) fn check_group_readable(&mut self, offset: u64) -> Result<()> {
         let bytes = self.header_at(offset)?.map_or(GROUP_HEADER_BYTES, |it| it.group_bytes());
         self.check_readable(offset..offset + bytes)
     }
 
-    /// Returns the error for a synced group that is not whole.
+    /// Returns the error for a durable group that is not intact.
     pub(crate) fn damaged_group(&mut self, offset: u64) -> Error {
         let unreadable = self.check_group_readable(offset).err();
-        unreadable.unwrap_or_else(|| self.corrupt(offset, "synced data is damaged"))
+        unreadable.unwrap_or_else(|| self.corrupt(offset, "fsynced data is corrupt"))
     }
 
     pub(crate) fn corrupt(&self, offset: u64, what: &str) -> Error {

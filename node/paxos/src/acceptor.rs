@@ -1,11 +1,11 @@
-//! The acceptor: the ballot that this node has promised, and the entries that it has accepted.
+//! The acceptor: holds the ballot that this node has promised and the entries that it has accepted.
 //!
-//! `promised` is one ballot for the whole log. In addition, each entry has the ballot under which
-//! it was accepted (PITFALLS 60). The acceptor refuses every ballot below `promised`, in *all*
+//! `promised` is a single ballot for the whole log. In addition, each entry stores the ballot under
+//! which it was accepted (PITFALLS 60). The acceptor rejects every ballot below `promised` in *all*
 //! slots, including slots that it has never seen (PITFALLS 12).
 //!
-//! The acceptor only decides. The `Replica` creates the journal records, and sends the answers
-//! after the journal has synced these records.
+//! The acceptor only makes decisions. The `Replica` creates the journal records, and sends the
+//! replies once those records are durable.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -17,9 +17,10 @@ use crate::log_size::{LogSize, entry_bytes};
 use crate::message::{Accepted, PromisedEntry, Value};
 use crate::settings::Limits;
 
-/// Maximum number of entries that `hole_count` reads, because the log may hold a million entries.
+/// Maximum number of entries that `hole_count` scans. The log may hold a million entries.
 const HOLES_SOUGHT_AMONG: usize = 1 << 16;
-/// Number of entries that `check_invariants` reads at each end of the entries that are not delivered.
+/// Number of entries that `check_invariants` inspects at each end of the undelivered part of the
+/// log.
 const ENTRIES_CHECKED: usize = 8;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -29,50 +30,50 @@ pub(crate) struct Entry {
 }
 
 /// Invariants:
-/// - `promised` never goes down.
+/// - `promised` never decreases.
 /// - No entry has a ballot above `promised`.
-/// - An entry that is `Chosen` never changes.
-/// - The slots below `first_kept` are trimmed or evicted. After a restart, this node may still have
-///   entries there, but only to bring its own store up to date. These entries are chosen, and never
-///   sent to other nodes.
+/// - A `Chosen` entry never changes.
+/// - Slots below `first_kept` are trimmed or evicted. After a restart, this node may still hold
+///   entries there, but only to bring its own store up to date. Those entries are chosen, and are
+///   never sent to other nodes.
 #[derive(Clone, Debug)]
 pub(crate) struct Acceptor {
     pub(crate) promised: Ballot,
     entries: BTreeMap<Slot, Entry>,
     size: LogSize,
     pub(crate) first_kept: Slot,
-    /// The newest report of a leader, as (ballot, slot): every entry below `slot` that this node
+    /// The latest report from a leader, as (ballot, slot): every entry below `slot` that this node
     /// accepts under `ballot` is chosen.
     chosen_below: (Ballot, Slot),
 }
 
-/// Entries that a snapshot covers. There may be millions, so the event loop can pass this value to
-/// another thread, which then frees their memory.
+/// Entries that were removed from the log because a snapshot covers them. There may be millions, so
+/// the event loop can move this value to another thread and drop it there.
 #[derive(Debug, Default)]
 pub struct Trimmed(
-    #[expect(dead_code, reason = "the entries are only kept until their memory is freed")]
+    #[expect(dead_code, reason = "the entries are only held so that they can be dropped later")]
     BTreeMap<Slot, Entry>,
 );
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum PrepareAnswer {
-    /// `raised` is true if the promise is new and has to be written to the journal.
+    /// `raised` is true if the promise is new and must be written to the journal.
     Promise { raised: bool },
     /// The acceptor has promised a higher ballot.
     Refuse,
-    /// The candidate asks about trimmed slots, or lacks too many entries for a Promise.
+    /// The Prepare covers trimmed slots, or the candidate is missing too many entries for a
+    /// Promise.
     Behind,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum AcceptAnswer {
-    /// The acceptor accepted the entry, which has to be written to the journal.
+    /// The acceptor accepted the entry, which must now be written to the journal.
     Taken,
-    /// The acceptor has accepted the value under this ballot before, or knows that it is chosen. So
-    /// the journal needs no record of the value. It needs a record of the promise if this is new.
+    /// The acceptor has already accepted this value under this ballot, or knows that it is chosen.
+    /// The value does not have to be journaled again, but a new promise does.
     Held,
-    /// A different value is already chosen in the slot. The proposer has to learn this chosen
-    /// value.
+    /// A different value is already chosen in this slot. The proposer must learn that value.
     ChosenOtherwise(Value),
     /// The acceptor has promised a higher ballot.
     Refuse,
@@ -96,12 +97,12 @@ impl Acceptor {
         acceptor
     }
 
-    /// Reads only the parts of the log that change most often, because the log may be long.
+    /// Checks only the parts of the log that change most often, because the log may be long.
     pub(crate) fn check_invariants(&self, first_unchosen: Slot) {
         let delivered = first_unchosen.previous();
         assert!(
             delivered < self.first_kept || self.is_chosen(delivered),
-            "slot {delivered} was passed to the store, but the log has no chosen entry there"
+            "slot {delivered} was delivered to the store, but the log has no chosen entry for it"
         );
         let mut entries = self.entries.range(first_unchosen..);
         for (slot, entry) in entries.by_ref().take(ENTRIES_CHECKED) {
@@ -129,7 +130,8 @@ impl Acceptor {
         self.entries.get(&slot)
     }
 
-    /// Returns the slot below which all slots are chosen, according to the newest leader's report.
+    /// Returns the slot below which all slots are chosen, according to the latest report from a
+    /// leader.
     pub(crate) fn reported_chosen_below(&self) -> Slot {
         self.chosen_below.1
     }
@@ -138,7 +140,7 @@ impl Acceptor {
         self.entries.last_key_value().map(|(slot, _)| *slot)
     }
 
-    /// Answers a Prepare (phase 1b).
+    /// Handles a Prepare and decides on the reply (phase 1b).
     pub(crate) fn prepare(
         &mut self,
         ballot: Ballot,
@@ -149,14 +151,14 @@ impl Acceptor {
         if rule!(PromiseNeverGoesBack, ballot < self.promised) {
             return PrepareAnswer::Refuse;
         }
-        // The acceptor no longer knows what it accepted in trimmed slots. The candidate would take
-        // them for empty slots, and could overwrite a chosen value (PITFALLS 61, 100).
+        // The acceptor no longer knows what it accepted in trimmed slots. The candidate would
+        // assume that they are empty, and could overwrite a chosen value (PITFALLS 61, 100).
         if rule!(NoPromiseForTrimmedSlots, from_slot < self.first_kept) {
             return PrepareAnswer::Behind;
         }
-        // The candidate may lack a million entries. A report of all of them would block the event
-        // loop for a second. So the candidate has to learn the chosen entries first. The limit is
-        // twice the window, because even a healthy candidate may lack that much.
+        // The candidate may be missing a million entries, and reporting them all would block the
+        // event loop for a second. Make it catch up on the chosen entries first. The limit is twice
+        // the window, because even a healthy candidate can lag that much.
         let lacks_bytes =
             self.memory_from(from_slot).saturating_sub(self.memory_from(first_unchosen));
         if lacks_bytes > 2 * limits.window_bytes as u64 {
@@ -165,9 +167,10 @@ impl Acceptor {
         PrepareAnswer::Promise { raised: self.raise(ballot) }
     }
 
-    /// Returns the entries from `from_slot` on, for the answer to a Prepare. They are split into
-    /// chunks of about `limits.chunk_bytes`: (first slot, end, entries). The end of the last chunk
-    /// is `None`. Values of entries in `holds` are left out, because the candidate has them.
+    /// Returns the entries at or above `from_slot`, for a Promise. They are split into chunks of
+    /// about `limits.chunk_bytes`, each as (first slot, end, entries). The last chunk's end is
+    /// `None`. The values of entries listed in `holds` are omitted, because the candidate already
+    /// has them.
     pub(crate) fn report(
         &self,
         from_slot: Slot,
@@ -196,8 +199,9 @@ impl Acceptor {
         chunks
     }
 
-    /// Returns slot and ballot of each entry from `from_slot` on that is not known to be chosen. A
-    /// Prepare contains this list, so that acceptors do not send these values again.
+    /// Returns the slot and ballot of each entry at or above `from_slot` that is not known to be
+    /// chosen. A Prepare carries this list, so that acceptors can omit these values from their
+    /// promises.
     pub(crate) fn holds(&self, from_slot: Slot) -> Vec<(Slot, Ballot)> {
         self.entries
             .range(from_slot..)
@@ -208,7 +212,7 @@ impl Acceptor {
             .collect()
     }
 
-    /// Answers an Accept (phase 2b).
+    /// Handles an Accept and decides on the reply (phase 2b).
     pub(crate) fn accept(&mut self, ballot: Ballot, slot: Slot, value: &Value) -> AcceptAnswer {
         let promised = rule!(
             PromiseCoversUnseenSlots,
@@ -251,9 +255,10 @@ impl Acceptor {
         AcceptAnswer::Taken
     }
 
-    /// Handles a leader's report that all slots below `below` are chosen. Marks only entries that
-    /// this acceptor holds *under the leader's ballot*. An entry of another ballot may have a value
-    /// that was not chosen (PITFALLS 16). Returns the number of newly marked entries.
+    /// Handles a leader's report that all slots below `below` are chosen. Marks only the entries
+    /// that this acceptor accepted *under the leader's ballot*, because an entry from another
+    /// ballot may hold a value that was not chosen (PITFALLS 16). Returns the number of newly
+    /// marked entries.
     pub(crate) fn mark_chosen_below(
         &mut self,
         ballot: Ballot,
@@ -280,8 +285,9 @@ impl Acceptor {
         marked
     }
 
-    /// Stores that `value` is chosen in `slot`. Returns true if the journal needs a record of the
-    /// value. Panics if another value is chosen in the slot, which Paxos must never do.
+    /// Records that `value` is chosen in `slot`. Returns true if the value must be written to the
+    /// journal. Panics if a different value is already chosen there, which would violate the safety
+    /// of Paxos.
     pub(crate) fn learn(&mut self, slot: Slot, value: &Value) -> bool {
         if let Some(entry) = self.entries.get_mut(&slot) {
             let is_same = entry.value == *value;
@@ -296,9 +302,9 @@ impl Acceptor {
         true
     }
 
-    /// Marks an entry of this leader as chosen, because a quorum has accepted it. Does nothing if
+    /// Marks one of this leader's entries as chosen after a quorum has accepted it. Does nothing if
     /// the slot is already trimmed: a peer may have sent the chosen value earlier, and a snapshot
-    /// then covered the slot.
+    /// may have covered the slot since.
     pub(crate) fn mark_chosen(&mut self, slot: Slot, ballot: Ballot) {
         if rule!(LateQuorumSkipsTrimmedSlot, slot < self.first_kept) {
             return;
@@ -319,8 +325,7 @@ impl Acceptor {
         self.entries.get(&slot).is_some_and(|entry| entry.accepted == Accepted::Chosen)
     }
 
-    /// Returns the number of gaps: slots that this node does not know to be chosen, although it
-    /// knows that a higher slot is chosen.
+    /// Returns the number of gaps: slots that are not known to be chosen although a higher slot is.
     pub(crate) fn hole_count(&self, first_unchosen: Slot) -> u64 {
         let entries = self.entries.range(first_unchosen..).take(HOLES_SOUGHT_AMONG);
         let chosen = entries.filter(|(_, entry)| entry.accepted == Accepted::Chosen);
@@ -328,8 +333,8 @@ impl Acceptor {
         last.map_or(0, |last| last.0 + 1 - first_unchosen.0 - known)
     }
 
-    /// For the model checker: hashes the state that affects how the acceptor handles later
-    /// messages. Ignores `chosen_below` if no later Accept can depend on it.
+    /// For the model checker: hashes the state that affects how the acceptor handles future
+    /// messages. Ignores `chosen_below` if no future Accept can depend on it.
     pub(crate) fn hash_state<H: Hasher>(&self, first_unchosen: Slot, hasher: &mut H) {
         (self.promised, &self.entries, self.first_kept).hash(hasher);
         let (ballot, below) = self.chosen_below;
@@ -350,7 +355,8 @@ impl Acceptor {
         bytes + before.sum::<u64>()
     }
 
-    /// Returns the lowest slot from which the entries below `below` have at most `tail_bytes`.
+    /// Returns the lowest slot such that the entries from there up to `below` total at most
+    /// `tail_bytes`.
     pub(crate) fn start_of_tail(&self, below: Slot, tail_bytes: u64) -> Slot {
         let mut bytes = self.memory_from(Slot::FIRST) - self.memory_from(below.max(Slot::FIRST));
         let mut start = Slot::FIRST;
@@ -372,7 +378,8 @@ impl Acceptor {
         Trimmed(removed)
     }
 
-    /// Promises `ballot` if it is higher than the current promise. Returns true if it is.
+    /// Promises `ballot` if it is higher than the current promise. Returns true if the promise
+    /// changed.
     pub(crate) fn raise(&mut self, ballot: Ballot) -> bool {
         let raised = required!(PromiseNeverGoesBack, ballot > self.promised);
         if raised {

@@ -6,7 +6,7 @@ use std::fmt;
 use borsh::{BorshDeserialize, BorshSerialize};
 use rules::rule;
 
-/// The id of one node, from the inventory file. It is never used again for another node.
+/// A node's id, as assigned in the inventory file. Ids are never reused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub struct NodeId(pub u32);
@@ -17,10 +17,10 @@ impl fmt::Display for NodeId {
     }
 }
 
-/// A proposal number of Paxos (*Paxos Made Simple* §2.2). Ballots are ordered by configuration,
-/// then round, then node. The configuration comes first, so that a deposed leader of an older
-/// configuration never outranks a leader of a newer one.
-/// `Ballot::ZERO` means "nothing promised yet".
+/// A Paxos proposal number (*Paxos Made Simple* §2.2). Ballots are ordered by configuration, then
+/// round, then node. The configuration comes first so that a deposed leader from an older
+/// configuration never outranks a leader of a newer one. `Ballot::ZERO` means "nothing promised
+/// yet".
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub struct Ballot {
@@ -32,8 +32,8 @@ pub struct Ballot {
 impl Ballot {
     pub const ZERO: Ballot = Ballot { configuration: 0, round: 0, node: NodeId(0) };
 
-    /// Returns a new ballot for `node`. `highest` is the highest ballot that the node has seen; the
-    /// new ballot is one round above it.
+    /// Returns a new ballot for `node`, one round above `highest`, the highest ballot that the node
+    /// has seen.
     pub fn next(highest: Ballot, configuration: u32, node: NodeId) -> Ballot {
         let round = highest.round.checked_add(1).expect("ballot rounds are exhausted");
         let ballot = Ballot { configuration, round, node };
@@ -58,7 +58,7 @@ impl PartialOrd for Ballot {
     }
 }
 
-/// Writes a ballot as `7.2` (round 7 of node 2), or as `c3/7.2` if it belongs to configuration 3.
+/// Formats a ballot as `7.2` (round 7, node 2), or as `c3/7.2` if it belongs to configuration 3.
 impl fmt::Display for Ballot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.configuration > 0 {
@@ -68,7 +68,7 @@ impl fmt::Display for Ballot {
     }
 }
 
-/// A position in the replicated log, from 1 on. Slot 0 holds the initial configuration.
+/// A position in the replicated log, starting at 1. Slot 0 holds the initial configuration.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub struct Slot(pub u64);

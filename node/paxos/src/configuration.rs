@@ -1,8 +1,9 @@
-//! The configuration: the members of the cluster and the cluster settings.
+//! The cluster configuration (members and cluster settings), and the changes that can be made to
+//! it.
 //!
-//! Configuration k is chosen in slot s_k. It is in effect for the slots above s_k, up to and
-//! including s_(k+1) (DESIGN §3). The first configuration has number 0 and belongs to slot 0. The
-//! command `paxos-node format` writes it to disk.
+//! Configuration k is chosen in slot s_k and governs the slots above s_k, up to and including
+//! s_(k+1) (DESIGN §3). The initial configuration has number 0 and belongs to slot 0.
+//! `paxos-node format` writes it to disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,53 +12,57 @@ use rules::rule;
 
 use crate::ballot::{NodeId, Slot};
 
-/// The members of the cluster, their identities, and the cluster settings.
+/// The cluster's members, their identities, and the cluster settings.
 ///
 /// **Why it is safe to change the lease length L and the clock drift ρ:**
-/// - The leases of a ballot use the L and the ρ of the configuration of this ballot.
-/// - Each grant states its length, and the leader relies on it for this length minus ρ. So the
-///   nodes may even use different values of L, if `paxos-node format` got different settings
-///   files.
-/// - When a node learns that configuration k + 1 is chosen, no lease of configuration k is valid.
-///   If the leader of configuration k proposed the change, this leader ended its own lease in the
-///   step in which the change was chosen. If a leader with a higher ballot proposed the change
-///   again, that leader first had to wait until the old grants ended. It serves no reads before the
+/// - A ballot's leases use the L and ρ of that ballot's configuration.
+/// - Each grant states its own length, and the leader relies on it for that length minus ρ. Nodes
+///   may therefore even use different values of L, if `paxos-node format` was run with different
+///   settings files.
+/// - By the time a node learns that configuration k + 1 is chosen, no lease from configuration k is
+///   valid. If the leader of configuration k proposed the change, it ended its own lease in the
+///   same step in which the change was chosen. If a leader with a higher ballot re-proposed the
+///   change, it first had to wait for the old grants to expire, and it serves no reads until the
 ///   change is complete.
-/// - An acceptor keeps every grant to its end, even if L becomes shorter. After a restart, it
-///   blocks other ballots for the longest L on its disk. No grant was longer, because a node
-///   records a configuration before it promises any ballot of this configuration.
-/// - A larger ρ applies from the first ballot of the configuration that states it.
+/// - An acceptor honors every grant until it expires, even if L is reduced. After a restart, it
+///   blocks other ballots for the longest L on its disk. No grant can have been longer, because a
+///   node records a configuration before it promises any of that configuration's ballots.
+/// - A larger ρ applies from the first ballot of the configuration that introduces it.
 ///
-/// **Why it is safe to change `store_version`.** It is only raised, and only to a version that
-/// every member reports to support. The log says from which slot on all nodes use the new version.
+/// **Why it is safe to change `store_version`.** It can only be raised, and only to a version that
+/// every member reports that it supports. The log determines the slot at which all nodes switch to
+/// the new version.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub struct Configuration {
-    /// The protocol only passes it on. So each snapshot and each backup names its cluster.
+    /// Opaque to the protocol. It is stored here so that every snapshot and backup identifies its
+    /// cluster.
     pub cluster_uuid: [u8; 16],
     pub number: u32,
-    /// The slot that holds this configuration. It is in effect for the higher slots.
+    /// The slot that holds this configuration. The configuration governs the slots above it.
     pub slot: Slot,
     pub members: BTreeMap<NodeId, Member>,
-    /// Ids of removed members. They are never used again (PITFALLS 27).
+    /// Ids of removed members. They are never reused (PITFALLS 27).
     pub removed: BTreeSet<NodeId>,
-    /// With `None`, each replica uses its own settings, until [`Change::Settings`] sets common values.
+    /// If `None`, each replica uses its local settings until [`Change::Settings`] sets cluster-wide
+    /// values.
     pub lease_terms: Option<LeaseTerms>,
-    /// Version of the state machine that applies the slots of this configuration.
+    /// The version of the state machine that applies this configuration's slots.
     pub store_version: u32,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub struct LeaseTerms {
-    /// L: the length of a lease grant in microseconds, by the acceptor's clock.
+    /// L: the length of a lease grant in microseconds, measured on the acceptor's clock.
     pub lease_us: u64,
-    /// ρ: the largest difference between the rates of two clocks, in percent.
+    /// ρ: the maximum difference between the rates of two clocks, in percent.
     pub drift_percent: u32,
 }
 
 impl LeaseTerms {
-    /// Default: two hosts may correct their clocks by 10 % in opposite directions (PITFALLS 117).
+    /// The default allows two hosts to slew their clocks by 10% in opposite directions (PITFALLS
+    /// 117).
     pub const DRIFT_PERCENT_DEFAULT: u32 = 20;
     /// With a larger ρ, the usable part of a lease would be too short.
     pub const DRIFT_PERCENT_MAX: u32 = 50;
@@ -74,25 +79,25 @@ pub struct ClusterSettings {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub struct Member {
-    /// The name that operators see and use for this member.
+    /// The name by which operators refer to this member.
     pub name: String,
     pub role: Role,
-    /// Random number that `paxos-node format` wrote to the member's disk. If the disk is formatted
-    /// again, the node no longer counts as this member.
+    /// The random number that `paxos-node format` wrote to the member's disk. If the disk is
+    /// reformatted, the node is no longer recognized as this member.
     pub incarnation: u64,
-    /// Raw Ed25519 key for the links between nodes; empty if they are not encrypted.
+    /// The raw Ed25519 public key for peer connections. Empty if they are not encrypted.
     pub public_key: Vec<u8>,
-    /// host:port where other nodes connect to this member.
+    /// The host:port at which other nodes connect to this member.
     pub peer_address: String,
-    /// host:port at which clients reach this node.
+    /// The host:port at which clients connect to this member.
     pub client_address: String,
-    /// host:port of this member's read-only HTTP pages.
+    /// The host:port of this member's read-only HTTP endpoints.
     pub http_address: String,
 }
 
 impl Member {
-    /// Returns the name and the addresses of this member, each with a description. Two voters must
-    /// not share any of these values.
+    /// Returns this member's name and addresses, each with a description. No two voters may share
+    /// any of these values.
     fn labels(&self) -> [(&'static str, &str); 4] {
         [
             ("name", &self.name),
@@ -108,11 +113,11 @@ impl Member {
 pub enum Role {
     #[default]
     Voter,
-    /// Receives the whole log but has no vote.
+    /// A non-voting member. It receives the whole log.
     Learner,
 }
 
-/// The addresses of a member: see [`Member`].
+/// A member's addresses. See [`Member`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Addresses {
     pub peer: String,
@@ -122,98 +127,98 @@ pub struct Addresses {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Adds a member, always as a learner. It may have the name and addresses of the voter
-    /// `in_place_of`, which it will replace, because both may be the same machine. `store_version`
-    /// is the newest store version that the program of the new member supports, if this is known.
+    /// Adds a member, always as a learner. It may share its name and addresses with the voter
+    /// `in_place_of` that it is going to replace, because both may be the same machine.
+    /// `store_version` is the newest store version that the new member's binary supports, if known.
     Add { node: NodeId, member: Member, in_place_of: Option<NodeId>, store_version: Option<u32> },
-    /// Turns a learner that has caught up into a voter.
+    /// Promotes a caught-up learner to a voter.
     Promote(NodeId),
     /// Removes a member permanently.
     Remove(NodeId),
-    /// Replaces the voter `old` with the learner `new`, which has caught up, in one step.
+    /// Atomically replaces the voter `old` with the caught-up learner `new`.
     Replace { old: NodeId, new: NodeId },
-    /// Makes exactly these members the voters. Other voters are removed permanently, and other
-    /// learners stay learners. A learner in the set must have caught up.
+    /// Makes exactly these members the voters. All other voters are removed permanently, and all
+    /// other learners remain learners. Any learner in the set must have caught up.
     Voters(BTreeSet<NodeId>),
-    /// Changes the addresses of a member, because it listens on other ports or its host has moved.
+    /// Changes a member's addresses, after its ports have changed or its host has moved.
     Move { node: NodeId, to: Addresses },
-    /// Changes the shared settings and keeps the members.
+    /// Changes the cluster settings without changing the membership.
     Settings(ClusterSettings),
 }
 
-/// Why a configuration change was refused. A refused change was not executed and never will be.
+/// Why a configuration change was rejected. A rejected change was not executed and never will be.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeRefusal {
-    /// `leader` is the leader that this node follows. `None` if there is none, or if this node has
-    /// just become leader and cannot take a change yet.
+    /// `leader` is the leader that this node follows. It is `None` if there is none, or if this
+    /// node has just become leader and is not ready for a change yet.
     #[error("{}", match .leader {
-        Some(leader) => format!("this node does not lead: ask {leader}"),
-        None => "the cluster has no leader that can take requests now: try again in a moment"
+        Some(leader) => format!("this node is not the leader: ask {leader}"),
+        None => "the cluster has no leader that can serve requests right now: try again in a moment"
             .to_owned(),
     })]
     NotLeading { leader: Option<NodeId> },
-    #[error("another membership change is not finished yet: try again in a moment")]
+    #[error("another membership change is in progress: try again in a moment")]
     UnderWay,
-    #[error("this node is transferring its leadership to {to}: ask {to} in a moment")]
+    #[error("this node is transferring leadership to {to}: ask {to} in a moment")]
     HandingOver { to: NodeId },
     #[error("{0} is not a member: add it first")]
     NotAMember(NodeId),
-    #[error("{0} is a member already")]
+    #[error("{0} is already a member")]
     AlreadyAMember(NodeId),
-    #[error("{0} is a voter already")]
+    #[error("{0} is already a voter")]
     AlreadyAVoter(NodeId),
     #[error("{0} is a learner, and only a voter can be replaced: remove {0} instead")]
     NotAVoter(NodeId),
-    #[error("{0} was removed, and an id is never used again: take a new id")]
+    #[error("{0} was removed, and ids cannot be reused: choose a new id")]
     IdUsedBefore(NodeId),
-    /// Another member has the same name or address. `what` is the kind of this value, such as `peer
-    /// address`, and `which` is the value.
+    /// Another member has the same name or address. `what` describes the field, such as
+    /// `peer address`, and `which` is its value.
     #[error(
-        "{node} and {by} would both have the {what} {which}: give {node} another one. Two members \
-         can share it only while a learner replaces a voter (`paxosctl member replace`)"
+        "{node} and {by} would both have the {what} {which}: give {node} a different one. Two \
+         members can share it only while a learner replaces a voter (`paxosctl member replace`)"
     )]
     Taken { node: NodeId, by: NodeId, what: &'static str, which: String },
     #[error("this change would leave the cluster without a voter: add another voter first")]
     NoVoterLeft,
     #[error("the cluster would have {voters} voters, but at most {voters_max} are allowed")]
     TooManyVoters { voters: usize, voters_max: usize },
-    /// The learner and the leader are not connected in both directions, or the learner cannot
-    /// accept proposals now.
-    #[error("{0} cannot be reached, or cannot accept writes: check that it runs")]
+    /// The learner and the leader are not connected in both directions, or the learner currently
+    /// cannot accept proposals.
+    #[error("{0} is unreachable or cannot accept writes: check that it is running")]
     Unreachable(NodeId),
     #[error("{node} is {behind_slots} slots behind: wait until it has caught up")]
     NotCaughtUp { node: NodeId, behind_slots: u64 },
     #[error(
-        "the new configuration would have no quorum now: {able} of its voters can be reached and \
-         accept writes, {needed} are needed; missing: {}",
+        "the new configuration would not have a quorum: {able} of its voters can be reached and \
+         can accept writes, but a quorum needs {needed}; unavailable: {}",
         .missing.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ")
     )]
     CouldNotAnswer { able: usize, needed: usize, missing: Vec<NodeId> },
     #[error("these settings are already in effect")]
     NothingToChange,
-    #[error("{0} has these addresses already")]
+    #[error("{0} already has these addresses")]
     NothingToMove(NodeId),
     #[error(
         "store version {in_effect} is in effect and cannot be lowered to {asked}: the older \
          version could not apply the newer log entries"
     )]
     StoreVersionLowered { in_effect: u32, asked: u32 },
-    /// `newest` is the newest store version that the program of `node` supports; `None` if the node
-    /// is not connected or does not report it.
+    /// `newest` is the newest store version that the binary on `node` supports, or `None` if the
+    /// node is not connected or does not report it.
     #[error("{node} {}", match .newest {
         Some(newest) => format!(
             "supports store versions up to {newest}, not {store_version}: install a newer release \
              there first"
         ),
         None => format!(
-            "has not reported that it supports store version {store_version}: check that it runs, \
-             is connected, and has a current release"
+            "has not reported that it supports store version {store_version}: check that it is \
+             running a current release and is connected"
         ),
     })]
     CannotDo { node: NodeId, newest: Option<u32>, store_version: u32 },
     #[error(
-        "a lease of {} ms does not fit the timing in this node's settings file, which allows \
-         {} to {} ms. The limits follow from heartbeat_ms, phase1_ms and silence_ms: change these \
+        "a lease of {} ms does not fit the timing in this node's settings file, which allows {} to \
+         {} ms. These limits are derived from heartbeat_ms, phase1_ms and silence_ms: change those \
          on all nodes first",
         .lease_us / 1_000,
         .least_us.div_ceil(1_000),
@@ -221,8 +226,8 @@ pub enum ChangeRefusal {
     )]
     LeaseOutOfBounds { lease_us: u64, least_us: u64, most_us: u64 },
     #[error(
-        "a clock drift of {drift_percent} % is out of range: use 1 to {} %. If NTP corrects the \
-         clocks, use at least {} %",
+        "a clock drift of {drift_percent}% is out of range: use 1% to {}%. If NTP adjusts the \
+         clocks, use at least {}%",
         LeaseTerms::DRIFT_PERCENT_MAX,
         LeaseTerms::DRIFT_PERCENT_DEFAULT
     )]
@@ -230,7 +235,7 @@ pub enum ChangeRefusal {
 }
 
 impl ChangeRefusal {
-    /// True if the same change may succeed later.
+    /// True if retrying the same change later may succeed.
     pub fn passes(&self) -> bool {
         matches!(
             self,
@@ -260,13 +265,13 @@ impl Configuration {
         self.members.contains_key(&node)
     }
 
-    /// Returns the size of a majority, so that any two quorums have a voter in common.
+    /// Returns the size of a majority, which guarantees that any two quorums intersect.
     pub fn quorum_size(&self) -> usize {
         self.voters().count() / 2 + 1
     }
 
-    /// Returns the configuration that results from `change`. Its field `slot` is set later, when
-    /// the leader proposes the new configuration.
+    /// Returns the configuration that results from applying `change`. Its `slot` field is set
+    /// later, when the leader proposes it.
     pub fn changed(&self, change: &Change) -> Result<Configuration, ChangeRefusal> {
         let mut next = self.clone();
         next.number += 1;
@@ -308,8 +313,8 @@ impl Configuration {
             Change::Move { node, to } => next.move_member(*node, to)?,
             Change::Settings(settings) => next.change_settings(*settings)?,
         }
-        // A learner may have the name and the addresses of the voter that it will replace. When the
-        // learner becomes a voter, no other member may have them.
+        // A learner may share its name and addresses with the voter that it is going to replace,
+        // but they must be unique once it becomes a voter.
         for (node, member) in &next.members {
             if next.is_voter(*node) && !self.is_voter(*node) {
                 next.check_untaken(*node, member, None)?;
@@ -340,8 +345,8 @@ impl Configuration {
         Ok(())
     }
 
-    /// Returns an error if another member already has the name or an address of `member`. Ignores
-    /// the member `except`.
+    /// Returns an error if another member, apart from `except`, already has the name or one of the
+    /// addresses of `member`.
     fn check_untaken(
         &self,
         node: NodeId,
@@ -361,7 +366,7 @@ impl Configuration {
     }
 
     /// Returns an error if `node` does not support the store version in effect. `newest` is the
-    /// newest version that it supports; `None` if it is unknown, which is enough only for version 1.
+    /// newest version that it supports. `None` means unknown, which is acceptable only for version 1.
     pub(crate) fn check_can_do(
         &self,
         node: NodeId,

@@ -1,19 +1,19 @@
-//! The election: decides from the heartbeats of other nodes whether this node should try to lead.
-//! It never affects safety: two leaders at the same time make the cluster slow, but cause no wrong
-//! results.
+//! Leader election: decides from the other nodes' heartbeats whether this node should try to become
+//! leader. It never affects safety. Two simultaneous leaders slow the cluster down, but cannot
+//! cause wrong results.
 //!
-//! The strategy `Ballot` (the default) takes two ideas from *Omni-Paxos* (EuroSys '23):
-//! - A leader must be *quorum-connected*: it reaches a quorum in both directions.
-//! - Every node says in its heartbeats whether it has a working leader ("happy").
+//! The default strategy, `Ballot`, takes two ideas from *Omni-Paxos* (EuroSys '23):
+//! - A leader must be *quorum-connected*: it can reach a quorum in both directions.
+//! - Every node reports in its heartbeats whether it has a working leader (whether it is "happy").
 //!
-//! A node starts an election only if it is quorum-connected and no node that it reaches has a
-//! working leader. So the cluster survives the partial network failures that the Omni-Paxos paper
-//! describes, and a returning node cannot disturb a working leader. Nodes that cannot accept
-//! proposals count as unreachable (*grey failure*, PITFALLS 103).
+//! A node starts an election only if it is quorum-connected and none of the nodes that it can reach
+//! has a working leader. As a result, the cluster survives the partial network partitions described
+//! in the Omni-Paxos paper, and a rejoining node cannot disrupt a working leader. Nodes that cannot
+//! accept proposals are treated as unreachable (*gray failure*, PITFALLS 103).
 //!
-//! The strategy `HighestId` comes from the lecture *Implementing Replicated Logs with Paxos*: a
-//! node leads if it receives no heartbeat from a node with a higher id for two heartbeat intervals.
-//! A node that reaches no quorum cannot lead, so the others do not wait for it.
+//! The `HighestId` strategy comes from the lecture *Implementing Replicated Logs with Paxos*: a
+//! node becomes leader if it receives no heartbeat from a node with a higher id for two heartbeat
+//! intervals. A node that cannot reach a quorum cannot lead, so the others do not wait for it.
 
 mod deciding;
 mod heartbeats;
@@ -55,34 +55,35 @@ pub(crate) enum ProposerState {
 pub(crate) enum Decision {
     Stay,
     TakeOver,
-    /// This leader cannot accept proposals, but other nodes can. One of them should lead.
+    /// This leader cannot accept proposals but other nodes can, so one of them should take over.
     TransferLeadership,
     StepDown(Deposed),
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Health {
-    /// True if this node can accept proposals. False, for example, if its disk is full, or if a
-    /// record has waited 500 ms for its sync.
+    /// True if this node can accept proposals. False if, for example, its disk is full or a record
+    /// has been waiting 500 ms for its fsync.
     pub(crate) can_accept: bool,
     pub(crate) disk_full: bool,
     pub(crate) data_bytes_max: u64,
     pub(crate) command_bytes_max: u64,
-    /// Whether the store is far behind the log.
+    /// True if the store lags far behind the log.
     pub(crate) store_lags: bool,
     pub(crate) wants_reports: bool,
 }
 
-/// How long this node waits before its next candidacy, and how often phase 1 has failed.
+/// Election backoff: how long this node waits before its next candidacy, and how many times phase 1
+/// has failed.
 #[derive(Clone, Copy, Debug, Default)]
 struct BackOff {
-    /// This node starts no election before this time. It is set when the node's own candidacy or
+    /// This node does not start an election before this time. Set when its own candidacy or
     /// leadership ends, and cleared when a new leader is elected.
     own_until_us: u64,
-    /// This node starts no election before this time, because it has promised another candidate's
-    /// ballot and waits for this candidate.
+    /// This node does not start an election before this time, because it promised another
+    /// candidate's ballot and is giving that candidate time to finish.
     candidate_until_us: u64,
-    /// The ballot of the candidate for which this node waits; zero if it is not known yet.
+    /// The ballot of the candidate that this node is waiting for. Zero if it is not known yet.
     candidate: Ballot,
     /// The number of ballots that this node has promised since a leader was last elected.
     attempts: u32,
@@ -90,9 +91,9 @@ struct BackOff {
 
 #[derive(Clone, Debug, Default)]
 struct History {
-    /// The highest ballot of all leaders that this node has known, including itself.
+    /// The highest ballot of any leader that this node has seen, including itself.
     newest: Ballot,
-    /// The times of all elections within the last minute.
+    /// The times of all elections in the last minute.
     times_us: VecDeque<u64>,
 }
 
@@ -108,28 +109,30 @@ pub(crate) struct Election {
     history: History,
     started_us: u64,
     pub(crate) last_tick_us: u64,
-    /// Since this time, all conditions for starting an election have been met. `None` if one of
-    /// them is not met.
+    /// The time since which all conditions for starting an election have held. `None` if one of
+    /// them does not hold.
     eligible_since_us: Option<u64>,
-    /// When this node last reached a quorum in both directions.
+    /// When this node was last quorum-connected.
     quorum_connected_us: u64,
-    /// When this node last received an Accept. A leader's Accept to itself counts too.
+    /// When this node last received an Accept, including its own Accepts as leader.
     pub(crate) last_accept_us: u64,
     elected_us: Option<u64>,
-    /// Since this time, another voter reaches more members than this leader. `None` if none does.
+    /// The time since which another voter has been able to reach more members than this leader.
+    /// `None` if no voter can.
     pub(crate) outreached_since_us: Option<u64>,
-    /// Random time that is added to the timeout `silence_us`. It changes after each election.
+    /// Random jitter that is added to the `silence_us` timeout. Regenerated after each election.
     jitter_us: u64,
     random: u64,
 }
 
-/// Maximum size of a log value in bytes: see `VALUE_BYTES_MAX` in `node/src/wire.rs`.
+/// Maximum size of a log value in bytes. See `VALUE_BYTES_MAX` in `node/src/wire.rs`.
 const VALUE_BYTES_MAX: usize = 16 << 20;
 const MINUTE_US: u64 = 60_000_000;
-/// If there was no Accept for this time, heartbeats are sent half as often.
+/// After this long without an Accept, heartbeats are sent half as often.
 const IDLE_AFTER_US: u64 = 5_000_000;
-/// An idle node doubles its heartbeat interval only up to this length. It is below 100 ms, because
-/// an event loop that does not run for 100 ms assumes that its process was paused.
+/// An idle node doubles its heartbeat interval only if the result is within this limit. The limit
+/// is below 100 ms, because an event loop that has not run for 100 ms assumes that its process was
+/// paused.
 const IDLE_INTERVAL_US_MAX: u64 = 80_000;
 
 impl Election {
@@ -176,9 +179,9 @@ impl Election {
         self.heartbeats.is_due(now_us, self.settings.timing.heartbeat_us + pause_us)
     }
 
-    /// Returns the time that is added to the heartbeat interval. While there are no writes, the
-    /// interval doubles to save processor time. A short lease may then end between two heartbeats,
-    /// and the next read needs a quorum round.
+    /// Returns the extra time to add to the heartbeat interval. While there are no writes, the
+    /// interval is doubled to save CPU time. A short lease may then expire between two heartbeats,
+    /// in which case the next read needs a quorum round.
     fn idle_pause_us(&self, now_us: u64) -> u64 {
         let interval_us = self.settings.timing.heartbeat_us;
         let may_wait = self.settings.election == ElectionStrategy::Ballot
@@ -188,28 +191,28 @@ impl Election {
     }
 
     pub(crate) fn on_accept(&mut self, now_us: u64) {
-        // While this node was idle, its ticks were further apart. Move the last tick forward, so
-        // that `detect_pause` does not take the longer interval for a pause of the process.
+        // Ticks were further apart while this node was idle. Advance the time of the last tick, so
+        // that `detect_pause` does not mistake the longer interval for a process pause.
         self.last_tick_us += self.idle_pause_us(now_us);
         self.last_accept_us = now_us;
     }
 
-    /// Returns when this node has to act next if no message arrives. Call this function only if
-    /// `Replica::is_undisturbed` returns true. If a heartbeat of the leader is overdue, the result
-    /// is `now_us`, so that this node soon notices a failed leader.
+    /// Returns when this node next has to act if no message arrives. Call this only if
+    /// `Replica::is_undisturbed` returns true. Returns `now_us` if the leader's heartbeat is
+    /// overdue, so that a leader failure is detected promptly.
     pub(crate) fn next_due_us(&self, now_us: u64) -> u64 {
         let interval_us = self.settings.timing.heartbeat_us;
         let pause_us = self.idle_pause_us(now_us);
         let next_us = self.heartbeats.next_us(interval_us + pause_us);
         let Some(Followed { heard_us, .. }) = self.followed else { return next_us };
         let missed_us = heard_us + 2 * interval_us + pause_us;
-        // A follower sends its heartbeat when the leader's heartbeat arrives. So it waits a little
-        // longer than its own interval.
+        // A follower normally sends its heartbeat when the leader's heartbeat arrives, so it waits
+        // slightly longer than its own interval.
         if now_us < missed_us { missed_us.min(next_us + interval_us / 4) } else { now_us }
     }
 
-    /// Returns the sequence number of the last heartbeat from `peer`, and the time since it
-    /// arrived. Returns (0, 0) if there was none.
+    /// Returns the sequence number of the last heartbeat from `peer` and the time since it arrived,
+    /// or (0, 0) if there has been none.
     pub(crate) fn echo_to(&self, peer: NodeId, now_us: u64) -> (u64, u64) {
         match self.peers.get(&peer) {
             Some(Peer { heartbeat, received_us: Some(received_us), .. }) => {
@@ -242,7 +245,7 @@ impl Election {
         peer.heartbeat = heartbeat;
     }
 
-    /// Handles a phase 2 message of `ballot`, which shows that the leader of this ballot is alive.
+    /// Handles a phase 2 message for `ballot`, which proves that the ballot's leader is alive.
     pub(crate) fn on_leader_message(&mut self, ballot: Ballot, now_us: u64) {
         match &mut self.followed {
             Some(followed) if ballot < followed.ballot => {}
@@ -258,8 +261,9 @@ impl Election {
         if self.is_new_leadership(leader.ballot) {
             rule!(ElectionsOfOthersCount, self.count_election(leader.heard_us));
         }
-        // Stop waiting for a candidate if a leader has the candidate's ballot or a higher one. A
-        // late message of an earlier leader, with a lower ballot, says nothing about the candidate.
+        // Stop waiting for a candidate once there is a leader with the same or a higher ballot. A
+        // delayed message from an earlier leader with a lower ballot says nothing about the
+        // candidate.
         if leader.ballot >= self.back_off.candidate {
             self.back_off.candidate_until_us = leader.heard_us;
         }
@@ -268,9 +272,9 @@ impl Election {
 
     // ---- events -------------------------------------------------------------------------------
 
-    /// Called when this node has promised `ballot`. If another node is the candidate, this node
-    /// starts no election until that candidate has had time for phase 1. If phase 1 takes longer,
-    /// the candidate's heartbeats say so.
+    /// Called when this node promises `ballot`. If the candidate is another node, this node does
+    /// not start an election until the candidate has had time to complete phase 1. If phase 1 takes
+    /// longer, the candidate reports that in its heartbeats.
     pub(crate) fn on_promised(&mut self, ballot: Ballot, now_us: u64) {
         if ballot.node != self.settings.id {
             self.followed = self.followed.filter(|followed| followed.ballot >= ballot);
@@ -282,9 +286,8 @@ impl Election {
         }
     }
 
-    /// Called when a newer configuration takes effect, which ends the ballot of every leader. If
-    /// there was a leader (`led`), this node gives it time to start a new ballot or to transfer its
-    /// leadership.
+    /// Called when a newer configuration takes effect, which ends every leader's ballot. If there
+    /// was a leader (`led`), this node gives it time to start a new ballot or transfer leadership.
     pub(crate) fn on_configuration(&mut self, members: &BTreeSet<NodeId>, led: bool, now_us: u64) {
         self.peers.retain(|node, _| members.contains(node));
         self.followed = None;
@@ -294,13 +297,13 @@ impl Election {
         }
     }
 
-    /// Called when the connection to `peer` has closed. Returns true if `peer` was the leader,
-    /// which then counts as unreachable. Other peers still count as reachable for the usual time,
-    /// so that a leader does not lose its quorum when one connection closes.
+    /// Called when the connection to `peer` closes. Returns true if `peer` was the leader, which is
+    /// then considered unreachable. Any other peer is still considered reachable until the usual
+    /// timeout, so that a leader does not lose its quorum because a single connection closed.
     pub(crate) fn on_disconnected(&mut self, peer: NodeId) -> bool {
         let was_leader = self.followed.is_some_and(|followed| followed.node == peer);
-        // With the highest-id strategy, keep following the leader. It may connect again, and this
-        // node suspects it anyway after two heartbeat intervals without a message.
+        // With the highest-id strategy, keep following the leader. It may reconnect, and this node
+        // suspects it anyway after two heartbeat intervals of silence.
         let is_gone = was_leader && self.settings.election == ElectionStrategy::Ballot;
         if let Some(peer) = self.peers.get_mut(&peer) {
             peer.on_new_connection();
@@ -324,32 +327,33 @@ impl Election {
         }
     }
 
-    /// Called when this node's ballot has ended. The node waits a random time before its next
-    /// candidacy, and longer after each failed attempt. Otherwise two candidates could interrupt
-    /// each other again and again, and the cluster would get no leader (PITFALLS 21).
+    /// Called when this node's ballot ends. The node backs off for a random time before its next
+    /// candidacy, and for longer after each failed attempt. Otherwise dueling proposers could
+    /// preempt each other indefinitely, leaving the cluster without a leader (PITFALLS 21).
     pub(crate) fn on_deposed(&mut self, reason: Deposed, led: bool, now_us: u64) {
         let timing = self.settings.timing;
         self.eligible_since_us = None;
         match reason {
-            // Wait, so that a node with a better connection can take over.
+            // Back off so that a better-connected node can take over.
             Deposed::LostQuorum => self.wait_until(now_us + 2 * timing.silence_us),
-            // After its own promise, this node waits for the other candidate: see `on_promised`.
+            // After promising a higher ballot, this node waits for that candidate. See
+            // `on_promised`.
             Deposed::OwnPromise
             | Deposed::HigherId
             | Deposed::NewConfiguration
             | Deposed::HandedOver => {}
             Deposed::Nacked | Deposed::Outvoted | Deposed::GaveUp => {
                 let attempts = self.back_off.attempts;
-                // This node's phase 1 has failed, but another node may succeed, for example because
-                // it already holds large values. So wait long enough for another node to start and
-                // finish an attempt. The wait is short after a first Nack, which usually means only
-                // that two nodes have started at the same time. It is also short with the
+                // This node's phase 1 failed, but another node may succeed, for example because it
+                // already holds large values. Back off long enough for another node to start and
+                // finish an attempt. The backoff is short after a first Nack, which usually just
+                // means that two nodes started at the same time. It is also short with the
                 // highest-id strategy, because no other node would try in the meantime.
                 let is_first_nack = reason == Deposed::Nacked && attempts <= 1;
                 let lets_others_try =
                     !led && !is_first_nack && self.settings.election == ElectionStrategy::Ballot;
                 let delay_us = if lets_others_try {
-                    // The random part is large, so that two waiting nodes do not start together.
+                    // Use a large jitter, so that two waiting nodes do not start at the same time.
                     self.phase1_us() + 2 * timing.silence_us + self.draw(timing.phase1_us)
                 } else {
                     let failed = attempts.saturating_sub(1).min(10);
@@ -364,22 +368,22 @@ impl Election {
         self.back_off.own_until_us = self.back_off.own_until_us.max(until_us);
     }
 
-    /// Returns the time limit for the next attempt at phase 1. It doubles with each failed attempt.
+    /// Returns the timeout for the next phase 1 attempt. It doubles with each failed attempt.
     pub(crate) fn phase1_us(&self) -> u64 {
         let first_us = self.settings.timing.phase1_us;
         first_us.saturating_mul(1 << self.back_off.attempts.min(20)).min(self.longest_phase1_us())
     }
 
-    /// Returns the maximum time limit for phase 1. It is long enough to receive the largest
-    /// possible promise (one value of maximum size, or all values in flight) after earlier messages
-    /// of the same size.
+    /// Returns the maximum phase 1 timeout. It is long enough to receive the largest possible
+    /// promise (one maximum-size value, or all values in flight) even if it is queued behind
+    /// earlier messages of the same size.
     pub(crate) fn longest_phase1_us(&self) -> u64 {
         let Settings { timing, limits, .. } = &self.settings;
         timing.phase1_us_max + travel_us(2 * limits.window_bytes.max(VALUE_BYTES_MAX))
     }
 
-    /// Called when this node learns that the leader of `ballot` is active. Returns true if this
-    /// leader was newly elected, and did not just continue in a new configuration.
+    /// Called when this node sees that the leader of `ballot` is active. Returns true if that
+    /// leader was newly elected, rather than just continuing in a new configuration.
     fn is_new_leadership(&mut self, ballot: Ballot) -> bool {
         if ballot <= self.history.newest {
             return false;
@@ -391,7 +395,7 @@ impl Election {
         !continues
     }
 
-    /// True if `ballot` belongs to the last known leader, and to a newer configuration.
+    /// True if `ballot` is the last known leader's ballot for a newer configuration.
     pub(crate) fn continues_leadership(&self, ballot: Ballot) -> bool {
         let former = self.history.newest;
         former.node == ballot.node && former.configuration < ballot.configuration
@@ -408,7 +412,8 @@ impl Election {
 
     // ---- the known leader ---------------------------------------------------------------------
 
-    /// Returns the followed leader if it has recently sent a message and reaches a quorum.
+    /// Returns the leader that this node follows, if it was heard from recently and can reach a
+    /// quorum.
     pub(crate) fn happy_with(&self, now_us: u64) -> Option<NodeId> {
         let followed = self.followed?;
         let silent_us = now_us.saturating_sub(followed.heard_us);
@@ -423,12 +428,12 @@ impl Election {
         self.followed.map_or(0, |followed| now_us.saturating_sub(followed.heard_us))
     }
 
-    /// Returns the followed leader, even if it no longer works.
+    /// Returns the leader that this node follows, even if it is no longer working.
     pub(crate) fn followed(&self) -> Option<(NodeId, Ballot)> {
         self.followed.map(|followed| (followed.node, followed.ballot))
     }
 
-    /// Returns the timeout after which this node suspects a leader that sends no messages. Three
+    /// Returns the election timeout, after which this node suspects a silent leader. Three
     /// elections within a minute double the timeout, up to one second. An idle leader gets more
     /// time, because it sends fewer heartbeats.
     fn silence_us(&self, now_us: u64) -> u64 {
@@ -445,12 +450,13 @@ impl Election {
 
     // ---- time ---------------------------------------------------------------------------------
 
-    /// Detects a pause of this process, and returns its length; 0 if there was none.
+    /// Detects whether this process was paused. Returns the length of the pause, or 0 if there was
+    /// none.
     ///
-    /// During a pause, this node receives no messages, so the other nodes would seem to be silent
-    /// (PITFALLS 104). So the times of their last messages move forward by the length of the pause:
-    /// the time since the last call, minus the heartbeat interval that normally passes between two
-    /// calls.
+    /// A paused node receives no messages, so its peers would appear to be silent (PITFALLS 104).
+    /// To compensate, the times of their last messages are advanced by the length of the pause.
+    /// That length is the time since the last call, minus the heartbeat interval that normally
+    /// elapses between two calls.
     pub(crate) fn detect_pause(&mut self, now_us: u64) -> u64 {
         let since_tick_us = now_us.saturating_sub(self.last_tick_us);
         let interval_us = self.settings.timing.heartbeat_us + self.idle_pause_us(now_us);
@@ -472,7 +478,7 @@ impl Election {
         pause_us
     }
 
-    /// Returns a pseudo-random number from 0 to `bound` (SplitMix64).
+    /// Returns a pseudo-random number in `0..=bound` (SplitMix64).
     fn draw(&mut self, bound: u64) -> u64 {
         self.random = self.random.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut z = self.random;

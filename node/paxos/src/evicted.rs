@@ -1,21 +1,22 @@
-//! The part of the log that is only in the journal.
+//! Tracks the evicted part of the log: entries that are no longer in memory but are still in the
+//! journal.
 
 use std::collections::VecDeque;
 use std::ops::Range;
 
 use crate::ballot::Slot;
 
-/// Minimum size of the entries between two marks, except between the last two.
+/// Minimum total size of the entries between two marks, except between the last two.
 const MARK_BYTES: u64 = 256 << 10;
 
-/// The evicted slots: their entries have left the memory, but the journal still has them.
+/// The range of evicted slots, whose entries were dropped from memory but are still in the journal.
 ///
-/// Invariant: each of these slots is chosen. Its last record in the journal is synced, and has the
+/// Invariant: each of these slots is chosen, and its last journal record is durable and holds the
 /// chosen value.
 #[derive(Clone, Debug)]
 pub struct Evicted {
-    /// Some slots in ascending order, each with a running total of the bytes before it. The first
-    /// and the last mark are the bounds of the evicted slots.
+    /// A sparse, ascending list of slots, each with the cumulative size of the entries before it.
+    /// The first and last marks are the bounds of the evicted range.
     marks: VecDeque<(Slot, u64)>,
 }
 
@@ -27,7 +28,7 @@ impl Evicted {
         evicted
     }
 
-    /// Returns an empty range of slots that begins at `first`.
+    /// Returns an empty range that starts at `first`.
     pub(crate) fn none(first: Slot) -> Evicted {
         Evicted { marks: VecDeque::from([(first, 0)]) }
     }
@@ -40,7 +41,7 @@ impl Evicted {
         self.marks[self.marks.len() - 1]
     }
 
-    /// Adds the slots up to `below`, whose entries have `bytes` bytes.
+    /// Extends the range up to `below`. The added entries total `bytes` bytes.
     pub(crate) fn extend(&mut self, below: Slot, bytes: u64) {
         let (end, total) = self.last_mark();
         if below <= end {
@@ -61,12 +62,12 @@ impl Evicted {
         }
     }
 
-    /// Returns the approximate size of the evicted entries from `slot` on.
+    /// Returns the approximate size of the evicted entries at or above `slot`.
     pub(crate) fn bytes_from(&self, slot: Slot) -> u64 {
         self.last_mark().1 - self.total_before(slot)
     }
 
-    /// Assumes that all entries between two marks have the same size.
+    /// Interpolates, assuming that all entries between two marks have the same size.
     fn total_before(&self, slot: Slot) -> u64 {
         let slot = slot.max(self.slots().start);
         let next = self.marks.partition_point(|(marked, _)| *marked <= slot);

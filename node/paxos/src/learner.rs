@@ -1,24 +1,25 @@
-//! The learner passes the values of chosen slots to the store, strictly in slot order.
+//! The learner: delivers chosen values to the store (the state machine), strictly in slot order.
 //!
-//! A quorum may accept the value of a slot before all lower slots are chosen. This value has to
-//! wait, because a lower slot may get a new configuration, and then other voters decide the slots
-//! above it.
+//! A quorum may accept a slot's value before all lower slots are chosen. That value has to wait,
+//! because a lower slot may turn out to hold a new configuration, in which case a different set of
+//! voters decides the slots above it.
 
 use std::collections::BTreeMap;
 
 use crate::ballot::Slot;
 use crate::message::{BatchId, Value};
 
-/// Knows up to which slot the log is chosen, and which batches of this process have no outcome yet.
-/// Invariant: every slot below `first_unchosen` is chosen, and was passed to the store exactly once
-/// or is covered by a snapshot.
+/// Tracks the chosen prefix of the log, and the batches proposed by this process whose outcome is
+/// still pending. Invariant: every slot below `first_unchosen` is chosen, and was either delivered
+/// to the store exactly once or is covered by a snapshot.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Learner {
     pub(crate) first_unchosen: Slot,
-    /// Batches that this process has proposed and whose slot is not chosen. They stay here if this
-    /// node loses its leadership, because clients still wait for their outcome.
+    /// Batches that this process proposed in slots that are not chosen yet. They remain here if
+    /// this node loses leadership, because clients are still waiting for their outcome.
     own_batches: BTreeMap<Slot, BatchId>,
-    /// False while a peer's snapshot replaces the store. `first_unchosen` then does not change.
+    /// False while the store is being replaced with a peer's snapshot. `first_unchosen` does not
+    /// advance during that time.
     pub(crate) has_store: bool,
 }
 
@@ -36,8 +37,8 @@ impl Learner {
         }
     }
 
-    /// Stores that this process has proposed batch `id` in `slot`. A batch is proposed in only one
-    /// slot.
+    /// Records that this process proposed batch `id` in `slot`. A batch is only ever proposed in
+    /// one slot.
     pub(crate) fn propose(&mut self, slot: Slot, id: BatchId) {
         assert!(
             slot >= self.first_unchosen,
@@ -45,27 +46,27 @@ impl Learner {
         );
         let former = self.own_batches.insert(slot, id);
         if let Some(former) = former {
-            // This is a bug: the outcome of the former batch is open until the slot is chosen, so
-            // the proposer must not use the slot for another batch.
-            panic!("slot {slot} already waits for the result of batch {former:?}");
+            // This is a bug: the previous batch's outcome is pending until the slot is chosen, so
+            // the proposer must not reuse the slot for another batch.
+            panic!("slot {slot} is already waiting for the outcome of batch {former:?}");
         }
     }
 
-    /// Returns slot and id of the newest batch of this process whose outcome is not known yet.
+    /// Returns the slot and id of this process's newest batch whose outcome is still pending.
     pub(crate) fn last_own_batch(&self) -> Option<(Slot, BatchId)> {
         self.own_batches.last_key_value().map(|(slot, id)| (*slot, *id))
     }
 
-    /// Called when `value` has been chosen in the slot `first_unchosen`, and is passed to the
-    /// store. If this process had proposed a different batch in this slot, returns that batch.
+    /// Called when `value`, chosen in slot `first_unchosen`, is delivered to the store. If this
+    /// process had proposed a different batch in that slot, returns that batch.
     pub(crate) fn deliver(&mut self, value: &Value) -> Option<BatchId> {
         let slot = self.first_unchosen;
         self.first_unchosen = slot.next();
         self.own_batches.remove(&slot).filter(|id| value.batch_id() != Some(*id))
     }
 
-    /// Skips the slots below `below`, because a snapshot covers them. Returns the batches that this
-    /// process proposed there; their outcome is unknown.
+    /// Skips the slots below `below`, which a snapshot covers. Returns the batches that this
+    /// process had proposed in those slots. Their outcome is unknown.
     pub(crate) fn install(&mut self, below: Slot) -> Vec<BatchId> {
         assert!(below >= self.first_unchosen, "a snapshot below {below} is older than the log");
         let above = self.own_batches.split_off(&below);

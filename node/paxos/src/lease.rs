@@ -1,19 +1,20 @@
-//! Leases: a leader with a lease may serve reads from its own store, without asking other nodes.
+//! Leader leases: a leader that holds a lease may serve reads from its own store without contacting
+//! other nodes.
 //!
-//! A lease belongs to a ballot b. An acceptor that has its promise of b on disk answers the
-//! heartbeats of b's leader with *grants*. After each grant, it blocks every higher ballot of other
-//! nodes for the time L, by its own clock ([`Granter`]).
+//! A lease belongs to a ballot b. Once an acceptor's promise of b is durable, it replies to the
+//! heartbeats of b's leader with *grants*. After each grant, it blocks all higher ballots from
+//! other nodes for a duration L, measured on its own clock ([`Granter`]).
 //!
-//! The leader needs grants from a quorum ([`Holder`]). It relies on each of them for less than L,
-//! counted from the moment at which it *sent* the heartbeat. So its lease ends before the grants
-//! end, as long as the clocks drift apart by no more than the configured bound.
+//! The leader needs grants from a quorum ([`Holder`]). It relies on each grant for less than L,
+//! measured from the moment it *sent* the heartbeat. Its lease therefore expires before the grants
+//! do, as long as clock drift stays within the configured bound.
 //!
-//! A higher ballot needs promises from a quorum, and every quorum contains a node that has granted
-//! the lease. So while the lease lasts, nothing is chosen that this leader has not proposed (C.
-//! Gray & D. Cheriton, *Leases*, SOSP '89).
+//! A higher ballot needs promises from a quorum, and every quorum includes a node that granted the
+//! lease. While the lease lasts, no value can therefore be chosen that this leader did not propose
+//! (C. Gray & D. Cheriton, *Leases*, SOSP '89).
 //!
-//! Grants are not written to disk. After a start, an acceptor behaves as if it had just granted the
-//! longest lease that an earlier process may have granted to the promised ballot.
+//! Grants are not persisted. After a restart, an acceptor behaves as if it had just granted the
+//! promised ballot the longest lease that an earlier process could have granted.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{Hash, Hasher};
@@ -25,25 +26,25 @@ use crate::configuration::{Configuration, LeaseTerms};
 use crate::message::{Message, Value};
 use crate::settings::Limits;
 
-/// Subtracted from each lease grant, because clocks have a limited resolution.
+/// Safety margin subtracted from each lease grant to allow for limited clock resolution.
 pub(crate) const MARGIN_US: u64 = 1_000;
-/// Number of a leader's latest heartbeats that the model checker takes into account.
+/// The number of a leader's most recent heartbeats that the model checker takes into account.
 pub(crate) const HASHED_MAX: u64 = 2;
 
-/// Returns how long the leader may rely on a grant, counted from when it sent its heartbeat.
+/// Returns how long the leader may rely on a grant, measured from when it sent its heartbeat.
 pub(crate) fn counted_us(length_us: u64, drift_percent: u32) -> u64 {
     let drift_us = rule!(DriftIsSubtracted, length_us * u64::from(drift_percent) / 100);
     (length_us - drift_us).saturating_sub(MARGIN_US)
 }
 
-/// The acceptor's side of leases. It grants leases only to the ballot that it has promised. The end
-/// of a grant never moves to an earlier time, unless the leader releases the grant.
+/// The acceptor's side of the lease protocol. It grants leases only to the ballot that it has
+/// promised. A grant's expiry never moves earlier, unless the leader releases the grant.
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Granter {
     granted: Option<Granted>,
     queue: VecDeque<(NodeId, Ballot, Message)>,
     queued_bytes: usize,
-    /// True if this node wants to start an election as soon as the lease grant ends.
+    /// True if this node wants to start an election as soon as its lease grant expires.
     pub(crate) candidacy_waits: bool,
 }
 
@@ -54,8 +55,8 @@ struct Granted {
 }
 
 impl Granter {
-    /// Creates the state after a restart. Just before the restart, this node may have granted a
-    /// lease of `length_us` to the promised ballot.
+    /// Returns the initial state after a restart. It assumes that this node granted a lease of
+    /// `length_us` to the promised ballot just before restarting.
     pub(crate) fn after_start(promised: Ballot, length_us: u64, now_us: u64) -> Granter {
         let may_have_granted = promised != Ballot::ZERO && length_us > 0;
         let granted = Granted { ballot: promised, until_us: now_us + length_us };
@@ -68,11 +69,11 @@ impl Granter {
             assert!(ballot <= promised, "{ballot} has a lease grant, above the promise {promised}");
         }
         let bytes: usize = self.queue.iter().map(|(_, _, message)| value_bytes(message)).sum();
-        assert_eq!(bytes, self.queued_bytes, "the count of the queued bytes is wrong");
+        assert_eq!(bytes, self.queued_bytes, "the queued byte count is wrong");
     }
 
-    /// True if messages of `ballot` have to wait until the lease grant ends. A new ballot of the
-    /// same leader does not wait, because this leader has ended its old lease.
+    /// True if messages for `ballot` must wait until the lease grant expires. A new ballot from the
+    /// same leader does not have to wait, because that leader has ended its old lease.
     pub(crate) fn binds(&self, ballot: Ballot, now_us: u64) -> bool {
         self.granted.is_some_and(|granted| {
             let is_of_other_node = ballot.node != granted.ballot.node;
@@ -82,22 +83,23 @@ impl Granter {
         })
     }
 
-    /// Grants a lease, and cancels this node's waiting candidacy, because a leader works again.
+    /// Grants a lease. Also cancels this node's pending candidacy, because there is a working
+    /// leader again.
     pub(crate) fn grant(&mut self, ballot: Ballot, until_us: u64) {
         let former_us = self.granted.map_or(0, |granted| granted.until_us);
         self.granted = Some(Granted { ballot, until_us: until_us.max(former_us) });
         self.candidacy_waits = false;
     }
 
-    /// Ends the lease grant to `ballot`, because its leader has given it up. A grant to a later
-    /// ballot of the same leader stays valid.
+    /// Ends the grant to `ballot`, because its leader has released it. A grant to a later ballot of
+    /// the same leader remains valid.
     pub(crate) fn release(&mut self, ballot: Ballot) {
         self.granted =
             self.granted.filter(|granted| rule!(ReleaseEndsOneGrant, granted.ballot != ballot));
     }
 
-    /// For the model checker: hashes the lease grant with its remaining time. `last` is the highest
-    /// ballot in this run of the model checker. A grant to `last` can block no other ballot.
+    /// For the model checker: hashes the lease grant and its remaining time. `last` is the highest
+    /// ballot in this model checker run, so a grant to `last` cannot block any other ballot.
     pub(crate) fn hash_at<H: Hasher>(&self, now_us: u64, last: Option<Ballot>, hasher: &mut H) {
         let binds = |granted: &Granted| granted.until_us > now_us && Some(granted.ballot) != last;
         let binding = self.granted.filter(binds);
@@ -105,8 +107,8 @@ impl Granter {
         (&self.queue, self.candidacy_waits).hash(hasher);
     }
 
-    /// Keeps a message until the lease grant ends. If the queue is full, drops the message, because
-    /// the sender will repeat it.
+    /// Queues a message until the lease grant expires. If the queue is full, the message is
+    /// dropped, because the sender will resend it.
     pub(crate) fn queue(&mut self, from: NodeId, ballot: Ballot, message: Message, limits: Limits) {
         if matches!(message, Message::Prepare { .. }) {
             self.queue.retain(|(node, _, held)| {
@@ -122,7 +124,7 @@ impl Granter {
         }
     }
 
-    /// Removes and returns the next queued message that no longer has to wait.
+    /// Removes and returns the next queued message that is no longer blocked.
     pub(crate) fn take_free(&mut self, now_us: u64) -> Option<(NodeId, Message)> {
         let at = self.queue.iter().position(|(_, ballot, _)| !self.binds(*ballot, now_us))?;
         let (from, _, message) = self.queue.remove(at)?;
@@ -142,18 +144,19 @@ fn value_bytes(message: &Message) -> usize {
     }
 }
 
-/// The leader's side of leases: collects lease grants and computes when the lease ends.
+/// The leader's side of the lease protocol: collects grants and computes when the lease expires.
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Holder {
     ballot: Ballot,
-    /// The lease settings of the configuration. Only the clock drift ρ is used, because each grant
+    /// The configuration's lease settings. Only the clock drift ρ is used, because each grant
     /// states its own length.
     terms: LeaseTerms,
     grants: BTreeMap<NodeId, Grant>,
-    /// End of the lease, by this node's clock; 0 before the first quorum of lease grants.
+    /// When the lease expires, on this node's clock. 0 until a quorum has granted it for the first
+    /// time.
     expires_us: u64,
-    /// Since this time, or since `expires_us` if that is later, the leader has had no lease. It
-    /// steps down if this lasts too long.
+    /// The leader has been without a lease since this time or since `expires_us`, whichever is
+    /// later. It steps down if that lasts too long.
     without_since_us: u64,
 }
 
@@ -165,8 +168,9 @@ struct Grant {
 }
 
 impl Holder {
-    /// Starts to count lease grants for a new leader. Some nodes may still have to keep a grant to
-    /// an earlier leader. So during `patience_us`, missing grants do not depose this leader.
+    /// Starts collecting lease grants for a new leader. Some nodes may still have to honor a grant
+    /// to an earlier leader, so missing grants do not make this leader step down during
+    /// `patience_us`.
     pub(crate) fn begin(
         &mut self,
         ballot: Ballot,
@@ -183,23 +187,23 @@ impl Holder {
         rule!(LeaseBelongsToOneBallot, *self = Holder::default());
     }
 
-    /// `leading` is the ballot under which this node leads.
+    /// `leading` is this node's ballot if it is the leader.
     pub(crate) fn check_invariants(&self, leading: Option<Ballot>) {
         match leading {
             Some(ballot) => assert_eq!(self.ballot, ballot, "the lease belongs to another ballot"),
             None => assert!(
                 self.grants.is_empty() && self.expires_us == 0,
-                "this node keeps a lease or its grants, but does not lead"
+                "this node holds a lease or grants, but is not the leader"
             ),
         }
     }
 
-    /// True if this leader collects grants for `ballot`. It ignores grants for other ballots.
+    /// True if this leader is collecting grants for `ballot`. Grants for other ballots are ignored.
     pub(crate) fn takes(&self, ballot: Ballot) -> bool {
         required!(LeaseBelongsToOneBallot, self.ballot == ballot)
     }
 
-    /// Counts a lease grant for the heartbeat `sequence`, which was sent at `sent_us`.
+    /// Records a lease grant for heartbeat `sequence`, which was sent at `sent_us`.
     pub(crate) fn on_grant(
         &mut self,
         from: NodeId,
@@ -237,12 +241,13 @@ impl Holder {
         end.copied().unwrap_or(0)
     }
 
-    /// For the model checker: hashes the lease and the lease grants, relative to the current time:
-    /// - The age of a grant is limited to its length, because all expired grants are equal. The
-    ///   hash still includes them, because a test may break the rule that they no longer count.
-    /// - `older` is the number of heartbeats that were sent after the heartbeat of the grant.
-    /// - The hash ignores how long the leader has had no lease. This only decides when the leader
-    ///   steps down, and the model checker covers that by losing all messages of a leader.
+    /// For the model checker: hashes the lease and its grants, relative to the current time.
+    /// - A grant's age is capped at its length, because all expired grants are equivalent. They are
+    ///   still hashed, because a test may break the rule that expired grants do not count.
+    /// - `older` is the number of heartbeats sent after the one that the grant replies to.
+    /// - The hash ignores how long the leader has been without a lease. That only determines when
+    ///   the leader steps down, which the model checker covers by dropping all of a leader's
+    ///   messages.
     pub(crate) fn hash_at<H: Hasher>(&self, now_us: u64, last_sequence: u64, hasher: &mut H) {
         (self.ballot, self.remaining_us(now_us)).hash(hasher);
         for (node, grant) in &self.grants {
@@ -260,9 +265,9 @@ impl Holder {
         now_us.saturating_sub(self.without_since_us.max(self.expires_us))
     }
 
-    /// Called if this leader was paused for `late_us`, or did not ask for lease grants in that
-    /// time. Missing grants then do not mean that other nodes are unreachable, so the leader waits
-    /// longer.
+    /// Called if this leader was paused for `late_us`, or did not request lease grants during that
+    /// time. The missing grants then do not indicate that other nodes are unreachable, so the
+    /// leader waits longer.
     pub(crate) fn extend_deadlines(&mut self, late_us: u64, now_us: u64) {
         let since_us = self.without_since_us.max(self.expires_us);
         self.without_since_us = since_us.saturating_add(late_us).min(now_us.max(since_us));
@@ -294,15 +299,14 @@ mod tests {
         assert_eq!(counted_us(500, 20), 0);
     }
 
-    /// With a clock drift ρ of 35 % instead of 20 %, the leader relies on a grant for a shorter
-    /// time.
+    /// With a clock drift ρ of 35% instead of 20%, the leader relies on a grant for a shorter time.
     #[test]
     fn a_larger_drift_takes_off_more() {
         assert_eq!(counted_us(L, 35), 64_000);
     }
 
-    /// PITFALLS 105: the lease length L was reduced. An acceptor that has given a longer grant
-    /// before must still keep it to its end.
+    /// PITFALLS 105: after the lease length L is reduced, an acceptor must still honor an earlier,
+    /// longer grant until it expires.
     #[test]
     fn a_shorter_grant_does_not_shorten_the_one_before() {
         let mut granter = Granter::default();
@@ -317,11 +321,11 @@ mod tests {
         let mut granter = Granter::default();
         granter.grant(ballot(5, 1), L);
         assert!(granter.binds(ballot(6, 2), L - 1));
-        assert!(!granter.binds(ballot(6, 2), L), "its time is up");
-        assert!(!granter.binds(ballot(6, 1), 0), "the node that was granted");
-        assert!(!granter.binds(ballot(4, 2), 0), "a lower ballot is refused, not queued");
+        assert!(!granter.binds(ballot(6, 2), L), "the grant has expired");
+        assert!(!granter.binds(ballot(6, 1), 0), "the grant does not block the node that holds it");
+        assert!(!granter.binds(ballot(4, 2), 0), "a lower ballot is rejected, not queued");
         granter.release(ballot(4, 1));
-        assert!(granter.binds(ballot(6, 2), 0), "the release of another ballot");
+        assert!(granter.binds(ballot(6, 2), 0), "releasing another ballot has no effect");
         granter.release(ballot(5, 1));
         assert!(!granter.binds(ballot(6, 2), 0));
     }
@@ -358,13 +362,17 @@ mod tests {
         let mut holder = Holder::default();
         holder.begin(ballot(5, 1), TERMS, L, 0);
         holder.on_grant(NodeId(1), (7, 1_000), L, &configuration);
-        assert_eq!(holder.remaining_us(1_000), 0, "one is no quorum of three");
+        assert_eq!(holder.remaining_us(1_000), 0, "one grant out of three is not a quorum");
         holder.on_grant(NodeId(3), (8, 2_000), L, &configuration);
-        assert_eq!(holder.remaining_us(1_000), 79_000, "from the older of the two");
+        assert_eq!(holder.remaining_us(1_000), 79_000, "measured from the older of the two grants");
         holder.on_grant(NodeId(3), (6, 500), L, &configuration);
-        assert_eq!(holder.remaining_us(1_000), 79_000, "a late grant takes nothing away");
+        assert_eq!(
+            holder.remaining_us(1_000),
+            79_000,
+            "a delayed grant does not shorten the lease"
+        );
         holder.on_grant(NodeId(9), (9, 3_000), L, &configuration);
-        assert_eq!(holder.remaining_us(1_000), 79_000, "no voter of this configuration");
+        assert_eq!(holder.remaining_us(1_000), 79_000, "a grant from a non-voter does not count");
         holder.on_grant(NodeId(2), (9, 3_000), L, &configuration);
         assert_eq!(holder.remaining_us(1_000), 80_000);
         holder.end();

@@ -1,57 +1,59 @@
-//! Multi-Paxos as a pure library: no I/O, no clock, no threads, and a seed for random numbers.
+//! Multi-Paxos as a pure library: no I/O, no clock and no threads. All randomness comes from a
+//! seed.
 //!
 //! # The problem
-//! Several machines keep one log of commands. Machines crash and restart. Messages get lost,
-//! duplicated, delayed and reordered, but no node sends false messages. Every slot of the log may
-//! get only one value, and no command is lost after its client has received the answer.
+//! Several machines maintain a replicated log of commands. Machines can crash and restart. Messages
+//! can be lost, duplicated, delayed and reordered, but there are no Byzantine faults. At most one
+//! value may be chosen for each slot of the log, and a command must never be lost once its client
+//! has received the reply.
 //!
 //! # The idea
-//! One instance of Paxos decides each slot (Lamport, *Paxos Made Simple*, 2001):
-//! - A value is **chosen** in a slot when a quorum of acceptors has **accepted** it under one
-//!   **ballot**.
+//! Each slot is decided by a separate instance of Paxos (Lamport, *Paxos Made Simple*, 2001):
+//! - A value is **chosen** in a slot when a quorum of acceptors has **accepted** it under the same
+//!   **ballot** (proposal number).
 //! - Phase 1: before a node proposes under a ballot, a quorum **promises** to ignore lower ballots.
 //!   Each acceptor also reports what it has accepted so far.
-//! - Phase 2: for each slot, the new leader takes the reported value that has the highest ballot,
-//!   and proposes this value again under its own ballot (rule P2c).
+//! - Phase 2: for each slot, the new leader takes the reported value with the highest ballot and
+//!   re-proposes it under its own ballot (rule P2c).
 //!
-//! Any two quorums share at least one acceptor. So if a value may have been chosen, the new leader
-//! finds it in the reports and proposes it again. This argument holds on three conditions, and the
-//! rest of the code ensures them:
-//! - *One value per (slot, ballot)*: a ballot is never used twice, not even after a restart.
-//! - *Promises are kept*: a node sends a promise or an acceptance only when it is on disk (see
+//! Any two quorums intersect, so if a value may have been chosen, the new leader finds it in the
+//! promises and re-proposes it. This argument depends on three conditions, which the rest of the
+//! code enforces:
+//! - *One value per (slot, ballot)*: a ballot is never reused, not even after a restart.
+//! - *Promises are kept*: a node sends a promise or an acceptance only after it is durable (see
 //!   [`Output`]). It never reports a trimmed slot as empty.
-//! - *Each voter counts once*: repeated answers do not count. Neither do answers of nodes that are
-//!   not voters of the configuration in effect.
+//! - *Each voter counts once*: duplicate replies are ignored, as are replies from nodes that are
+//!   not voters in the current configuration.
 //!
 //! # Many slots
-//! Phase 1 runs once for all slots from the first unchosen one on. Then the leader puts each batch
-//! of commands into the next slot, without waiting until earlier slots are chosen (*Paxos Made
-//! Simple*, §3; *Paxos Made Moderately Complex*, van Renesse & Altinbuken, 2015).
+//! Phase 1 runs once for all slots, starting at the first unchosen one. The leader then proposes
+//! each batch of commands in the next slot, without waiting for earlier slots to be chosen (*Paxos
+//! Made Simple*, §3; *Paxos Made Moderately Complex*, van Renesse & Altinbuken, 2015).
 //!
-//! Every node gets the whole log, as in the lecture *Implementing Replicated Logs with Paxos*
-//! (Ousterhout & Ongaro, 2013). The leader tells the followers which slots are chosen, and sends
-//! [`Message::Chosen`] to a follower that lacks entries. `node/paxos/README.md` maps each term of
-//! the lecture to this code.
+//! Every node receives the whole log ("full disclosure"), as in the lecture *Implementing
+//! Replicated Logs with Paxos* (Ousterhout & Ongaro, 2013). The leader tells the followers which
+//! slots are chosen, and sends [`Message::Chosen`] to any follower that is missing entries.
+//! `node/paxos/README.md` maps the lecture's terms to this code.
 //!
 //! # Modules
 //! - `acceptor`: promised ballot and accepted entries.
 //! - `proposer`: phase 1 and phase 2.
 //! - `learner`: chosen entries, in slot order.
 //! - `election`: decides when this node tries to become leader.
-//! - `lease`, `read_index`: two ways to prove before a read that no other node leads.
+//! - `lease`, `read_index`: two ways to confirm leadership before serving a linearizable read.
 //! - `configuration`, `quorum`: the members, and how votes are counted.
-//! - `replica`: combines the modules above. Its results leave through [`Output`].
+//! - `replica`: combines the modules above. It returns its effects in an [`Output`].
 //!
-//! # Left out on purpose
-//! - Protection against nodes that send false messages. The `node` crate authenticates the nodes.
+//! # Non-goals
+//! - Byzantine fault tolerance. The `node` crate authenticates peers.
 //! - Fast or flexible quorums. Every quorum is a majority.
-//! - Leases on clocks that may drift without limit (DESIGN §3, Leases).
+//! - Leases under unbounded clock drift (DESIGN §3, Leases).
 //!
-//! # In use
+//! # Example
 //! ```
 //! use paxos::*;
 //!
-//! // A cluster of one node: an entry is chosen as soon as it is on this node's disk.
+//! // A single-node cluster: an entry is chosen as soon as it is on this node's disk.
 //! let member = Member { role: Role::Voter, ..Default::default() };
 //! let configuration = Configuration { members: [(NodeId(1), member)].into(), ..Default::default() };
 //! let mut now = Now::default();
@@ -62,12 +64,12 @@
 //! while replica.leading().is_none() {
 //!     now.mono_us += 5_000;
 //!     replica.tick(now, &mut output);
-//!     written += std::mem::take(&mut output).records.len() as u64; // the journal would sync here
+//!     written += std::mem::take(&mut output).records.len() as u64; // the journal would fsync here
 //!     replica.durable(now, Position(written), &mut output);
 //! }
 //! written += std::mem::take(&mut output).records.len() as u64;
 //! replica.durable(now, Position(written), &mut output);
-//! let id = replica.propose(now, "set x 1".into(), &mut output).expect("it leads");
+//! let id = replica.propose(now, "set x 1".into(), &mut output).expect("is leader");
 //! written += std::mem::take(&mut output.records).len() as u64;
 //! assert!(output.applicable.iter().all(|(_, value)| *value == Value::Noop), "not on disk yet");
 //! replica.durable(now, Position(written), &mut output);

@@ -1,31 +1,33 @@
-//! Counts the memory of the log, so that a query need not read all entries. There may be millions.
+//! Tracks the memory used by the log, so that querying it does not require scanning all entries, of
+//! which there may be millions.
 
 use std::collections::BTreeMap;
 
 use crate::ballot::Slot;
 use crate::message::Value;
 
-/// Approximate memory of an entry in addition to its value: map and allocator overhead.
+/// Approximate map and allocator overhead per entry, in addition to its value.
 const ENTRY_BYTES: u64 = 256;
 const SECTION_SLOTS: u64 = 256;
 
-/// Returns the approximate memory of a log entry with this value.
+/// Returns the approximate memory used by a log entry with this value.
 pub fn entry_bytes(value: &Value) -> u64 {
     ENTRY_BYTES + value.len_bytes() as u64
 }
 
-/// The bytes of the entries in each section of `SECTION_SLOTS` slots, by its first slot.
+/// The total size of the entries in each section of `SECTION_SLOTS` slots, keyed by the section's
+/// first slot.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LogSize(BTreeMap<Slot, u64>);
 
 impl LogSize {
-    /// Counts `value`, which replaces the value `former` in `slot`.
+    /// Accounts for `value`, which replaces `former` in `slot`.
     pub(crate) fn add(&mut self, slot: Slot, value: &Value, former: Option<&Value>) {
         let bytes = self.0.entry(Slot(slot.0 - slot.0 % SECTION_SLOTS)).or_default();
         *bytes = (*bytes + entry_bytes(value)).saturating_sub(former.map_or(0, entry_bytes));
     }
 
-    /// Forgets the entries below `first_kept`. `removed` has them, with the highest slot first.
+    /// Subtracts the entries below `first_kept`. `removed` yields them in descending slot order.
     pub(crate) fn trim<'a>(
         &mut self,
         first_kept: Slot,
@@ -38,8 +40,8 @@ impl LogSize {
         }
     }
 
-    /// Returns the first slot of the section after the one with `slot`, and the bytes of all
-    /// entries from there on. The caller adds the few entries before it.
+    /// Returns the first slot of the section after the one that contains `slot`, and the total size
+    /// of all entries from there on. The caller adds the few entries in between.
     pub(crate) fn bytes_after(&self, slot: Slot) -> (Slot, u64) {
         let next = Slot((slot.0 - slot.0 % SECTION_SLOTS).saturating_add(SECTION_SLOTS));
         (next, self.0.range(next..).map(|(_, bytes)| bytes).sum())

@@ -1,9 +1,9 @@
-//! The messages between nodes. The order of their variants and fields is a part of the byte format
-//! (`node/src/wire.rs`).
+//! The messages that nodes exchange. The order of the variants and fields is part of the wire
+//! format (`node/src/wire.rs`).
 //!
-//! The message names follow *Paxos Made Simple* (phase 1a/1b, 2a/2b) and the lecture *Implementing
-//! Replicated Logs with Paxos* (Ousterhout & Ongaro, 2013). The Success message of the lecture is
-//! called [`Message::Chosen`] here.
+//! Message names follow *Paxos Made Simple* (phases 1a/1b and 2a/2b) and the lecture *Implementing
+//! Replicated Logs with Paxos* (Ousterhout & Ongaro, 2013). The lecture's Success message is called
+//! [`Message::Chosen`] here.
 
 use borsh::io::{self, ErrorKind, Read};
 use borsh::{BorshDeserialize, BorshSerialize};
@@ -19,8 +19,8 @@ pub struct Envelope {
     pub message: Message,
 }
 
-/// Identifies one batch of commands: a random number of the proposing process, and a counter. A
-/// batch keeps its id when another leader proposes it again.
+/// Identifies a batch of commands by the proposing process's random incarnation number and a
+/// counter. A batch keeps its id when another leader re-proposes it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub struct BatchId {
@@ -28,20 +28,21 @@ pub struct BatchId {
     pub counter: u64,
 }
 
-/// The content of a slot. The papers call it "value v".
+/// The contents of a slot: "value v" in the papers.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub enum Value {
-    /// An entry without effect. A new leader fills gaps with no-ops, and adds one at the end.
+    /// An entry with no effect. A new leader fills gaps with no-ops, and appends one more at the
+    /// end of the log.
     Noop,
-    /// Client commands, as bytes that only the `node` crate interprets.
+    /// Client commands, as opaque bytes that only the `node` crate interprets.
     Batch { id: BatchId, payload: Bytes },
-    /// A new configuration (stop sign). It is in effect for the slots above this entry.
+    /// A new configuration (a stop sign). It governs the slots above this entry.
     Configuration { id: BatchId, configuration: Configuration },
 }
 
 impl Value {
-    /// Approximate number of bytes that a `Chosen` message adds to each value.
+    /// Approximate per-value overhead in a `Chosen` message, in bytes.
     pub const CHOSEN_OVERHEAD_BYTES: usize = 32;
 
     /// The size of this value in memory and on the wire, in bytes.
@@ -74,7 +75,7 @@ pub enum Accepted {
 }
 
 /// A log entry that an acceptor reports in a [`Message::Promise`]. `value` is `None` if the Prepare
-/// lists the same slot and ballot, because the candidate then has the value already.
+/// listed the same slot and ballot, which means that the candidate already has the value.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub struct PromisedEntry {
@@ -83,89 +84,94 @@ pub struct PromisedEntry {
     pub value: Option<Value>,
 }
 
-/// The state that a node reports about itself. The election decides mainly from these reports.
+/// The state that a node reports about itself. These reports are the main input to leader election.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub struct Heartbeat {
-    /// Number of this heartbeat, counted from the start of the sending process.
+    /// The sequence number of this heartbeat, counted from the start of the sender's process.
     pub sequence: u64,
-    /// Number of the newest heartbeat that the sender got from the receiver of this message; 0 if
-    /// there is none. It proves that the link works in both directions.
+    /// The sequence number of the newest heartbeat that the sender has received from the recipient,
+    /// or 0 if there is none. It proves that the connection works in both directions.
     pub echo: u64,
-    /// Time since the arrival of the heartbeat that `echo` names. Used for the round-trip time.
+    /// Time since the heartbeat identified by `echo` arrived. Used to compute the round-trip time.
     pub echo_age_us: u64,
     /// Highest ballot that the sender has promised.
     pub promised: Ballot,
-    /// The ballot under which the sender leads now. `None` if it does not lead.
+    /// The sender's ballot if it is currently the leader, otherwise `None`.
     pub leading: Option<Ballot>,
-    /// The working leader, as far as the sender knows, or the sender's successor in a transfer. A
-    /// candidate names itself if its phase 1 takes long, so that no other node starts an election.
+    /// The working leader as far as the sender knows, or the sender's successor during a leadership
+    /// transfer. A candidate whose phase 1 is taking a long time names itself, so that no other
+    /// node starts an election.
     pub happy_with: Option<NodeId>,
-    /// True if the sender can accept proposals now. False, for example, while its disk hangs.
+    /// True if the sender can currently accept proposals. False while its disk is stalled, for
+    /// example.
     pub can_accept: bool,
-    /// True if the sender's disk is nearly full. A leader also sends true if it cannot reach a
-    /// quorum of voters with disk space. Nodes with nearly full disks then accept proposals too.
+    /// True if the sender's disk is nearly full. A leader also sets this if it cannot reach a
+    /// quorum of voters with free disk space, which tells nodes with nearly full disks to accept
+    /// proposals too.
     pub full: bool,
-    /// The sender's wall clock.
+    /// The sender's wall-clock time.
     pub wall_ms: u64,
-    /// True if the sender's store is far behind its log, or needs time for a snapshot.
+    /// True if the sender's store lags far behind its log, or needs time for a snapshot.
     pub store_lags: bool,
-    /// True if the sender wants to learn of each chosen slot at once, also if it has no proposal in it.
+    /// True if the sender wants to be notified of every chosen slot immediately, even if it has no
+    /// proposal in that slot.
     pub wants_reports: bool,
-    /// Maximum size of the data in the sender's memory; 0 for no limit.
+    /// Maximum size of the sender's in-memory data, or 0 for no limit.
     pub data_bytes_max: u64,
-    /// Maximum size of a command that the sender has memory for; 0 for no limit.
+    /// Maximum command size that the sender has memory for, or 0 for no limit.
     pub command_bytes_max: u64,
-    /// True if the sender reaches a quorum that can accept, and does not have to catch up first.
+    /// True if the sender can reach a quorum that can accept proposals, and does not have to catch
+    /// up first.
     pub quorum_connected: bool,
-    /// Nodes from and to which heartbeats have recently arrived.
+    /// The nodes with which the sender has recently exchanged heartbeats in both directions.
     pub connected: Vec<NodeId>,
-    /// The first slot that is not chosen yet, as far as the sender knows.
+    /// The first slot that the sender does not know to be chosen.
     pub first_unchosen: Slot,
-    /// All slots below this one are chosen; 0 if the sender does not lead. The receiver may mark
-    /// only those entries as chosen that it has accepted *under the sender's ballot*.
+    /// All slots below this one are chosen. 0 if the sender is not the leader. The recipient may
+    /// mark as chosen only the entries that it accepted *under the sender's ballot*.
     pub chosen_below: Slot,
-    /// The sender's priority in elections.
+    /// The sender's election priority.
     pub priority: u32,
-    /// How long a lease grant of the sender lasts, in microseconds; 0 if it grants no leases.
+    /// The length of the sender's lease grants in microseconds, or 0 if it does not grant leases.
     pub lease_us: u64,
-    /// True if the sender leads and asks the receiver for a lease grant.
+    /// True if the sender is the leader and requests a lease grant from the recipient.
     pub asks_grant: bool,
-    /// True if the sender leads and its election was not planned. Only monitoring uses this field.
+    /// True if the sender is the leader and its election was unplanned. Used only for monitoring.
     pub is_failover: bool,
-    /// `node/src/wire.rs` encodes this field, because release 0.2 does not know it.
+    /// Encoded separately in `node/src/wire.rs`, because release 0.2 does not have this field.
     #[borsh(skip)]
     pub pace: Pace,
 }
 
-/// How fast a node would be as the leader: see `election/slowness.rs`.
+/// How fast a node would be as leader. See `election/slowness.rs`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub enum Pace {
     #[default]
     Unknown,
-    /// The time in which a quorum answers this node.
+    /// The time it takes for a quorum to reply to this node.
     RoundTripUs(u64),
-    /// The node has given up its leadership within the last hour, because it was slow.
+    /// The node resigned as leader within the last hour because it was slow.
     Resigned,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub enum Message {
-    /// Phase 1a: a candidate asks for a promise of `ballot` for all slots from `from_slot` on.
-    /// Acceptors leave out the values of the entries in `holds`, because the candidate has them.
+    /// Phase 1a: a candidate requests a promise of `ballot` for all slots at or above `from_slot`.
+    /// Acceptors omit the values of the entries in `holds`, because the candidate already has them.
     Prepare {
         ballot: Ballot,
         from_slot: Slot,
         holds: Vec<(Slot, Ballot)>,
-        /// The ballot that the previous leader gave up in a transfer to this candidate. Lease
-        /// grants to that ballot do not block this Prepare.
+        /// The ballot that the previous leader released when it transferred leadership to this
+        /// candidate. Lease grants to that ballot do not block this Prepare.
         release: Option<Ballot>,
     },
-    /// Phase 1b: an acceptor promises `ballot` and reports its entries. A long report is sent in
-    /// chunks. Each chunk lists every entry from `from_slot` up to, but not including, `to_slot`.
-    /// `to_slot` is `None` in the last chunk. So the candidate notices if a chunk is missing.
+    /// Phase 1b: an acceptor promises `ballot` and reports its entries. A long report is split into
+    /// chunks. Each chunk lists every entry from `from_slot` up to, but not including, `to_slot`,
+    /// which is `None` in the last chunk. This lets the candidate detect a missing chunk.
     Promise {
         ballot: Ballot,
         from_slot: Slot,
@@ -173,68 +179,70 @@ pub enum Message {
         #[borsh(deserialize_with = "read_list")]
         entries: Vec<PromisedEntry>,
         first_unchosen: Slot,
-        /// Wall-clock time of the acceptor. A new leader uses the times in the promises to set the
-        /// clock of the log (DESIGN §3, Time in the log).
+        /// The acceptor's wall-clock time. A new leader uses the times in the promises to
+        /// initialize the log's clock (DESIGN §3, Time in the log).
         wall_ms: u64,
     },
-    /// The acceptor has promised a higher ballot, so it refuses a message of `ballot`.
+    /// The acceptor rejects a message for `ballot` because it has promised a higher ballot.
     Nack { ballot: Ballot, promised: Ballot },
-    /// The acceptor refuses a message of `ballot`, because the message concerns trimmed slots, or
-    /// because the candidate lacks too many entries for a Promise. The node that started `ballot`
-    /// may have to catch up, and to begin a new ballot.
+    /// The acceptor rejects a message for `ballot` because the message refers to trimmed slots, or
+    /// because the candidate is missing too many entries for a Promise. The ballot's proposer may
+    /// have to catch up and start a new ballot.
     Behind { ballot: Ballot, first_kept: Slot, first_unchosen: Slot },
     /// Phase 2a: the leader of `ballot` proposes `value`. For `chosen_below`, see [`Heartbeat`].
     Accept { ballot: Ballot, slot: Slot, value: Value, chosen_below: Slot },
     /// Phase 2b: the sender has accepted the value. `first_unchosen` is the first slot that it does
-    /// not know to be chosen, so the leader sees which entries the sender may lack.
+    /// not know to be chosen, which tells the leader which entries the sender may be missing.
     Accepted { ballot: Ballot, slot: Slot, first_unchosen: Slot },
-    /// The state of the sender, at regular intervals.
+    /// The sender's state, sent periodically.
     Heartbeat(Heartbeat),
-    /// Asks for a heartbeat. A node sends this message when its connection to the leader closes, to
-    /// find out quickly which nodes are reachable.
+    /// Requests a heartbeat. A node sends this when its connection to the leader closes, to find
+    /// out quickly which nodes are reachable.
     Ping,
-    /// Chosen values of the slots from `first` on. Any node that knows these values may send them.
+    /// The chosen values of consecutive slots, starting at `first`. Any node that knows them may
+    /// send them.
     Chosen {
         first: Slot,
         #[borsh(deserialize_with = "read_list")]
         values: Vec<Value>,
     },
-    /// The answer to `Chosen`: the sender has every slot below `first_unchosen` on disk, and knows
+    /// The reply to `Chosen`: the sender has every slot below `first_unchosen` on disk and knows
     /// that it is chosen.
     Learned { first_unchosen: Slot },
-    /// Asks for the chosen entries from `first_unchosen` on, or for a snapshot if they are trimmed.
+    /// Requests the chosen entries starting at `first_unchosen`, or a snapshot if they have been
+    /// trimmed.
     CatchUp { first_unchosen: Slot },
-    /// A leader without a lease asks whether the receiver still promises `ballot`. It serves its
-    /// reads after a quorum of answers. `round` is the number of this quorum round.
+    /// A leader without a lease asks whether `ballot` is still the recipient's promised ballot. It
+    /// serves its pending reads once a quorum has replied. `round` identifies this quorum round.
     Confirm { ballot: Ballot, round: u64 },
-    /// The answer to `Confirm`: the sender still promises `ballot`.
+    /// The reply to `Confirm`: `ballot` is still the sender's promised ballot.
     Confirmed { ballot: Ballot, round: u64 },
-    /// A lease grant to the leader of `ballot`, in answer to its heartbeat `sequence`. For
-    /// `length_us`, by its own clock, the sender blocks the higher ballots of all other nodes.
+    /// A lease grant to the leader of `ballot`, in reply to its heartbeat `sequence`. The sender
+    /// blocks higher ballots from all other nodes for `length_us`, measured on its own clock.
     Grant { ballot: Ballot, sequence: u64, length_us: u64 },
-    /// The leader of `ballot` transfers its leadership to the receiver. It will never hold a lease
+    /// The leader of `ballot` transfers leadership to the recipient, and will never hold a lease
     /// for `ballot` again. It knows that every slot below `first_unchosen` is chosen.
     Release { ballot: Ballot, first_unchosen: Slot },
     /// A follower asks the leader for the read index: the slot that the follower must apply before
-    /// it serves its read number `read`.
+    /// it serves the read with the id `read`.
     ReadIndex { read: u64 },
-    /// The answer to `ReadIndex`. `slot` is `None` if the sender does not lead. `clock_ms` is the
-    /// leader's log time, which only the `node` crate writes and reads.
+    /// The reply to `ReadIndex`. `slot` is `None` if the sender is not the leader. `clock_ms` is
+    /// the leader's log time, which only the `node` crate sets and reads.
     ReadFrom { read: u64, slot: Option<Slot>, clock_ms: u64 },
-    /// A follower passes commands of its clients to the leader of `ballot`. Only the `node` crate
-    /// interprets the bytes, and sends them again if they are lost.
+    /// A follower forwards its clients' commands to the leader of `ballot`. The `node` crate
+    /// interprets the bytes, and resends them if they are lost.
     Forward { ballot: Ballot, batch: Bytes },
-    /// The leader of `ballot` reports chosen slots to a follower whose clients wait for them. For
-    /// `below`, see `chosen_below` in [`Heartbeat`].
+    /// The leader of `ballot` reports chosen slots to a follower whose clients are waiting for
+    /// them. For `below`, see `chosen_below` in [`Heartbeat`].
     ChosenBelow { ballot: Ballot, below: Slot },
-    /// An `Accept` that only names its value, because the value is large and the receiver has
-    /// reported it in its promise. If the receiver no longer holds it, it ignores this message. The
-    /// leader then repeats it as an `Accept`.
+    /// An `Accept` that refers to its value by id, because the value is large and the recipient
+    /// reported it in its promise. A recipient that no longer holds the value ignores this message,
+    /// and the leader then resends it as a full `Accept`.
     AcceptHeld { ballot: Ballot, slot: Slot, id: BatchId },
 }
 
-/// Decodes a list of log entries. An entry of 1 byte takes about 100 bytes in memory, so the limit
-/// for the length of a message is not enough.
+/// Decodes a list of log entries with a bound on their number. A 1-byte entry takes about 100 bytes
+/// in memory, so the message size limit alone is not enough.
 fn read_list<T: BorshDeserialize>(bytes: &mut impl Read) -> io::Result<Vec<T>> {
     let count = u32::deserialize_reader(bytes)?;
     if count > Message::ENTRIES_MAX {
@@ -246,11 +254,13 @@ fn read_list<T: BorshDeserialize>(bytes: &mut impl Read) -> io::Result<Vec<T>> {
 }
 
 impl Message {
-    /// A message with more log entries is refused. `Limits::chunk_bytes` keeps them far shorter.
+    /// Maximum number of log entries in a message. Longer messages are rejected.
+    /// `Limits::chunk_bytes` keeps real messages far below this.
     pub const ENTRIES_MAX: u32 = 1 << 16;
 
-    /// True for the messages that a removed member needs: to learn of its removal, to announce it, and
-    /// to transfer its leadership. The receiver must drop its other messages, because its key may be stolen.
+    /// True for the messages that a removed member needs in order to learn of its removal, announce
+    /// it, and transfer leadership. The recipient must drop all other messages from a removed
+    /// member, because its key may have been stolen.
     pub fn is_allowed_after_removal(&self) -> bool {
         use Message::{CatchUp, Chosen, Heartbeat, Learned, Prepare, Release};
         matches!(
@@ -289,7 +299,7 @@ impl Message {
         }
     }
 
-    /// The names of all message kinds. The metrics show a counter for each, even if it is 0.
+    /// The names of all message kinds. The metrics export a counter for each, even if it is 0.
     pub const KINDS: [&'static str; 20] = [
         "prepare",
         "promise",

@@ -1,9 +1,10 @@
-//! The output of the protocol: records to write, messages to send, entries to apply, and events to
+//! The protocol's output: records to write, messages to send, entries to apply, and events to
 //! report.
 //!
-//! **Persist before you send, as a type.** The event loop may send the messages in [`Output::now`]
-//! immediately. An answer that states something about this node's disk, such as a Promise, has the
-//! private type `Withheld`. Only `Replica::durable` turns it into an [`Envelope`], after the sync.
+//! **The types enforce "persist before you send".** The event loop may send the messages in
+//! [`Output::now`] immediately. A reply that makes a claim about this node's disk, such as a
+//! Promise, has the private type `Withheld` instead. Only `Replica::durable` turns it into an
+//! [`Envelope`], after the fsync.
 
 use std::ops::Range;
 
@@ -18,37 +19,40 @@ use crate::message::{BatchId, Envelope, Message, Value};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position(pub u64);
 
-/// A record of the journal. `node/src/wire.rs` defines the byte format.
+/// A journal record. `node/src/wire.rs` defines the encoding.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub enum Record {
-    /// This node refuses all lower ballots. A candidate promises its own ballot too. It sends the
-    /// first Prepare only when this record is on disk, so that no restart can use the ballot again.
+    /// This node rejects all lower ballots. A candidate also promises its own ballot, and sends its
+    /// first Prepare only once this record is durable, so that the ballot cannot be reused after a
+    /// restart.
     Promised(Ballot),
     /// This node accepted `value` under `ballot`. The record also counts as a promise of `ballot`.
     Accepted { slot: Slot, ballot: Ballot, value: Value },
     /// This node learned from a peer that `value` is chosen.
     Chosen { slot: Slot, value: Value },
-    /// Every slot from `from` up to, but not including, `below` is chosen. Their values are in
-    /// earlier records. A restart can apply them at once, and need not keep them in memory.
+    /// Every slot from `from` up to, but not including, `below` is chosen. The values are in
+    /// earlier records. After a restart, they can be applied immediately and do not have to be kept
+    /// in memory.
     ///
     /// The range must not include slots that this process knows only from a snapshot. The journal
-    /// may hold an older value of such a slot that was not chosen, and a restart would take this
-    /// value for the chosen one.
+    /// may hold an older, unchosen value for such a slot, which a restart would mistake for the
+    /// chosen one.
     ///
-    /// The replica never makes an empty range, and ignores one. The node uses it for its markers.
+    /// The replica never produces an empty range, and ignores any that it reads. The `node` crate
+    /// uses empty ranges for its markers.
     ChosenRange { from: Slot, below: Slot },
-    /// Slots below this one are covered by a synced snapshot, so their records may be missing. The
-    /// node answers Prepares and Accepts for them with `Behind`.
+    /// Slots below this one are covered by a durable snapshot, so their records may be missing. The
+    /// node replies to Prepares and Accepts for them with `Behind`.
     TrimmedBelow(Slot),
     /// This configuration and all lower slots are chosen. A node writes this record before it
-    /// promises a ballot of the configuration.
+    /// promises any ballot of that configuration.
     Configuration(Configuration),
 }
 
 impl Record {
-    /// Returns the slot of the log entry in this record; `None` if it contains no entry. The
-    /// journal may delete the record when this slot is trimmed.
+    /// Returns the slot of the log entry in this record, or `None` if it contains no entry. The
+    /// journal may delete the record once that slot is trimmed.
     pub fn slot(&self) -> Option<Slot> {
         match self {
             Record::Accepted { slot, .. } | Record::Chosen { slot, .. } => Some(*slot),
@@ -60,123 +64,129 @@ impl Record {
     }
 }
 
-/// Number of a client's read that waits until a quorum or a lease confirms this leader. The event
-/// loop chooses the number.
+/// Identifies a client read that is waiting for a quorum or a lease to confirm leadership. The
+/// event loop assigns the ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReadId(pub u64);
 
-/// A request to read the values of evicted slots from the journal: see `Replica::evict`.
+/// A request to read the values of evicted slots from the journal. See `Replica::evict`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JournalRead {
     /// The node that needs the values: a peer, or this node itself.
     pub node: NodeId,
     pub slots: Range<Slot>,
-    /// The read may end before the last slot when it has this many bytes.
+    /// The read may stop before the last slot once it has collected this many bytes.
     pub enough_bytes: usize,
 }
 
 /// An event for logs, metrics and tests. Correctness never depends on it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Note {
-    /// Phase 1 begins.
+    /// Phase 1 started.
     Preparing { ballot: Ballot },
-    /// Phase 1 ended, and this node leads. It proposes `adopted` entries of earlier leaders again,
-    /// and fills `noops` gaps with no-ops.
+    /// Phase 1 completed and this node is now the leader. It re-proposes `adopted` entries from
+    /// earlier leaders, and fills `noops` gaps with no-ops.
     Elected { ballot: Ballot, adopted: u64, noops: u64, phase1_us: u64 },
-    /// This node's ballot has ended. `led` is false if it was still a candidate.
+    /// This node's ballot ended. `led` is false if it was still a candidate.
     Deposed { ballot: Ballot, led: bool, reason: Deposed },
-    /// The known leader has changed. It may be this node itself.
+    /// The known leader changed. The new leader may be this node.
     Following { leader: Option<NodeId>, ballot: Ballot },
-    /// This acceptor refused a message of `ballot`.
+    /// This acceptor rejected a message for `ballot`.
     Refused { ballot: Ballot, promised: Ballot },
-    /// This acceptor refused a message of the node `to`, which has to catch up first.
+    /// This acceptor rejected a message from node `to`, which has to catch up first.
     AnsweredBehind { to: NodeId },
-    /// This node marked `count` accepted entries as chosen, because the leader reported that they
-    /// are.
+    /// This node marked `count` accepted entries as chosen, based on the leader's report.
     MarkedChosen { count: u64 },
     /// `slot` was chosen. `phase2_us` is the time since the first Accept for this slot.
     Tallied { slot: Slot, phase2_us: u64 },
-    /// A message of `ballot`, or this node's own candidacy, waits for the end of a lease grant.
+    /// A message for `ballot`, or this node's own candidacy, is waiting for a lease grant to
+    /// expire.
     Queued { ballot: Ballot },
-    /// This leader now has a lease, so reads need no quorum round.
+    /// This leader acquired a lease, so reads no longer need a quorum round.
     Leased { ballot: Ballot },
-    /// This node has given up `ballot` in a leadership transfer, and has asked `to` to lead.
+    /// This node released `ballot` in a leadership transfer and asked `to` to take over.
     Released { ballot: Ballot, to: NodeId },
-    /// This leader transfers its leadership, because `to` reaches a member that this leader does not.
+    /// This leader is transferring leadership because `to` can reach a member that this leader
+    /// cannot.
     BetterConnected { to: NodeId },
-    /// This leader, or former leader, resigns. A quorum answers it in `own_us`, but `to` in
-    /// `successor_us`.
+    /// This leader, or recently replaced leader, resigns because it is slow. Its quorum round trip
+    /// is `own_us`, compared with `successor_us` for `to`.
     Slow { to: NodeId, own_us: u64, successor_us: u64 },
-    /// The leadership transfer to `to` did not succeed in time.
+    /// The leadership transfer to `to` timed out.
     HandoverGivenUp { to: NodeId },
     /// Configuration `number`, chosen in `slot`, is now in effect on this node.
     ConfigurationKnown { number: u32, slot: Slot },
-    /// This new leader found a configuration among the reported entries. It proposes this
-    /// configuration again and discards the entries above it. When the configuration is chosen, the
-    /// leader repeats phase 1.
+    /// This new leader found a configuration among the entries reported in phase 1. It re-proposes
+    /// the configuration and discards the entries above it. Once the configuration is chosen, the
+    /// leader reruns phase 1.
     ConfigurationAdopted { number: u32, slot: Slot },
-    /// A newer configuration has ended `ballot`, which already had votes of other nodes.
+    /// A newer configuration ended `ballot`, which already had votes from other nodes.
     TallyVoided { ballot: Ballot },
-    /// This node ignored a message of `ballot`, whose configuration it does not know.
+    /// This node ignored a message for `ballot`, whose configuration it does not know.
     UnknownConfiguration { ballot: Ballot },
-    /// A configuration change removed this node, and a quorum of the new voters has this change.
-    /// This node may stop now.
+    /// A configuration change removed this node, and a quorum of the new voters has that change.
+    /// This node may now stop.
     Removed { number: u32 },
 }
 
-/// Why this node's ballot has ended.
+/// Why this node's ballot ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Deposed {
-    /// A peer has answered that it has promised a higher ballot.
+    /// A peer replied that it has promised a higher ballot.
     Nacked,
     /// This node's own acceptor promised a higher ballot.
     OwnPromise,
-    /// A chosen entry or a snapshot shows that a leader with a higher ballot was active.
+    /// A chosen entry or a snapshot shows that a leader with a higher ballot has superseded this
+    /// one.
     Outvoted,
-    /// The leader reaches no quorum that can accept, or its new entries are no longer chosen.
+    /// The leader cannot reach a quorum that can accept proposals, or its new entries are no longer
+    /// being chosen.
     LostQuorum,
     /// A node with a higher id is available (highest-id strategy).
     HigherId,
-    /// Phase 1 did not end in time, or a peer has answered with `Behind`.
+    /// Phase 1 timed out, or a peer replied with `Behind`.
     GaveUp,
-    /// A newer configuration is in effect, which ends all ballots of the older one.
+    /// A newer configuration took effect, which ends all ballots of the older one.
     NewConfiguration,
-    /// The leader transferred its leadership to another node.
+    /// The leader transferred leadership to another node.
     HandedOver,
 }
 
-/// The tasks of the event loop after one or more calls of the replica. When the journal has synced
-/// `records`, the event loop calls `Replica::durable`.
+/// The work that the event loop must do after one or more calls into the replica. Once `records`
+/// are durable in the journal, the event loop calls `Replica::durable`.
 #[derive(Clone, Debug, Default)]
 pub struct Output {
     pub records: Vec<Record>,
-    /// Messages that do not depend on the new records, and can be sent before the sync.
+    /// Messages that do not depend on the new records, and can be sent before the fsync.
     pub now: Vec<Envelope>,
     /// Chosen entries in slot order, each slot exactly once, without gaps.
     pub applicable: Vec<(Slot, Value)>,
-    /// Batches of this process that lost against another value, and so were not executed.
+    /// Batches proposed by this process that were not executed, because another value was chosen in
+    /// their slot.
     pub lost: Vec<BatchId>,
-    /// Batches of this process with an unknown outcome, because a snapshot covers their slot.
+    /// Batches proposed by this process whose outcome is unknown, because a snapshot covers their
+    /// slot.
     pub unknown: Vec<BatchId>,
-    /// Commands that members have passed to this leader: see [`Message::Forward`].
+    /// Commands that members forwarded to this leader. See [`Message::Forward`].
     pub forwarded: Vec<(NodeId, Bytes)>,
-    /// Confirmed reads. Each of them may be served when its slot is applied.
+    /// Confirmed reads. Each may be served once its slot is applied.
     pub reads: Vec<(ReadId, Slot)>,
     /// Reads that this node can no longer serve.
     pub reads_refused: Vec<ReadId>,
-    /// Peers that need a snapshot, because this node has trimmed slots that they lack.
+    /// Peers that need a snapshot, because this node has trimmed slots that they are missing.
     pub snapshot_for: Vec<NodeId>,
-    /// Reads for peers that lack evicted slots. `Replica::finish_journal_read` takes the results.
+    /// Journal reads for peers that are missing evicted slots. Pass the results to
+    /// `Replica::finish_journal_read`.
     pub journal_reads: Vec<JournalRead>,
-    /// Set when this node has just become leader: the wall-clock time for the start of the new
-    /// leader's clock (DESIGN §3, Time in the log).
+    /// Set when this node has just become leader: the wall-clock time at which the new leader's
+    /// clock starts (DESIGN §3, Time in the log).
     pub leader_clock_ms: Option<u64>,
-    /// The number of the configuration that has removed this node. Set when the node may stop.
+    /// The number of the configuration that removed this node. Set once the node may stop.
     pub tombstone: Option<u32>,
     pub notes: Vec<Note>,
 }
 
-/// A message to `to` that must not be sent before the records up to `after` are synced.
+/// A message for `to` that must not be sent until the records up to `after` are durable.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Withheld {
     pub(crate) after: Position,

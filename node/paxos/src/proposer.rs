@@ -1,9 +1,9 @@
-//! The proposer: runs phase 1 once for all slots, then phase 2 for many slots at the same time.
+//! The proposer: runs phase 1 once for all slots, then runs phase 2 for many slots concurrently.
 //!
-//! For each slot from the first unchosen one on, a new leader takes the reported value with the
-//! highest ballot (rule P2c of *Paxos Made Simple* §2.2), and proposes it again. It fills gaps with
-//! no-ops, and adds one no-op of its own. Then it proposes each batch in the next slot, without
-//! waiting for lower ones.
+//! For each slot starting at the first unchosen one, a new leader re-proposes the reported value
+//! with the highest ballot (rule P2c in *Paxos Made Simple* §2.2). It fills gaps with no-ops, and
+//! appends one no-op of its own. It then proposes each batch in the next slot, without waiting for
+//! lower slots to be chosen.
 
 mod leading;
 mod preparing;
@@ -23,7 +23,7 @@ pub(crate) enum Proposer {
 }
 
 impl Proposer {
-    /// Returns the ballot for which this node runs phase 1 or leads.
+    /// Returns this node's ballot if it is a candidate or the leader.
     pub(crate) fn ballot(&self) -> Option<Ballot> {
         match self {
             Proposer::Following => None,
@@ -52,7 +52,7 @@ impl Proposer {
         Some(leading)
     }
 
-    /// True if another node has voted for this node's ballot. `own` is the id of this node.
+    /// True if another node has voted for this node's ballot. `own` is this node's id.
     pub(crate) fn has_votes_of_others(&self, own: NodeId) -> bool {
         match self {
             Proposer::Following => false,
@@ -61,7 +61,7 @@ impl Proposer {
         }
     }
 
-    /// For the model checker: hashes the state of the proposer without its timestamps.
+    /// For the model checker: hashes the proposer's state, excluding timestamps.
     pub(crate) fn hash_state<H: Hasher>(&self, hasher: &mut H) {
         std::mem::discriminant(self).hash(hasher);
         match self {

@@ -1,12 +1,12 @@
-//! Counts votes: a quorum is a majority of the voters of one configuration.
+//! Vote counting. A quorum is a majority of the voters in one configuration.
 
 use rules::{required, rule};
 
 use crate::ballot::NodeId;
 use crate::configuration::Configuration;
 
-/// The nodes that have agreed to one Prepare, Accept or read round, ordered by id. Each node counts
-/// once, even if it answers several times (PITFALLS 15).
+/// The nodes that have voted for one Prepare, Accept or read round, sorted by id. Each node counts
+/// once, even if it replies several times (PITFALLS 15).
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Tally(Vec<NodeId>);
 

@@ -1,11 +1,13 @@
-//! Linearizable reads, confirmed by a quorum round.
+//! Linearizable reads without a lease, confirmed by a quorum round.
 //!
-//! The leader notes the last chosen slot when a read arrives, then asks the other nodes whether
-//! they still promise its ballot. When a quorum has confirmed this, no newer leader can have
-//! completed a write before the read arrived. So the noted slot covers every completed write, and
-//! the read may be served when this slot is applied. The Raft thesis (§6.4) calls this ReadIndex.
+//! When a read arrives, the leader records the last chosen slot, and then asks the other nodes
+//! whether its ballot is still the one they have promised. Once a quorum confirms this, no newer
+//! leader can have completed a write before the read arrived. The recorded slot therefore covers
+//! every completed write, and the read may be served once that slot is applied. The Raft thesis
+//! (§6.4) calls this ReadIndex.
 //!
-//! A round confirms only reads that arrived before it started. Later reads wait for the next round.
+//! A round confirms only the reads that arrived before it started. Later reads wait for the next
+//! round.
 
 use rules::required;
 
@@ -14,16 +16,16 @@ use crate::configuration::Configuration;
 use crate::output::ReadId;
 use crate::quorum::Tally;
 
-/// The node where a read has arrived.
+/// The node at which a read arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Requester {
     Own(ReadId),
-    /// The read arrived at a follower, which will serve it. Contains the follower's id, and the
-    /// number that the follower gave to the read.
+    /// The read arrived at a follower, which will serve it. Contains the follower's id and the id
+    /// that it assigned to the read.
     Peer(NodeId, u64),
 }
 
-/// The reads that wait for a quorum round, and the current round.
+/// The reads that are waiting for a quorum round, and the round in progress.
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct ReadIndex {
     round: u64,
@@ -34,7 +36,7 @@ pub(crate) struct ReadIndex {
 #[derive(Clone, Debug, Hash)]
 struct Round {
     started_us: u64,
-    /// The first slot that is proposed after the round began: see [`ReadIndex::on_accepted`].
+    /// The first slot proposed after the round started. See [`ReadIndex::on_accepted`].
     from_slot: Slot,
     tally: Tally,
 }
@@ -42,7 +44,7 @@ struct Round {
 #[derive(Clone, Copy, Debug, Hash)]
 struct Read {
     requester: Requester,
-    /// The slot that has to be applied before the read is served.
+    /// The slot that must be applied before the read is served.
     slot: Slot,
     /// The first round that can confirm this read.
     first_round: u64,
@@ -51,10 +53,15 @@ struct Read {
 impl ReadIndex {
     pub(crate) fn check_invariants(&self, leads: bool) {
         let has_reads = !self.waiting.is_empty();
-        assert!(leads || !has_reads, "reads wait for a quorum round, but this node does not lead");
+        assert!(
+            leads || !has_reads,
+            "reads are waiting for a quorum round, but this node is not the leader"
+        );
         match self.under_way {
-            Some(_) => assert!(has_reads, "a quorum round is under way, but no read waits for it"),
-            None => assert!(!has_reads, "reads wait, but no quorum round is under way"),
+            Some(_) => {
+                assert!(has_reads, "a quorum round is in progress, but no read is waiting for it")
+            }
+            None => assert!(!has_reads, "reads are waiting, but no quorum round is in progress"),
         }
     }
 
@@ -62,8 +69,8 @@ impl ReadIndex {
         self.waiting.push(Read { requester, slot, first_round: self.round + 1 });
     }
 
-    /// Starts a quorum round for all waiting reads, and returns the number of the round. Returns
-    /// `None` if a round is already under way, or if no read waits.
+    /// Starts a quorum round for all waiting reads and returns its number. Returns `None` if a
+    /// round is already in progress or no reads are waiting.
     pub(crate) fn start(&mut self, own: NodeId, next_slot: Slot, now_us: u64) -> Option<u64> {
         if self.under_way.is_some() || self.waiting.is_empty() {
             return None;
@@ -75,7 +82,7 @@ impl ReadIndex {
         Some(self.round)
     }
 
-    /// Ends a round that no quorum has confirmed in time. Its reads wait for the next round.
+    /// Abandons a round that a quorum did not confirm in time. Its reads wait for the next round.
     pub(crate) fn give_up_round(&mut self, now_us: u64, resend_us: u64) {
         self.under_way.take_if(|round| now_us.saturating_sub(round.started_us) >= resend_us);
     }
@@ -86,8 +93,9 @@ impl ReadIndex {
         }
     }
 
-    /// Counts an Accepted as a confirmation of the current round, if its slot was proposed after
-    /// the round began. Such an Accepted shows that its sender still promised this leader's ballot.
+    /// Counts an Accepted as a confirmation for the current round if its slot was proposed after
+    /// the round started. Such an Accepted proves that this leader's ballot was still the sender's
+    /// promised ballot.
     pub(crate) fn on_accepted(&mut self, from: NodeId, slot: Slot) {
         if let Some(round) = self.under_way.as_mut().filter(|round| slot >= round.from_slot) {
             round.tally.add(from);
@@ -110,7 +118,7 @@ impl ReadIndex {
         Some(confirmed.map(|read| (read.requester, read.slot)).collect())
     }
 
-    /// Ends all reads, because this node no longer leads.
+    /// Removes and returns all waiting reads. Called when this node is no longer the leader.
     pub(crate) fn take_all(&mut self) -> Vec<Requester> {
         self.under_way = None;
         std::mem::take(&mut self.waiting).into_iter().map(|read| read.requester).collect()

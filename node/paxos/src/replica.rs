@@ -1,10 +1,11 @@
-//! One node of the protocol: an acceptor, a proposer and a learner that share one log.
+//! A replica: one node's acceptor, proposer and learner, which share a single log.
 //!
-//! This file holds the functions that the event loop calls. Each submodule does one task of the
-//! replica, and defines the type with the state of this task. Messages arrive in `dispatch`.
+//! This file contains the entry points that the event loop calls. Each submodule implements one of
+//! the replica's responsibilities and defines the state that it needs. Incoming messages are
+//! handled in `dispatch`.
 //!
-//! A node treats its own votes like the votes of other nodes: it sends them to itself as messages.
-//! Such a message waits until the journal has synced the records that it depends on.
+//! A node treats its own votes like any other node's: it sends them to itself as messages. Such a
+//! message is held back until the journal records that it depends on are durable.
 
 mod catch_up;
 mod dispatch;
@@ -49,35 +50,37 @@ use leadership_transfer::Released;
 use membership::Membership;
 pub use start::OnDisk;
 
-/// Why a batch or a read was refused. A refused request was not executed and never will be.
+/// Why a batch or a read was rejected. A rejected request was not executed and never will be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// This node does not lead. `leader` is the leader that it follows, if there is one.
+    /// This node is not the leader. `leader` is the leader that it follows, if any.
     NotLeading { leader: Option<NodeId> },
-    /// Too much data is in flight, or a leadership transfer or a configuration change is under way.
+    /// Too much data is in flight, or a leadership transfer or configuration change is in progress.
     WindowFull,
 }
 
-/// The information that this node has about one peer, for the HTTP pages and the metrics.
+/// This node's view of one peer, for the HTTP endpoints and metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerView {
     pub node: NodeId,
-    /// Heartbeats between this node and the peer have recently arrived in both directions.
+    /// True if this node and the peer have recently exchanged heartbeats in both directions.
     pub connected: bool,
     pub round_trip_us: Option<u64>,
-    /// The first slot that is not chosen yet, according to the peer's last report.
+    /// The peer's first unchosen slot, according to its last report.
     pub first_unchosen: Slot,
     pub can_accept: bool,
 }
 
-/// One node of the protocol. Every call takes the current time and fills an [`Output`].
+/// The protocol state machine of one node. Every call takes the current time and appends its
+/// effects to an [`Output`].
 ///
 /// Invariants:
-/// - While this node leads or runs phase 1, its own acceptor has promised this node's ballot and no
-///   higher one.
-/// - Entries enter `Output::applicable` in slot order. The next entry is the one in slot
+/// - While this node is the leader or a candidate, its own acceptor has promised this node's ballot
+///   and no higher one.
+/// - Entries are added to `Output::applicable` in slot order. The next one is the entry in slot
 ///   `learner.first_unchosen`.
-/// - While a snapshot replaces the store, this node neither leads nor runs phase 1.
+/// - While the store is being replaced with a snapshot, this node is neither the leader nor a
+///   candidate.
 #[derive(Clone, Debug)]
 pub struct Replica {
     settings: Settings,
@@ -85,7 +88,7 @@ pub struct Replica {
     configuration: Configuration,
     membership: Membership,
     acceptor: Acceptor,
-    /// These slots end at `acceptor.first_kept`.
+    /// The evicted slots. The range ends at `acceptor.first_kept`.
     evicted: Evicted,
     proposer: Proposer,
     learner: Learner,
@@ -93,8 +96,8 @@ pub struct Replica {
     election: Election,
     failovers: Failovers,
     leases: Leases,
-    /// Set when this node gives up its ballot in a leadership transfer. `None` again when another
-    /// node leads, or when the time limit has passed.
+    /// Set when this node releases its ballot in a leadership transfer. Cleared when another node
+    /// becomes leader or the transfer times out.
     released: Option<Released>,
     read_index: ReadIndex,
     follower_reads: FollowerReads,
@@ -108,10 +111,10 @@ pub struct Replica {
     output: Output,
 }
 
-/// The counters that make each new ballot and each new batch id different from all earlier ones.
+/// The counters that make each new ballot and batch id unique.
 #[derive(Clone, Debug)]
 struct Ids {
-    /// The highest ballot that this node has seen. The next ballot that it starts is higher.
+    /// The highest ballot that this node has seen. Its next ballot will be higher.
     highest_seen: Ballot,
     /// The number of batches that this process has proposed.
     batch_count: u64,
@@ -121,12 +124,12 @@ struct Ids {
 struct Leases {
     /// The leases that this node grants to other leaders.
     granter: Granter,
-    /// The lease that this node has while it leads.
+    /// The lease that this node holds while it is the leader.
     holder: Holder,
 }
 
 impl Replica {
-    /// Runs `act`, the body of a function that the event loop has called. Until `act` ends,
+    /// Runs `act`, the body of an entry point called by the event loop. For the duration of `act`,
     /// `self.now` and `self.output` hold the arguments `now` and `output`.
     fn call<T>(&mut self, now: Now, output: &mut Output, act: impl FnOnce(&mut Replica) -> T) -> T {
         self.now = now;
@@ -159,8 +162,8 @@ impl Replica {
         self.call(now, output, |replica| {
             let (Envelope { from, to, message }, own) = (envelope, replica.settings.id);
             assert!(to == own, "a message for {to} reached {own}");
-            // Ignore most messages of nodes that are not members, so that they cannot disturb the
-            // cluster. (Paxos is safe without this check.)
+            // Ignore most messages from non-members, so that they cannot disrupt the cluster.
+            // (Paxos is safe without this check.)
             if required!(BallotNeedsCurrentQuorum, replica.listens_to(from, &message)) {
                 replica.dispatch(from, message);
             } else if replica.configuration.removed.contains(&from) {
@@ -170,8 +173,8 @@ impl Replica {
         });
     }
 
-    /// Does the work that depends on time. Call this function at the time that
-    /// [`Replica::next_due_us`] returns, or earlier. A call every 5 ms is always sufficient.
+    /// Runs time-based work. Call this no later than the time that [`Replica::next_due_us`]
+    /// returns. Calling it every 5 ms is always sufficient.
     pub fn tick(&mut self, now: Now, output: &mut Output) {
         self.call(now, output, |replica| {
             replica.election.last_tick_us = now.mono_us;
@@ -196,8 +199,8 @@ impl Replica {
         });
     }
 
-    /// Call this function when the journal has synced all records up to `position`. The messages
-    /// that waited for these records can then be sent.
+    /// Call this once all journal records up to `position` are durable. It releases the messages
+    /// that were waiting for those records.
     pub fn durable(&mut self, now: Now, position: Position, output: &mut Output) {
         self.call(now, output, |replica| {
             let journal = &mut replica.journal;
@@ -207,8 +210,8 @@ impl Replica {
         });
     }
 
-    /// Proposes a batch in the next free slot and returns its id. The id appears again in the
-    /// chosen entry, in `Output::lost` (not executed), or in `Output::unknown` (unknown outcome).
+    /// Proposes a batch in the next free slot and returns its id. The id later appears in the
+    /// chosen entry, in `Output::lost` (not executed), or in `Output::unknown` (outcome unknown).
     pub fn propose(
         &mut self,
         now: Now,
@@ -231,8 +234,9 @@ impl Replica {
         })
     }
 
-    /// Asks for permission to serve a linearizable read. A quorum round that starts after this call
-    /// confirms that this node still leads. After the round, the read appears in `Output::reads`.
+    /// Requests permission to serve a linearizable read. A quorum round that starts after this call
+    /// confirms that this node is still the leader, after which the read appears in
+    /// `Output::reads`.
     pub fn read(&mut self, now: Now, id: ReadId, output: &mut Output) -> Result<(), Refusal> {
         self.call(now, output, |replica| {
             let Proposer::Leading(leading) = &replica.proposer else {
@@ -245,9 +249,9 @@ impl Replica {
         })
     }
 
-    /// Starts phase 1 now, without the usual conditions of the election. Only tests call this
-    /// function. Returns false if this node cannot lead: it is no voter, has no store, or has to
-    /// catch up first.
+    /// Starts phase 1 immediately, bypassing the usual election conditions. Used only by tests.
+    /// Returns false if this node cannot become leader because it is not a voter, has no store, or
+    /// has to catch up first.
     pub fn take_over(&mut self, now: Now, output: &mut Output) -> bool {
         self.call(now, output, |replica| {
             if rule!(RemovedMembersTakeNoPart, !replica.is_voter()) {
@@ -260,7 +264,8 @@ impl Replica {
         })
     }
 
-    /// Sets whether this node can accept proposals. It cannot, for example, while its disk hangs.
+    /// Sets whether this node can accept proposals. It cannot while its disk is stalled, for
+    /// example.
     pub fn set_can_accept(&mut self, can_accept: bool) {
         self.election.health.can_accept = can_accept;
     }
@@ -270,7 +275,7 @@ impl Replica {
         self.election.health.disk_full = full;
     }
 
-    /// Sets the maximum size of the data in this node's memory; 0 for no limit. See
+    /// Sets the maximum size of this node's in-memory data, or 0 for no limit. See
     /// [`Replica::data_bytes_max_of_others`].
     pub fn set_data_bytes_max(&mut self, bytes: u64) {
         self.election.health.data_bytes_max = bytes;
@@ -281,29 +286,29 @@ impl Replica {
         self.election.health.command_bytes_max = bytes;
     }
 
-    /// Sets whether this node wants to learn of each chosen slot at once. Heartbeats tell the leader: see
-    /// [`Replica::peers_that_want_reports`].
+    /// Sets whether this node wants to be notified of every chosen slot immediately. Heartbeats
+    /// report this to the leader. See [`Replica::peers_that_want_reports`].
     pub fn set_wants_reports(&mut self, wants: bool) {
         self.election.health.wants_reports = wants;
     }
 
-    /// Sets whether this node's store is far behind its log. Heartbeats tell the other nodes: see
-    /// [`Replica::needs_lagging_stores`].
+    /// Sets whether this node's store lags far behind its log. Heartbeats report this to the other
+    /// nodes. See [`Replica::needs_lagging_stores`].
     pub fn set_store_lags(&mut self, lags: bool) {
         self.election.health.store_lags = lags;
     }
 
-    /// Sets what this process has used since its start. Call this function several times a second. A
-    /// leader with much work stays, even if it is slow.
+    /// Sets the resources that this process has used since it started. Call this several times per
+    /// second. A heavily loaded leader keeps its leadership even if it is slow.
     pub fn set_work(&mut self, work: Work) {
         self.election.slowness.work = work;
     }
 
-    /// Call this function when a connection to `peer` has closed. If `peer` was the leader, this
-    /// node immediately checks which peers are reachable. A closed connection never ends a lease.
+    /// Call this when a connection to `peer` closes. If `peer` was the leader, this node
+    /// immediately probes which peers are reachable. A closed connection never ends a lease.
     pub fn disconnected(&mut self, now: Now, peer: NodeId, output: &mut Output) {
         self.call(now, output, |replica| {
-            // Forget the peer's version, because the peer may return with another release.
+            // Forget the peer's store version, because it may come back with a different release.
             replica.membership.store_versions.remove(&peer);
             let was_leader = replica.election.on_disconnected(peer);
             if was_leader {
@@ -322,12 +327,12 @@ impl Replica {
         self.settings.store_version_newest
     }
 
-    /// Stores the newest store version that the program of `peer` supports, if it is known.
+    /// Records the newest store version that the binary on `peer` supports, if known.
     pub fn introduced(&mut self, peer: NodeId, store_version_newest: Option<u32>) {
         self.membership.store_versions.insert(peer, store_version_newest);
     }
 
-    /// Call this when a connection to `peer` has opened. Repeats messages that may have been lost.
+    /// Call this when a connection to `peer` opens. Resends messages that may have been lost.
     pub fn connected(&mut self, now: Now, peer: NodeId, output: &mut Output) {
         self.call(now, output, |replica| {
             if !replica.configuration.contains(peer) || peer == replica.settings.id {
@@ -346,8 +351,8 @@ impl Replica {
         });
     }
 
-    /// Removes all entries below `first_kept`, because a synced snapshot covers them. When the
-    /// record of this trim is synced, the journal may delete the segments with these entries.
+    /// Removes all entries below `first_kept`, which a durable snapshot must cover. Once the record
+    /// of this trim is durable, the journal may delete the segments that hold those entries.
     pub fn trim(&mut self, first_kept: Slot, output: &mut Output) -> Trimmed {
         let first_unchosen = self.learner.first_unchosen;
         assert!(
@@ -363,9 +368,9 @@ impl Replica {
         self.acceptor.trim(first_kept)
     }
 
-    /// Call this function before the event loop replaces its store with a synced snapshot from a
-    /// peer. Until [`Replica::install`], this node still votes and learns chosen entries. But it
-    /// does not lead, and gives the event loop no entries to apply.
+    /// Call this before the event loop replaces its store with a durable snapshot from a peer.
+    /// Until [`Replica::install`], this node still votes and learns chosen entries, but it does not
+    /// act as leader or deliver entries to the event loop.
     pub fn give_up_store(&mut self, now: Now, output: &mut Output) {
         self.call(now, output, |replica| {
             replica.end_ballot(Deposed::Outvoted);
@@ -374,9 +379,8 @@ impl Replica {
         });
     }
 
-    /// Call this function when a peer's snapshot of all slots below `below` is synced and loaded
-    /// into the store. A snapshot that is not newer than this node's state changes nothing
-    /// (PITFALLS 69).
+    /// Call this once a peer's snapshot of all slots below `below` is durable and loaded into the
+    /// store. A snapshot that is not newer than this node's state is ignored (PITFALLS 69).
     pub fn install(
         &mut self,
         now: Now,
@@ -408,10 +412,10 @@ impl Replica {
         })
     }
 
-    /// Returns the first records of a new journal segment: the state that must survive when older
-    /// segments are deleted. Call this function before the replica creates further records, because
-    /// the journal syncs the returned state first. Otherwise, after a crash, the journal could
-    /// contain a configuration but lack the slots below it.
+    /// Returns the records that start a new journal segment: the state that must survive the
+    /// deletion of older segments. Call this before the replica produces further records, because
+    /// the journal fsyncs the returned state first. Otherwise a crash could leave the journal with
+    /// a configuration but without the slots below it.
     pub fn checkpoint(&self) -> Vec<Record> {
         vec![
             Record::Promised(self.acceptor.promised),
@@ -420,7 +424,7 @@ impl Replica {
         ]
     }
 
-    /// Whether [`Replica::checkpoint`] would return these records. This is much faster.
+    /// True if [`Replica::checkpoint`] would return these records. Much faster than calling it.
     pub fn has_checkpoint(&self, records: &[Record]) -> bool {
         matches!(
             records,

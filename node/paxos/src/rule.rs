@@ -1,5 +1,5 @@
-//! Names of the rules that the code of the Paxos protocol follows. In test builds, each rule can be
-//! broken on purpose, to check that a test then fails. The crate `rules` explains this.
+//! The named rules that the Paxos implementation enforces. In test builds, each rule can be broken
+//! deliberately to verify that a test catches it. See the `rules` crate.
 
 rules::names! {
     PromiseIsNoAcceptance,
@@ -105,7 +105,7 @@ rules::names! {
     RequestedLeaderStays,
 }
 
-/// True if a rule is broken on this thread. This is much faster than [`broken_rules`].
+/// True if any rule is broken on this thread. Much faster than [`broken_rules`].
 pub fn has_broken_rules() -> bool {
     BROKEN.get() != 0
 }

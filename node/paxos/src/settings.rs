@@ -1,5 +1,5 @@
-//! The settings of a replica, and the type [`Now`]: the current time, which is an argument of every
-//! call of the replica.
+//! A replica's settings, and [`Now`], the current time that is passed to every call into the
+//! replica.
 
 use rules::rule;
 
@@ -7,48 +7,50 @@ use crate::ballot::NodeId;
 use crate::configuration::LeaseTerms;
 use crate::message::Value;
 
-/// The current time of this node's two clocks, read directly before each call of the replica.
+/// The current time on this node's two clocks, sampled immediately before each call into the
+/// replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Now {
-    /// Microseconds of a clock that never goes back, and that continues while the machine is
-    /// suspended (CLOCK_BOOTTIME). Each node's clock starts at a different time.
+    /// Microseconds on a monotonic clock that keeps running while the machine is suspended
+    /// (CLOCK_BOOTTIME). Its epoch differs between nodes.
     pub mono_us: u64,
-    /// Wall clock in milliseconds since 1970. It may jump, so timeouts never use it.
+    /// Wall-clock time in milliseconds since the Unix epoch. It may jump, so timeouts never use it.
     pub wall_ms: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ElectionStrategy {
-    /// A node starts an election only if it reaches a quorum and knows of no working leader.
+    /// A node starts an election only if it can reach a quorum and knows of no working leader.
     /// Candidates with a higher priority or id go first (DESIGN §3, Elections).
     Ballot,
-    /// A node leads if no node with a higher id has sent a heartbeat for two heartbeat intervals.
+    /// A node becomes leader if no node with a higher id has sent a heartbeat for two heartbeat
+    /// intervals.
     HighestId,
 }
 
-/// Timeouts, in microseconds. For large log entries, the replica adds the time to send them.
+/// Timeouts, in microseconds. For large log entries, the replica adds their transmission time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
     pub heartbeat_us: u64,
-    /// A follower suspects the leader after this time without a message, plus a random time.
+    /// The election timeout: a follower suspects the leader after this long without a message, plus
+    /// random jitter.
     pub silence_us: u64,
-    /// Upper bound of the random part that is added to `silence_us`.
+    /// Upper bound on the jitter that is added to `silence_us`.
     pub silence_jitter_us: u64,
-    /// A follower waits this long for each candidate with a higher rank before it starts an
-    /// election.
+    /// Before it starts an election, a follower waits this long for each higher-ranked candidate.
     pub takeover_rank_us: u64,
-    /// Time limit of the first attempt at phase 1. It doubles with each failed attempt, up to
-    /// `phase1_us_max` plus the time that the largest promise may need.
+    /// Timeout for the first phase 1 attempt. It doubles with each failed attempt, up to
+    /// `phase1_us_max` plus the time to transmit the largest possible promise.
     pub phase1_us: u64,
     pub phase1_us_max: u64,
-    /// Time after which an unanswered Accept is sent again.
+    /// Time after which an unacknowledged Accept is resent.
     pub resend_us: u64,
     /// A leader steps down if slots are in flight and none of them is chosen for this long.
     pub stalled_us: u64,
 }
 
 impl Timing {
-    /// The default preset, for machines on one network.
+    /// The default preset, for machines on the same local network.
     pub const LAN: Timing = Timing {
         heartbeat_us: 25_000,
         silence_us: 150_000,
@@ -61,29 +63,30 @@ impl Timing {
     };
 }
 
-/// The timeouts assume that the link to each peer has at least this bandwidth. A link of 100 Mbit/s
-/// is enough for a leader with eight followers.
+/// The minimum bandwidth to each peer that the timeouts assume. A 100 Mbit/s link is enough for a
+/// leader with eight followers.
 const LINK_BYTES_PER_MS_MIN: usize = 1 << 10;
 
-/// The additional time that a message of `bytes` bytes may need to reach a peer; 0 if it is small.
+/// Returns the extra time that a message of `bytes` bytes may take to reach a peer. 0 for small
+/// messages.
 pub(crate) fn travel_us(bytes: usize) -> u64 {
     rule!(LargeValuesTakeTime, (bytes / LINK_BYTES_PER_MS_MIN) as u64 * 1_000)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Maximum number of slots in flight. Their values have at most `window_bytes` together.
+    /// Maximum number of slots in flight. Their values total at most `window_bytes`.
     pub window_slots: u64,
     pub window_bytes: usize,
-    /// The approximate size of one `Chosen` message or of one chunk of a Promise.
+    /// The approximate size of one `Chosen` message or one Promise chunk.
     pub chunk_bytes: usize,
 }
 
 impl Limits {
-    /// True if a follower may pass another chosen value to the event loop in the current step. It
-    /// has already passed `values` values with `bytes` bytes. Too many values in one step would
-    /// delay its heartbeats. The limit allows all values that a leader can have in flight, and one
-    /// full `Chosen` message.
+    /// True if a follower may deliver another chosen value to the event loop in the current step,
+    /// having already delivered `values` values totaling `bytes` bytes. Delivering too many in one
+    /// step would delay its heartbeats. The limit allows for all the values that a leader can have
+    /// in flight, and for one full `Chosen` message.
     pub(crate) fn is_piece(&self, values: usize, bytes: usize) -> bool {
         let is_window = values < 2 * self.window_slots as usize && bytes <= self.window_bytes;
         is_window || values * Value::CHOSEN_OVERHEAD_BYTES + bytes < 2 * self.chunk_bytes
@@ -93,29 +96,31 @@ impl Limits {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     pub id: NodeId,
-    /// A random number that is drawn at every start of the process. It is part of all batch ids.
+    /// A random number that is generated each time the process starts. It is part of every batch
+    /// id.
     pub incarnation: u64,
-    /// Seed of the random numbers for jitter and back-off.
+    /// The random seed for jitter and backoff.
     pub seed: u64,
     pub election: ElectionStrategy,
     pub timing: Timing,
-    /// The lease terms in this node's settings file. They are used only while the cluster's
-    /// configuration contains none. A length of 0 means no leases.
+    /// The lease terms from this node's settings file. They apply only while the cluster
+    /// configuration has none. A length of 0 disables leases.
     pub lease_terms: LeaseTerms,
-    /// If false, this node uses no leases. As leader, it confirms reads with a quorum round.
+    /// If false, this node does not use leases, and as leader it confirms reads with a quorum
+    /// round.
     pub takes_part_in_leases: bool,
-    /// The newest version of the state machine that this program supports.
+    /// The newest state machine version that this binary supports.
     pub store_version_newest: u32,
     pub priority: u32,
-    /// If true, this node transfers its leadership when it has become much slower than another voter.
+    /// If true, this node transfers leadership when it becomes much slower than another voter.
     pub leave_slow_leader: bool,
     pub limits: Limits,
 }
 
 impl Settings {
-    /// True if this node uses leases. The highest-id election strategy works without leases: it
-    /// often has two leaders at the same time, and each of them would have to wait until the
-    /// other's lease ends.
+    /// True if this node uses leases. The highest-id election strategy does not use them, because
+    /// it often has two simultaneous leaders, and each would have to wait for the other's lease to
+    /// expire.
     pub(crate) fn has_leases(&self) -> bool {
         self.takes_part_in_leases && self.election == ElectionStrategy::Ballot
     }

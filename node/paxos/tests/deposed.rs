@@ -1,6 +1,6 @@
-//! A deposed leader does nothing more under its old ballot (PITFALLS 81): it sends no heartbeat,
-//! repeats no Accept, starts no read round and holds no lease. This is true for any state of its
-//! timers and for answers that arrive late.
+//! Tests that a deposed leader does nothing more under its old ballot (PITFALLS 81): it sends no
+//! heartbeats, resends no Accepts, starts no read rounds and holds no lease. This must hold
+//! whatever the state of its timers, and even if replies arrive late.
 
 use crate::harness::cluster::Cluster;
 use crate::harness::disk::Snapshot;
@@ -9,11 +9,11 @@ use paxos::{Ballot, Envelope, Message, NodeId, Note, Output, Position, Slot, Val
 const MS: u64 = 1_000;
 const LEADER: NodeId = NodeId(1);
 const PEER: NodeId = NodeId(2);
-/// Longer than all timers of a replica.
+/// Longer than any of a replica's timers.
 const LATER_MS: u64 = 3_000;
 
-/// A way in which n1 loses its leadership: a description, and a function that causes it while n1
-/// still waits for answers.
+/// One way for n1 to lose leadership: a description, and a function that triggers it while n1 is
+/// still waiting for replies.
 type End = (&'static str, fn(&mut Cluster));
 
 const ENDS: [End; 8] = [
@@ -25,16 +25,16 @@ const ENDS: [End; 8] = [
         cluster.time_us += 110 * MS;
         arrive(cluster, prepare);
     }),
-    ("a peer refuses its ballot", |cluster| {
+    ("a peer rejects its ballot", |cluster| {
         let ballot = ballot_of(cluster);
         arrive(cluster, Message::Nack { ballot, promised: higher() });
     }),
-    ("it is outvoted", |cluster| {
-        let replica = cluster.replica(LEADER).expect("it runs");
+    ("it is superseded", |cluster| {
+        let replica = cluster.replica(LEADER).expect("the node is running");
         let first = replica.first_unchosen();
         arrive(cluster, Message::Chosen { first, values: vec![Value::Noop] });
     }),
-    ("it reaches no other node", |cluster| alone(cluster, 800)),
+    ("it cannot reach any other node", |cluster| alone(cluster, 800)),
     ("its disk is full, and no other node can take over", |cluster| {
         cluster.set_can_accept(LEADER, false);
         alone(cluster, 300);
@@ -43,7 +43,7 @@ const ENDS: [End; 8] = [
         let configuration = cluster.configuration.clone();
         cluster.install(LEADER, Snapshot { below: Slot(50), hash: 7, configuration });
     }),
-    ("it gives up its store to load a snapshot", |cluster| cluster.give_up_store(LEADER)),
+    ("it drops its store to load a snapshot", |cluster| cluster.give_up_store(LEADER)),
     ("an operator asks it to take over again", |cluster| cluster.take_over(LEADER)),
 ];
 
@@ -67,20 +67,20 @@ fn timers_that_continue_after_their_ballot_are_detected() {
         paxos::break_rules(&[]);
         // The mutant is detected if `outlives` reports an error or the core panics. There is one
         // exception: when an operator asks n1 to take over again, n1 replaces its old ballot
-        // anyway, so the broken rule does no harm.
+        // anyway, so the broken rule has no effect.
         let is_noticed = !matches!(wrong, Ok(None)) || name.starts_with("an operator");
         assert!(is_noticed, "{name}");
     }
 }
 
-/// Ends the leadership of n1, then checks that n1 sends no message of its old ballot and ignores
-/// late answers to it. Returns a description of the first fault, or `None`.
+/// Deposes n1, then checks that it sends no messages under its old ballot and ignores late replies
+/// to that ballot. Returns a description of the first violation, or `None`.
 fn outlives(end: fn(&mut Cluster), lease_ms: u64) -> Option<String> {
     let mut cluster = leader_with_much_to_do(lease_ms);
     let old = ballot_of(&cluster);
-    let settled = cluster.replica(LEADER).expect("it runs").first_unchosen();
+    let settled = cluster.replica(LEADER).expect("the node is running").first_unchosen();
     end(&mut cluster);
-    let leading = cluster.replica(LEADER).expect("it runs").leading();
+    let leading = cluster.replica(LEADER).expect("the node is running").leading();
     if leading == Some(old) {
         return Some("n1 still leads under its old ballot".to_owned());
     }
@@ -89,11 +89,11 @@ fn outlives(end: fn(&mut Cluster), lease_ms: u64) -> Option<String> {
     let said = std::mem::take(&mut cluster.outbox);
     let late = said.iter().find(|envelope| speaks_for(&envelope.message, old));
     if let Some(Envelope { to, message, .. }) = late {
-        return Some(format!("n1 sends {to} a message of its old ballot: {message:?}"));
+        return Some(format!("n1 sent {to} a message under its old ballot: {message:?}"));
     }
-    // Now deliver every answer that n1 was waiting for.
-    let known = cluster.replica(LEADER).expect("it runs").first_unchosen();
-    let mut replica = cluster.replica(LEADER).expect("it runs").clone();
+    // Now deliver every reply that n1 was waiting for.
+    let known = cluster.replica(LEADER).expect("the node is running").first_unchosen();
+    let mut replica = cluster.replica(LEADER).expect("the node is running").clone();
     let now = cluster.now(LEADER);
     let mut output = Output::default();
     for from in [PEER, NodeId(3)] {
@@ -120,7 +120,7 @@ fn outlives(end: fn(&mut Cluster), lease_ms: u64) -> Option<String> {
         matches!(note, Note::Tallied { .. } | Note::Leased { .. } | Note::Elected { .. })
     };
     if let Some(note) = output.notes.iter().find(counts) {
-        return Some(format!("n1 counts an answer to its old ballot: {note:?}"));
+        return Some(format!("n1 counted a reply to its old ballot: {note:?}"));
     }
     (replica.lease_remaining_us(now) > 0).then(|| "n1 still holds a lease".to_owned())
 }
@@ -137,20 +137,20 @@ fn speaks_for(message: &Message, old: Ballot) -> bool {
     }
 }
 
-/// Returns a cluster of three nodes. Its leader n1 has proposed two slots and has begun a quorum
-/// read, but no other node has received the messages for them yet.
+/// Returns a three-node cluster whose leader n1 has proposed two slots and started a quorum read.
+/// None of the resulting messages has been delivered yet.
 fn leader_with_much_to_do(lease_ms: u64) -> Cluster {
     let mut cluster = Cluster::three_nodes(lease_ms);
     cluster.take_over(LEADER);
     cluster.run(100, 5, &[]);
     for payload in ["x", "y"] {
-        cluster.propose(LEADER, payload).expect("it runs").expect("it leads");
+        cluster.propose(LEADER, payload).expect("the node is running").expect("the node is leader");
     }
-    cluster.read_by_quorum(LEADER).expect("it runs").expect("it leads");
+    cluster.read_by_quorum(LEADER).expect("the node is running").expect("the node is leader");
     cluster
 }
 
-/// Lets time pass for n1 only. No message reaches n1 in this time.
+/// Advances time for n1 only, without delivering any messages to it.
 fn alone(cluster: &mut Cluster, ms: u64) {
     for _ in 0..ms / 5 {
         cluster.time_us += 5 * MS;
@@ -164,7 +164,7 @@ fn arrive(cluster: &mut Cluster, message: Message) {
 }
 
 fn ballot_of(cluster: &Cluster) -> Ballot {
-    cluster.replica(LEADER).expect("it runs").leading().expect("it leads")
+    cluster.replica(LEADER).expect("the node is running").leading().expect("the node is leader")
 }
 
 fn higher() -> Ballot {

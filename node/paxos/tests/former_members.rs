@@ -1,13 +1,13 @@
-//! Tests of what a removed member can still do. Its key may have been stolen, and works for a short
-//! time, so that the member can learn of its removal.
+//! Tests of what a removed member can still do. Its key stays valid for a short time so that it can
+//! learn of its removal, and that key may have been stolen.
 
 use paxos::{
     Ballot, BatchId, Configuration, Envelope, Heartbeat, Member, Message, NodeId, Now, OnDisk,
     Output, Replica, Settings, Slot, Value,
 };
 
-/// An attacker has the key of the removed node n2, and invents a chosen write, a leader, and a
-/// transfer of the leadership.
+/// An attacker with the key of the removed node n2 forges a chosen write, a leader, and a
+/// leadership transfer.
 #[test]
 fn nothing_that_a_removed_member_says_is_believed() {
     let members = [1, 3].map(|id| (NodeId(id), Member::default())).into();
@@ -31,7 +31,7 @@ fn nothing_that_a_removed_member_says_is_believed() {
         Message::Heartbeat(heartbeat),
         Message::Nack { ballot, promised: newer },
         Message::Release { ballot, first_unchosen: Slot::FIRST },
-        // The node must not count the slots up to this number.
+        // The node must not iterate over all slots up to this one.
         Message::Release { ballot: Ballot { round: 0, ..ballot }, first_unchosen: Slot(1 << 62) },
     ] {
         let (settings, on_disk) = (Settings::new(NodeId(1), 7, 7), OnDisk::default());
@@ -45,7 +45,7 @@ fn nothing_that_a_removed_member_says_is_believed() {
         replica.step(now, Envelope { from: NodeId(2), to: NodeId(1), message }, &mut output);
         assert!(output.applicable.is_empty(), "{kind}: {:?}", output.applicable);
         assert_eq!(replica.leader(), None, "{kind}");
-        // The next ballot of this node must still be possible.
+        // The node must still be able to start its next ballot.
         for _ in 0..1_000 {
             now.mono_us += 5_000;
             replica.tick(now, &mut output);

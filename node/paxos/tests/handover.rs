@@ -1,9 +1,9 @@
-//! Leadership transfers in which one message is lost, delayed or duplicated. The test does this for
-//! every message of a transfer. It checks that at most one node holds a lease, that the cluster
-//! gets a leader, and that no write is lost.
+//! Leadership transfers in which one message is lost, delayed or duplicated, for every message of a
+//! transfer. The test checks that at most one node holds a lease, that the cluster ends up with a
+//! leader, and that no write is lost.
 //!
-//! The test first records the messages of a transfer without faults. So the list of messages is
-//! always up to date. The scripts named `handover_…` show some of these cases step by step.
+//! The test first records the messages of a fault-free transfer, so the list of messages is always
+//! up to date. The scripts named `transfer_…` show some of these cases step by step.
 
 use std::collections::BTreeMap;
 
@@ -47,18 +47,18 @@ struct Plan {
     wrong: Option<(Place, Wrong)>,
 }
 
-/// A cluster of three nodes. One step is one millisecond.
+/// A three-node cluster that advances in steps of one millisecond.
 struct Desk {
     cluster: Cluster,
     plan: Plan,
     /// Messages in flight, each with its arrival time in microseconds.
     network: Vec<(u64, Envelope)>,
-    /// Running syncs by node: end time in microseconds, and the journal position that the sync
-    /// covers.
+    /// The fsync in progress on each node: its completion time in microseconds, and the journal
+    /// position that it covers.
     syncs: BTreeMap<NodeId, (u64, usize)>,
     /// Messages sent since the leader was asked to transfer its leadership. `None` before that.
     sent: Option<Vec<Place>>,
-    /// Number of ballots begun before the transfer.
+    /// Number of ballots started before the transfer.
     begun: usize,
 }
 
@@ -97,8 +97,8 @@ impl Desk {
         }
     }
 
-    /// Ends the running sync of a node if its time is over, and starts the next one. A sync covers
-    /// all records that were written before it began.
+    /// Completes the node's fsync if it is due, and starts the next one. An fsync covers all
+    /// records that were written before it started.
     fn sync(&mut self, id: NodeId) {
         let now_us = self.cluster.time_us;
         if let Some(&(ends_us, end)) = self.syncs.get(&id)
@@ -141,7 +141,7 @@ impl Desk {
     /// Makes `FROM` the leader.
     fn begin(&mut self) {
         self.run(300);
-        let (first, _) = *self.cluster.leaders().first().expect("a node leads by now");
+        let (first, _) = *self.cluster.leaders().first().expect("a leader has been elected by now");
         if first != FROM {
             let answer = self.cluster.hand_over(first, Some(FROM));
             assert_eq!(answer, Some(Ok(FROM)));
@@ -159,7 +159,7 @@ impl Desk {
         assert!(matches!(answer, Some(Ok(TO))), "{answer:?}");
     }
 
-    /// Checks the cluster after the transfer. Returns an error text if something is wrong.
+    /// Checks the cluster after the transfer. Returns an error message if something is wrong.
     fn end(&mut self) -> Result<(), String> {
         let begun = self.cluster.checker.begun_count() - self.begun;
         if begun > BALLOTS_MAX {
@@ -169,14 +169,14 @@ impl Desk {
         let [(leader, _)] = leaders[..] else { return Err(format!("leading: {leaders:?}")) };
         let before = self.cluster.checker.acknowledged_count();
         if self.cluster.checker.lost_count() > 0 || before != 1 {
-            return Err("the batch in flight is lost".to_owned());
+            return Err("the batch in flight was lost".to_owned());
         }
         let taken = self.cluster.propose(leader, "y");
         self.run(300);
         match self.cluster.checker.violation.clone() {
             Some(violation) => Err(violation),
             None if self.cluster.checker.acknowledged_count() > before => Ok(()),
-            None => Err(format!("{leader} leads, but no new entry is chosen: {taken:?}")),
+            None => Err(format!("{leader} leads, but no new entry was chosen: {taken:?}")),
         }
     }
 }
@@ -187,8 +187,8 @@ const BALLOTS_MAX: usize = 2;
 /// Maximum duration of a transfer, even if one of its messages is lost, late or duplicated.
 const SETTLED_MS: u64 = 700;
 
-/// Simulates one leadership transfer. `breaks` is called when the cluster has a leader, and may
-/// break a rule of the protocol. Returns the result and the trace.
+/// Simulates one leadership transfer. `breaks` is called once the cluster has a leader, and may
+/// break a protocol rule. Returns the result and the trace.
 fn play(plan: Plan, is_told: bool, breaks: impl Fn()) -> (Result<(), String>, Vec<String>) {
     let mut desk = Desk::new(plan, is_told);
     desk.begin();
@@ -201,8 +201,8 @@ fn play(plan: Plan, is_told: bool, breaks: impl Fn()) -> (Result<(), String>, Ve
     (end, desk.cluster.trace.lines.drain(..).collect())
 }
 
-/// Returns the messages of a transfer without faults. The list ends shortly after the new leader
-/// has its first lease, or shortly after it can serve reads if leases are off.
+/// Returns the messages of a fault-free transfer. Recording stops shortly after the new leader
+/// obtains its first lease or, if leases are disabled, shortly after it can serve reads.
 fn messages(plan: Plan) -> Vec<Place> {
     let mut desk = Desk::new(plan, false);
     desk.begin();
@@ -210,13 +210,13 @@ fn messages(plan: Plan) -> Vec<Place> {
     for _ in 0..SETTLED_MS {
         desk.step();
         let now = desk.cluster.now(TO);
-        let next = desk.cluster.replica(TO).expect("it runs");
+        let next = desk.cluster.replica(TO).expect("the node is running");
         if next.is_ready_to_serve() && (plan.lease_ms == 0 || next.lease_remaining_us(now) > 0) {
             desk.run(2 * plan.sync_ms + 30);
             return desk.sent.unwrap_or_default();
         }
     }
-    panic!("a transfer without faults does not end");
+    panic!("the fault-free transfer did not finish");
 }
 
 #[test]
@@ -230,12 +230,12 @@ fn cluster_recovers_if_one_transfer_message_is_lost_late_or_duplicated() {
         let (_, told) = play(*plan, true, || {});
         let texts: Vec<String> =
             failures.iter().map(|(plan, text)| format!("{plan:?}: {text}")).collect();
-        panic!("{}\n\nthe first of them:\n{}", texts.join("\n"), told.join("\n"));
+        panic!("{}\n\ntrace of the first failure:\n{}", texts.join("\n"), told.join("\n"));
     }
 }
 
-/// Simulates many leadership transfers. In each of them, one message is lost, delayed or
-/// duplicated. `breaks` may break a rule of the protocol.
+/// Simulates many leadership transfers, each with one lost, delayed or duplicated message. `breaks`
+/// may break a protocol rule.
 fn every_play(breaks: impl Fn() + Copy) -> impl Iterator<Item = (Plan, Result<(), String>)> {
     let well = [(0, 0), (100, 0), (0, 20), (100, 20)].map(|(lease_ms, sync_ms)| Plan {
         lease_ms,
@@ -259,7 +259,7 @@ fn failure((plan, result): (Plan, Result<(), String>)) -> Option<(Plan, String)>
     Some((plan, result.err()?))
 }
 
-/// Breaks one rule of the leadership transfer at a time. Then at least one transfer with a lost,
+/// Breaks one leadership transfer rule at a time. For each rule, at least one transfer with a lost,
 /// late or duplicated message must fail.
 #[cfg(debug_assertions)]
 #[test]
@@ -269,6 +269,6 @@ fn broken_transfer_rules_are_detected() {
     for rule in [Rule::ReleaseEndsBallot, Rule::LeaseEndsWithBallot, Rule::WorkingLeaderIsKept] {
         let noticed = every_play(|| break_rules(&[rule])).find_map(failure);
         println!("{rule:?}: {noticed:?}");
-        assert!(noticed.is_some(), "no message shows that {rule:?} is broken");
+        assert!(noticed.is_some(), "no message fault reveals that {rule:?} is broken");
     }
 }

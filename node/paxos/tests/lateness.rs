@@ -1,7 +1,6 @@
-//! After a pause, a process must not suspect other nodes only because it received no messages
-//! during the pause. The test checks each function of the replica, because any of them can be the
-//! first call after the pause (PITFALLS 104). The node's own lease does expire during a pause
-//! (PITFALLS 80).
+//! After a pause, a process must not suspect other nodes merely because it received no messages
+//! while paused. The test covers every replica method, because any of them can be the first call
+//! after the pause (PITFALLS 104). The node's own lease does expire during a pause (PITFALLS 80).
 
 use std::collections::BTreeSet;
 
@@ -20,7 +19,7 @@ const PAUSE_MS: u64 = 5_000;
 
 type Entry = (&'static str, fn(&mut Replica, Now, &mut Output));
 
-/// All functions of a replica that take the current time as an argument and may change the replica.
+/// All replica methods that take the current time and may mutate the replica.
 const ENTRIES: [Entry; 15] = [
     ("step", |replica, now, output| {
         let envelope = Envelope { from: OTHER, to: replica.id(), message: Message::Ping };
@@ -51,7 +50,7 @@ const ENTRIES: [Entry; 15] = [
     ("change", |replica, now, output| {
         let _ = replica.change(now, &Change::Remove(NodeId(9)), output);
     }),
-    ("hand_over", |replica, now, output| {
+    ("transfer_leadership", |replica, now, output| {
         let _ = replica.hand_over(now, None, output);
     }),
     ("read_at_follower", |replica, now, output| {
@@ -83,37 +82,40 @@ fn first_call_after_a_pause_suspects_no_other_node() {
             assert_eq!(
                 connected(&replica),
                 2,
-                "{name} at {id}: it suspects other nodes after its own pause"
+                "{name} at {id}: the node suspects other nodes after its own pause"
             );
             assert_eq!(
                 replica.lease_remaining_us(now),
                 0,
                 "{name} at {id}: an expired lease is valid again"
             );
-            // These functions are meant to end the leadership, so the check below leaves them out.
-            let ends = ["take_over", "hand_over", "give_up_store"];
+            // These methods are meant to end the leadership, so the check below skips them.
+            let ends = ["take_over", "transfer_leadership", "give_up_store"];
             if id == LEADER && !ends.contains(&name) {
-                assert!(replica.leading().is_some(), "{name}: it stops leading");
+                assert!(replica.leading().is_some(), "{name}: the leader stepped down");
                 replica.tick(now, &mut output);
-                assert!(replica.leading().is_some(), "{name}: it stops leading at the next tick");
+                assert!(
+                    replica.leading().is_some(),
+                    "{name}: the leader stepped down at the next tick"
+                );
             }
         }
     }
 }
 
-/// Searches the source code for all functions that get the time and may change the replica.
+/// Scans the source code for all methods that take the current time and may mutate the replica.
 /// `ENTRIES` must list each of them.
 #[test]
 fn entries_list_all_functions_that_get_the_time() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/src");
-    let rooms = std::fs::read_dir(format!("{folder}/replica")).expect("its rooms");
+    let rooms = std::fs::read_dir(format!("{folder}/replica")).expect("read the replica directory");
     let rooms = rooms.map(|entry| entry.expect("a file").path());
     let files = rooms.chain([format!("{folder}/replica.rs").into()]);
     let mut found = BTreeSet::new();
     for file in files {
         let text = std::fs::read_to_string(&file).expect("a source file");
         for function in text.split("    pub fn ").skip(1) {
-            let (name, rest) = function.split_once(['(', '<']).expect("a name");
+            let (name, rest) = function.split_once(['(', '<']).expect("a function name");
             let arguments = rest.split_once('{').map_or(rest, |(arguments, _)| arguments);
             if arguments.contains("&mut self") && arguments.contains("now: Now") {
                 found.insert(name.to_owned());
@@ -124,7 +126,7 @@ fn entries_list_all_functions_that_get_the_time() {
     assert_eq!(found, listed);
 }
 
-/// A replica takes the time between two ticks for a pause of its process, but first subtracts the
+/// A replica treats the time between two ticks as a pause of its process, but first subtracts the
 /// normal heartbeat interval. Otherwise a node on a slow host, where every tick is late, would
 /// never suspect a dead leader.
 #[test]
@@ -141,10 +143,16 @@ fn node_with_late_ticks_still_suspects_a_dead_leader() {
 /// entry that is not chosen yet.
 fn paused(id: NodeId) -> (Replica, Now) {
     let mut cluster = led();
-    assert!(cluster.replica(LEADER).expect("it runs").lease_remaining_us(cluster.now(LEADER)) > 0);
-    cluster.propose(LEADER, "x").expect("it runs").expect("it leads");
+    assert!(
+        cluster
+            .replica(LEADER)
+            .expect("the node is running")
+            .lease_remaining_us(cluster.now(LEADER))
+            > 0
+    );
+    cluster.propose(LEADER, "x").expect("the node is running").expect("the node is leader");
     cluster.time_us += MS * PAUSE_MS;
-    (cluster.replica(id).expect("it runs").clone(), cluster.now(id))
+    (cluster.replica(id).expect("the node is running").clone(), cluster.now(id))
 }
 
 fn led() -> Cluster {

@@ -1,23 +1,23 @@
-//! Elections during lasting faults. Within a few timeouts there must be a leader that can get
-//! entries chosen. After that, the leadership must not change (PITFALLS 19, 20, 59, 64, 103). The
+//! Elections under persistent faults. Within a few timeouts there must be a leader that can get
+//! entries chosen, and after that the leader must not change (PITFALLS 19, 20, 59, 64, 103). The
 //! test counts ballots.
 //!
-//! Each fault begins while n1 leads, both with and without leases. The scripts named
+//! Each fault starts while n1 is leader, and runs both with and without leases. The scripts named
 //! `partial_partition_…`, `full_leader_yields` and `lease_survives_a_paused_follower` show some of
 //! these cases step by step.
 
 use crate::harness::script::{parse, play};
 
-/// Time without any change of leadership at the end of each test.
+/// How long the leader must stay unchanged at the end of each test.
 const QUIET_MS: u64 = 10_000;
 
 struct Trouble {
     name: &'static str,
-    /// Options of the script command `cluster`. The test adds the leader and the lease length.
+    /// Options for the `cluster` script command. The test adds the leader and the lease length.
     cluster: &'static str,
     /// Script commands that start the fault.
     begins: &'static str,
-    /// Time from the start of the fault until the leadership must be stable.
+    /// Time from the start of the fault until leadership must be stable.
     settles_ms: u64,
     /// Maximum number of ballots until the cluster is stable again. 0 means that n1 stays leader.
     ballots_max: usize,
@@ -27,7 +27,7 @@ struct Trouble {
 
 const TROUBLES: &[Trouble] = &[
     Trouble {
-        name: "quorum loss: all links are down but those of n3",
+        name: "quorum loss: all links are down except those of n3",
         cluster: "nodes=5",
         begins: "cut 1-2 1-4 1-5 2-4 2-5 4-5",
         settles_ms: 1_000,
@@ -43,7 +43,7 @@ const TROUBLES: &[Trouble] = &[
         not: &["n1", "n2", "n4", "n5"],
     },
     Trouble {
-        name: "chained: n1 and n3 do not see each other, n2 sees both",
+        name: "chained: n1 and n3 cannot reach each other, but n2 reaches both",
         cluster: "nodes=3",
         begins: "cut 1-3",
         settles_ms: 4_000,
@@ -51,7 +51,7 @@ const TROUBLES: &[Trouble] = &[
         not: &["n3"],
     },
     Trouble {
-        name: "chained, five in a row: only the middle ones see a quorum",
+        name: "chain of five: only the middle nodes reach a quorum",
         cluster: "nodes=5",
         begins: "cut 1-3 1-4 1-5 2-4 2-5 3-5",
         settles_ms: 1_000,
@@ -67,7 +67,7 @@ const TROUBLES: &[Trouble] = &[
         not: &["n2", "n3", "n4", "n5"],
     },
     Trouble {
-        name: "one way: nobody hears the leader",
+        name: "one way: no node hears the leader",
         cluster: "nodes=3",
         begins: "cut 1>2 1>3",
         settles_ms: 1_000,
@@ -75,7 +75,7 @@ const TROUBLES: &[Trouble] = &[
         not: &["n1"],
     },
     Trouble {
-        name: "one way: the leader hears nobody",
+        name: "one way: the leader hears no other node",
         cluster: "nodes=3",
         begins: "cut 2>1 3>1",
         settles_ms: 1_000,
@@ -99,7 +99,7 @@ const TROUBLES: &[Trouble] = &[
         not: &["n2"],
     },
     Trouble {
-        name: "one way: nobody hears a follower",
+        name: "one way: no node hears one follower",
         cluster: "nodes=3",
         begins: "cut 2>1 2>3",
         settles_ms: 1_000,
@@ -107,7 +107,7 @@ const TROUBLES: &[Trouble] = &[
         not: &["n2", "n3"],
     },
     Trouble {
-        name: "one way: a follower hears nobody",
+        name: "one way: one follower hears no other node",
         cluster: "nodes=3",
         begins: "cut 1>2 3>2",
         settles_ms: 1_000,
@@ -123,7 +123,7 @@ const TROUBLES: &[Trouble] = &[
         not: &["n2", "n3"],
     },
     Trouble {
-        name: "the leader is very slow: it can hold no lease, and would make everybody wait",
+        name: "the leader is very slow: it cannot hold a lease, and would block all other nodes",
         cluster: "nodes=3 slow=1:150",
         begins: "",
         settles_ms: 5_000,
@@ -147,7 +147,7 @@ const TROUBLES: &[Trouble] = &[
         not: &["n1"],
     },
     Trouble {
-        name: "the leader's disk is full, or slow",
+        name: "the leader's disk is full or slow",
         cluster: "nodes=3",
         begins: "grey 1",
         settles_ms: 1_000,
@@ -155,7 +155,7 @@ const TROUBLES: &[Trouble] = &[
         not: &["n1"],
     },
     Trouble {
-        name: "a follower's disk is full, or slow",
+        name: "a follower's disk is full or slow",
         cluster: "nodes=3",
         begins: "grey 2",
         settles_ms: 500,
@@ -163,7 +163,7 @@ const TROUBLES: &[Trouble] = &[
         not: &["n2", "n3"],
     },
     Trouble {
-        name: "the disks of two of five are full, the leader's among them",
+        name: "two of five disks are full, including the leader's",
         cluster: "nodes=5",
         begins: "grey 1\ngrey 4",
         settles_ms: 1_000,
@@ -171,7 +171,7 @@ const TROUBLES: &[Trouble] = &[
         not: &["n1", "n4"],
     },
     Trouble {
-        name: "200 ms there and back, by the timing of the preset wan",
+        name: "200 ms round trips with the wan preset",
         cluster: "nodes=3 timing=wan delay=100",
         begins: "",
         settles_ms: 4_000,
@@ -179,7 +179,7 @@ const TROUBLES: &[Trouble] = &[
         not: &["n2", "n3"],
     },
     Trouble {
-        name: "200 ms there and back, and a follower restarts",
+        name: "200 ms round trips, and a follower restarts",
         cluster: "nodes=3 timing=wan delay=100",
         begins: "crash 2\nstart 2",
         settles_ms: 4_000,
@@ -187,7 +187,7 @@ const TROUBLES: &[Trouble] = &[
         not: &["n2", "n3"],
     },
     Trouble {
-        name: "200 ms there and back, and the leader is gone",
+        name: "200 ms round trips, and the leader crashes",
         cluster: "nodes=5 timing=wan delay=100",
         begins: "crash 1",
         settles_ms: 10_000,
@@ -202,14 +202,14 @@ enum Rule {
     Ballot {
         lease_ms: u64,
     },
-    /// The node with the highest id leads. So the test mirrors the ids: the last node takes the
+    /// The node with the highest id leads, so the test mirrors the ids: the last node takes the
     /// role of n1.
     HighestId,
 }
 
-/// Number of additional ballots allowed with the highest-id strategy. A node that has just lost its
-/// links may start an election before it notices that no other node receives its messages. The
-/// other nodes then start another election.
+/// Number of extra ballots allowed with the highest-id strategy. A node that has just lost its
+/// links may start an election before it notices that its messages are not arriving, which makes
+/// the other nodes start another one.
 const HASTE: usize = 2;
 
 #[test]
@@ -231,9 +231,9 @@ fn cluster_has_one_stable_leader_during_each_lasting_fault() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// Three links fail, each in one direction. After that, each node hears only one of the two others.
-/// No node can lead. The nodes must not start new ballots all the time, and must elect a leader
-/// after the repair.
+/// Three links fail, each in one direction, so that each node hears only one of the other two and
+/// no node can lead. The nodes must not keep starting new ballots, and must elect a leader once the
+/// links are healed.
 #[test]
 fn nodes_start_no_ballots_if_no_node_can_lead() {
     for options in ["lease=0 leader=1", "lease=100 leader=1", "strategy=highest-id leader=3"] {
@@ -250,8 +250,8 @@ fn nodes_start_no_ballots_if_no_node_can_lead() {
     }
 }
 
-/// During a rolling change of the preset, only some nodes use the strategy highest-id (PITFALLS 88).
-/// Each node crashes once and returns, and then the leadership must be stable.
+/// During a rolling preset change, only some nodes use the highest-id strategy (PITFALLS 88). Each
+/// node crashes once and restarts, after which leadership must be stable.
 #[test]
 #[ignore = "slow"]
 fn nodes_with_different_strategies_keep_one_leader() {
@@ -287,7 +287,7 @@ fn mirrored(text: &str, nodes: u32) -> String {
             "" => {}
             "slow" => {
                 let (id, ms) = ids.split_once(':').expect("slow=node:ms");
-                let id: u32 = id.parse().expect("a node's number");
+                let id: u32 = id.parse().expect("a node id");
                 return format!("slow={}:{ms}", nodes + 1 - id);
             }
             _ => return word.to_owned(),
@@ -332,13 +332,13 @@ fn outcome(trouble: &Trouble, rule: Rule) -> Result<(String, usize), String> {
     let ballots = count(&answers[1], " prepares ");
     if ballots > ballots_max {
         return Err(format!(
-            "{ballots} ballots, at most {ballots_max}:\n{}",
+            "{ballots} ballots, expected at most {ballots_max}:\n{}",
             answers[1].join("\n")
         ));
     }
     for word in [" prepares ", " leads ", " stops "] {
         if count(&answers[2], word) > 0 {
-            return Err(format!("the leadership is not stable:\n{}", answers[2].join("\n")));
+            return Err(format!("leadership is not stable:\n{}", answers[2].join("\n")));
         }
     }
     let leaders: Vec<&str> = answers[3]
@@ -351,9 +351,11 @@ fn outcome(trouble: &Trouble, rule: Rule) -> Result<(String, usize), String> {
         })
         .filter_map(|line| line.split(' ').next())
         .collect();
-    let [leader] = leaders[..] else { return Err(format!("{leaders:?} lead")) };
+    let [leader] = leaders[..] else {
+        return Err(format!("expected one leader, found {leaders:?}"));
+    };
     if not.iter().any(|node| node == leader) {
-        return Err(format!("{leader} leads"));
+        return Err(format!("{leader} must not be leader"));
     }
     // The leader must also be able to get an entry chosen.
     let place = leader.trim_start_matches('n');
@@ -364,7 +366,7 @@ fn outcome(trouble: &Trouble, rule: Rule) -> Result<(String, usize), String> {
         .any(|line| line.starts_with(&format!("{leader} applies")) && line.ends_with(":z"));
     if !applied {
         return Err(format!(
-            "{leader} leads, but no new entry is chosen:\n{}",
+            "{leader} leads, but no new entry was chosen:\n{}",
             answers[4].join("\n")
         ));
     }

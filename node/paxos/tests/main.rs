@@ -1,5 +1,5 @@
-//! All tests of the protocol. They form one program because all of them use the harness, which
-//! takes longer to compile than the tests.
+//! All protocol tests. They form a single binary because they share the harness, which takes longer
+//! to compile than the tests themselves.
 
 mod deposed;
 mod former_members;

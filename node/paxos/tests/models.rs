@@ -1,12 +1,13 @@
-//! Runs the models of the protocol, each until all states are visited or until its limit.
-//! `model/mod.rs` explains the method, `model/bounds.rs` what each model covers.
+//! Runs the protocol models, each until all states are visited or its state limit is reached.
+//! `model/mod.rs` explains the method, and `model/bounds.rs` what each model covers.
 
 use std::collections::HashSet;
 
 use crate::model::bounds::{Bounds, COMPARED, LEASES, MEMBERSHIP, Model, PAXOS};
 use crate::model::search::{Report, explore, search};
 
-/// Maximum number of states per model in `cargo test`. `cargo xtask model` searches completely.
+/// Maximum number of states per model in `cargo test`. `cargo xtask model` runs the complete
+/// search.
 const STATES_IN_A_HURRY: usize = 30_000;
 
 #[expect(clippy::print_stderr, reason = "shows what the search has covered")]
@@ -16,7 +17,7 @@ fn hold(models: &[Model]) {
     for Model { bounds, states_max } in models.iter().filter(|m| m.bounds.name.contains(&only)) {
         let states_max = match wanted.as_deref() {
             Some("full") => *states_max,
-            Some(states) => states.parse().expect("STATES is a number, or `full`"),
+            Some(states) => states.parse().expect("STATES must be a number or `full`"),
             None => STATES_IN_A_HURRY,
         };
         let report = search(bounds, states_max);
@@ -62,7 +63,7 @@ fn lease_models_have_no_violation() {
 
 /// The normal search ignores state that can no longer have an effect, such as old messages and the
 /// absolute time of clocks. This test compares it with a search that ignores nothing. Both must
-/// find the same states, as far as clients and other nodes can see them.
+/// find the same states, as observed by clients and other nodes.
 #[test]
 #[ignore = "slow"]
 fn reduced_search_finds_the_same_states_as_full_search() {
@@ -77,7 +78,7 @@ fn reduced_search_finds_the_same_states_as_full_search() {
             (report, met)
         });
         eprintln!(
-            "{}: {} states, {} in the full search; {} visible from outside",
+            "{}: {} states, {} in the full search; {} externally visible",
             bounds.name,
             small.states,
             large.states,

@@ -1,24 +1,26 @@
-//! Proof that the tests can fail. Each rule of the protocol is broken once. A replica with a broken
-//! rule is called a mutant, and must cause visible harm:
+//! Mutation tests, which show that the other tests can fail. Each protocol rule is broken in turn.
+//! A replica with a broken rule is called a mutant, and must cause a visible violation:
 //! - the checker reports a violation in a script, or the replica panics,
-//! - an invariant breaks in a seed of the simulator, or
+//! - a simulator seed violates an invariant, or
 //! - a model finds a violation.
 //!
-//! Each test run first tries the proof in `mutants.txt`, which an earlier search found. Without
-//! such a proof, it searches for harm in the order above, and stops at the first find. With the
-//! environment variable `ALL_PROOFS`, which `cargo xtask mutants` sets, it does not stop, and the table
-//! names all tests that detect a mutant. `UPDATE_PROOFS=1` searches again and writes `mutants.txt`.
+//! Each run first tries the test listed in `mutants.txt`, which an earlier search found. If that
+//! does not catch the mutant, it searches in the order above and stops at the first violation. With
+//! the environment variable `ALL_PROOFS`, which `cargo xtask mutants` sets, it keeps going, and the
+//! table lists every test that detects a mutant. `UPDATE_PROOFS=1` repeats the search and rewrites
+//! `mutants.txt`.
 //!
-//! An uncaught mutant means that no test covers the rule. A script that only differs from its
-//! recorded output does not count as harm. Some rules come in pairs: both prevent the same fault,
-//! so harm occurs only if both are broken. `EITHER_IS_ENOUGH` lists these pairs, and the tests must
-//! catch each pair.
+//! A surviving mutant means that no test covers the rule. A script whose output merely differs from
+//! the recorded one does not count as a violation. Some rules come in pairs that prevent the same
+//! failure, so a violation occurs only if both are broken. `EITHER_IS_ENOUGH` lists these pairs,
+//! and the tests must catch each pair.
 //!
-//! Mutants run without `Replica::check_invariants`, because a wrong inner state is no harm yet.
+//! Mutants run without `Replica::check_invariants`, because bad internal state alone is not a
+//! visible violation.
 //!
-//! A `Rule` is a line of the replica's code that can be broken (in a debug build). `Foul` is a
-//! mistake in the code around the replica. `cargo test -p paxos --test simulator
-//! every_mutant -- --ignored --nocapture` prints the table.
+//! A `Rule` is a line of replica code that can be broken (in a debug build). A `Foul` is a bug
+//! injected into the code around the replica. `cargo test -p paxos --test simulator every_mutant --
+//! --ignored --nocapture` prints the table.
 
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -37,13 +39,13 @@ use paxos::{NodeId, Rule, break_rules};
 /// For each mutant, the first test that detected it in an earlier search. Each line has the name of
 /// the mutant and the test: `script NAME`, `seed NUMBER` or `model`.
 const PROOFS: &str = include_str!("mutants.txt");
-/// Seeds of the simulator that detected a mutant in earlier runs. The test tries them before the
-/// models, because the models take longer.
+/// Simulator seeds that detected a mutant in earlier runs. The test tries them before the models,
+/// because the models take longer.
 const SEEDS_FIRST: [u64; 18] =
     [0, 2, 4, 7, 8, 16, 24, 35, 43, 47, 55, 212, 288, 711, 1_007, 1_047, 2_448, 2_741];
 const SEEDS_MAX: u64 = 20_000;
-/// Number of simulator seeds to try for a mutant that changes the output of some script, but breaks
-/// no invariant there.
+/// Number of simulator seeds to try for a mutant that changes some script's output without
+/// violating an invariant there.
 const SEEDS_OF_NOTICED: u64 = 100;
 
 #[derive(Clone, Copy, Debug)]
@@ -52,20 +54,20 @@ enum Broken {
     Shell(Foul),
 }
 
-/// Two rules that prevent the same fault. Harm occurs only if both are broken.
+/// Two rules that prevent the same failure. A violation occurs only if both are broken.
 struct Pair {
     rules: [Rule; 2],
-    /// The reason why breaking only one rule does no harm.
+    /// Why it is safe to break only one of the rules.
     why: &'static str,
 }
 
 const EITHER_IS_ENOUGH: [Pair; 1] = [Pair {
     rules: [Rule::OutvotedLeaderStops, Rule::ChosenBelowExcludesLearnedSlots],
-    why: "an outvoted leader that continues gets no more entries chosen, because a quorum has \
+    why: "a superseded leader that keeps going gets no more entries chosen, because a quorum has \
           promised a higher ballot. It can only report which slots are chosen. The report is \
           correct, because it covers only slots that were chosen before phase 1 ended, or by this \
           ballot. If the report also covered slots that the leader learned later, it would still \
-          be correct as long as an outvoted leader stops at once",
+          be correct as long as a superseded leader stops immediately",
 }];
 
 fn is_paired(name: &str) -> bool {
@@ -97,7 +99,7 @@ impl Catch {
             || self.model.as_ref().is_some_and(is_violated)
     }
 
-    /// Returns the line of `mutants.txt` for this mutant: the proof that takes the least time.
+    /// Returns this mutant's line for `mutants.txt`, which names the fastest test that catches it.
     fn proof(&self) -> Option<String> {
         let proof = match (self.scripts.harmed.first(), &self.seed) {
             (Some(script), _) => format!("script {script}"),
@@ -119,8 +121,8 @@ struct Scripts {
     changed: Vec<String>,
 }
 
-/// Returns true if the mutant's name begins with one of the words in `only`. The user sets this
-/// list in the environment variable `ONLY`, for example `Lease,NoCheckpoint`.
+/// Returns true if the mutant's name starts with one of the comma-separated prefixes in `only`. The
+/// list comes from the environment variable `ONLY`, for example `Lease,NoCheckpoint`.
 fn is_wanted(broken: &Broken, only: &str) -> bool {
     let name = match broken {
         Broken::Core(rule) => format!("{rule:?}"),
@@ -135,8 +137,8 @@ thread_local! {
     static IS_BROKEN: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs `act` with these rules broken. A replica with a broken rule panics often, so panic messages
-/// are hidden meanwhile.
+/// Runs `act` with these rules broken. Mutants often panic, so panic messages are suppressed during
+/// the call.
 fn with_broken_rules<T>(rules: &[Rule], act: impl FnOnce() -> T) -> T {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -170,12 +172,12 @@ fn every_mutant_is_caught() {
             scope.spawn(|| {
                 while let Some(broken) = mutants.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let catch = hunt(*broken);
-                    catches.lock().expect("nobody panics with it").push(catch);
+                    catches.lock().expect("the lock is not poisoned").push(catch);
                 }
             });
         }
     });
-    let mut catches = catches.into_inner().expect("nobody panics with it");
+    let mut catches = catches.into_inner().expect("the lock is not poisoned");
     catches.sort_by(|a, b| a.name.cmp(&b.name));
     catches.iter().for_each(|catch| eprintln!("{}", line(catch)));
     let harmless = catches.iter().filter(|catch| !catch.is_harm() && !is_paired(&catch.name));
@@ -186,12 +188,12 @@ fn every_mutant_is_caught() {
     );
     let is_missed = |catch: &&Catch| catch.model.as_ref().is_some_and(|m| m.violation.is_none());
     let missed: Vec<&Catch> = catches.iter().filter(is_missed).collect();
-    assert!(missed.is_empty(), "the models of these rules find no harm: {missed:?}");
+    assert!(missed.is_empty(), "the models of these rules found no violation: {missed:?}");
     assert_eq!(catches.len(), mutants.len());
     if updates_proofs() && only.is_empty() {
         let proofs: String = catches.iter().filter_map(Catch::proof).collect();
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/mutants.txt");
-        std::fs::write(path, proofs).expect("write the proofs");
+        std::fs::write(path, proofs).expect("write mutants.txt");
     }
 }
 
@@ -210,16 +212,16 @@ fn paired_rules_do_harm_only_if_both_are_broken() {
     for Pair { rules, why } in EITHER_IS_ENOUGH {
         for rule in rules {
             let harmed = with_broken_rules(&[rule], || play_scripts(None, true, |_| true)).harmed;
-            assert!(harmed.is_empty(), "{rule:?} does harm alone: {harmed:?}");
+            assert!(harmed.is_empty(), "breaking only {rule:?} causes a violation: {harmed:?}");
         }
         let harmed = with_broken_rules(&rules, || play_scripts(None, true, |_| true)).harmed;
-        assert!(!harmed.is_empty(), "no script shows the harm of {rules:?}");
-        eprintln!("{rules:?}: harm in {harmed:?}\n  {why}");
+        assert!(!harmed.is_empty(), "no script shows a violation when {rules:?} are broken");
+        eprintln!("{rules:?}: violation in {harmed:?}\n  {why}");
     }
 }
 
-/// Certain rules prevent the harm of each schedule. If they are broken, the output of the
-/// schedule's script must change. The test `every_mutant_is_caught` checks for the harm itself.
+/// Each schedule is made safe by certain rules. Breaking them must change the output of the
+/// schedule's script. The test `every_mutant_is_caught` checks for the violation itself.
 #[test]
 fn every_schedule_has_another_output_without_its_rule() {
     let mut untouched = Vec::new();
@@ -253,7 +255,7 @@ fn runs_and_scripts_report_no_harm_without_a_mutant() {
 }
 
 #[test]
-#[should_panic(expected = "this node keeps a lease or its grants, but does not lead")]
+#[should_panic(expected = "this node holds a lease or grants, but is not the leader")]
 fn invariants_detect_a_lease_that_outlives_its_ballot() {
     let mut cluster = Cluster::three_nodes(100);
     cluster.take_over(NodeId(1));
@@ -263,8 +265,8 @@ fn invariants_detect_a_lease_that_outlives_its_ballot() {
     cluster.tick(NodeId(1));
 }
 
-/// The models in `model/broken.rs` show the harm of broken rules. If no rule is broken, they must
-/// find no violation.
+/// The models in `model/broken.rs` find violations for broken rules. With no rule broken, they must
+/// find none.
 #[test]
 #[ignore = "slow"]
 fn models_report_no_violation_without_a_mutant() {
@@ -291,7 +293,7 @@ fn hunt(broken: Broken) -> Catch {
     }
 }
 
-/// Searches for a test that shows the harm of this mutant.
+/// Searches for a test that catches this mutant.
 fn hunt_broken(broken: Broken) -> Catch {
     let (name, foul, model) = match broken {
         Broken::Core(rule) => (format!("{rule:?}"), None, model_for(rule)),
@@ -338,14 +340,14 @@ fn hunt_broken(broken: Broken) -> Catch {
     catch
 }
 
-/// Plays the scripts whose names `is_wanted` accepts. Returns the scripts that show harm, and those
-/// whose output has changed. Stops at the first harm unless `plays_all` is set.
+/// Runs the scripts whose names `is_wanted` accepts. Returns the scripts with a violation, and
+/// those whose output changed. Stops at the first violation unless `plays_all` is set.
 fn play_scripts(foul: Option<Foul>, plays_all: bool, is_wanted: impl Fn(&str) -> bool) -> Scripts {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts");
     let mut recorded: Vec<(String, String)> = std::fs::read_dir(folder)
-        .expect("the scripts' folder")
+        .expect("read the scripts directory")
         .map(|entry| {
-            let path = entry.expect("its entry").path();
+            let path = entry.expect("read a directory entry").path();
             let name = path.file_stem().expect("a file name").to_string_lossy().into_owned();
             (name, path)
         })
@@ -381,8 +383,8 @@ fn play_one(recorded: &str, foul: Option<Foul>) -> Fate {
     match std::panic::catch_unwind(|| script::play(&script::parse(recorded), foul)) {
         Ok((_, Some(_violation))) => Fate::Harmed,
         Ok((played, None)) if script::write(&played) == recorded => Fate::AsRecorded,
-        // A panic of the replica is harm. A panic of the test harness is not: an expected message
-        // may be missing, for example.
+        // A panic in the replica counts as a violation. A panic in the harness does not: it may
+        // only mean that an expected message is missing, for example.
         Err(_) if STOPPED_AT.with_borrow(|place| !place.contains("tests/")) => Fate::Harmed,
         Ok(_) | Err(_) => Fate::Changed,
     }
@@ -397,8 +399,8 @@ fn line(catch: &Catch) -> String {
         [one] => format!("; {how} {one}"),
         [first, rest @ ..] => format!("; {how} {first} and {} more", rest.len()),
     };
-    let harmed = told("harm in script", &catch.scripts.harmed);
-    let changed = told("other output in", &catch.scripts.changed);
+    let harmed = told("violation in script", &catch.scripts.harmed);
+    let changed = told("changed output in", &catch.scripts.changed);
     let model = catch.model.as_ref().and_then(|ModelResult { name, violation }| {
         violation.as_ref().map(|violation| format!("; model {name}: {violation}"))
     });

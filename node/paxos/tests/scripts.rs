@@ -1,6 +1,6 @@
-//! Golden scenarios. Each file in `scripts/` shows one scenario and is named after it. The file
-//! also holds the expected output. `UPDATE_SCRIPTS=1` writes the output again. Then read the diff,
-//! and keep a change only if you know its reason.
+//! Golden scenario tests. Each file in `scripts/` describes one scenario, is named after it, and
+//! contains the expected output. `UPDATE_SCRIPTS=1` regenerates the output. Review the diff
+//! afterward, and keep a change only if you can explain it.
 
 use crate::harness::schedules::SCHEDULES;
 use crate::harness::script::{parse, play, write};
@@ -22,8 +22,8 @@ fn every_schedule_has_a_script() {
 fn every_script_gives_its_recorded_output() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts");
     let mut paths: Vec<_> = std::fs::read_dir(folder)
-        .expect("the scripts' folder")
-        .map(|entry| entry.expect("its entry").path())
+        .expect("read the scripts directory")
+        .map(|entry| entry.expect("read a directory entry").path())
         .filter(|path| path.extension().is_some_and(|extension| extension == "txt"))
         .collect();
     paths.sort();
@@ -50,8 +50,8 @@ fn every_script_gives_its_recorded_output() {
 }
 
 fn first_difference(recorded: &str, played: &str) -> String {
-    let recorded = recorded.lines().chain(std::iter::repeat("(nothing more)"));
-    let mut lines = recorded.zip(played.lines().chain(["(nothing more)"])).enumerate();
+    let recorded = recorded.lines().chain(std::iter::repeat("(end of file)"));
+    let mut lines = recorded.zip(played.lines().chain(["(end of file)"])).enumerate();
     let difference = lines.find(|(_, (recorded, played))| recorded != played);
     difference.map_or(String::new(), |(number, (recorded, played))| {
         format!("  line {}\n  recorded: {recorded}\n  now:      {played}", number + 1)

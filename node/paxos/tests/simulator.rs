@@ -1,9 +1,8 @@
 //! The seeded simulator: many short runs of a cluster, each checked after every step.
 //!
-//! `cargo test -p paxos --test simulator` runs few seeds, so that it is quick. `cargo xtask sim` runs
-//! many. `SEEDS=100000` sets the number, and `FROM=…` the first one. If a seed
-//! fails, the test shortens its run and prints the command that replays the short run with its
-//! trace.
+//! `cargo test -p paxos --test simulator` runs only a few seeds, to stay fast; `cargo xtask sim`
+//! runs many. `SEEDS=100000` sets the number of seeds, and `FROM=…` the first one. If a seed fails,
+//! the test shrinks its run and prints the command that replays the shrunk run with its trace.
 
 use crate::harness::coverage::Rare;
 use crate::harness::foul::Foul;
@@ -11,7 +10,7 @@ use crate::harness::seeds::{Less, Simulator, check, describe, shrink};
 use crate::harness::simulation::{Run, TRAITS, run};
 
 const SEEDS_QUICK: u64 = 300;
-/// With this number of seeds or more, every kind of event must happen at least once.
+/// With at least this many seeds, every rare event must occur at least once.
 const SEEDS_OF_FULL_COVERAGE: u64 = 2_000;
 /// Number of trace lines that a replay shows, counted from the end.
 const TRACE_LINES: usize = 200;
@@ -31,12 +30,13 @@ fn seeds() {
     SIMULATOR.check_seeds(SEEDS_QUICK, SEEDS_OF_FULL_COVERAGE);
 }
 
-/// Each of these seeds has failed in a long run. A change of the simulator may give it another course.
+/// Regression seeds, each of which once failed in a long run. Changing the simulator may make them
+/// take a different path.
 #[test]
 fn rare_runs_pass() {
     for (seed, course) in [
         (179_877_006_800_040, "a snapshot is ahead of the journal, and the configuration changes"),
-        (179_877_006_800_508, "a pause puts off the report of a closed connection"),
+        (179_877_006_800_508, "a pause delays the notification of a closed connection"),
         (179_877_006_816_178, "the first Accept of the highest id precedes its heartbeat"),
         (179_877_006_846_331, "only snapshots know that a slot is chosen"),
     ] {
@@ -49,8 +49,7 @@ fn replay() {
     SIMULATOR.replay(TRACE_LINES);
 }
 
-/// A failing run is shortened. The shorter run must still fail, and the same check must report the
-/// failure.
+/// After a failing run is shrunk, it must still fail, and in the same check.
 #[test]
 fn failing_run_is_shortened_and_still_fails() {
     let life = |seed, less: &Less| {
@@ -60,11 +59,11 @@ fn failing_run_is_shortened_and_still_fails() {
     let (seed, long) = (0..200)
         .map(|seed| (seed, life(seed, &Less::default())))
         .find(|(_, life)| life.violation.is_some() && life.strikes.len() > 1)
-        .expect("it is found within so many seeds");
-    let (less, short) = shrink(&TRAITS, |less| life(seed, less)).expect("it fails");
+        .expect("one of these seeds fails");
+    let (less, short) = shrink(&TRAITS, |less| life(seed, less)).expect("the run fails");
     eprintln!("{}", describe("paxos", seed, &less, &short));
     assert!(short.strikes.len() < long.strikes.len());
-    let read_back = Less::parse(&less.to_string()).expect("its own text");
+    let read_back = Less::parse(&less.to_string()).expect("the printed omissions can be parsed");
     let again = life(seed, &read_back);
     assert_eq!(again.violation, short.violation);
     let of = |violation: Option<String>| check(&violation.unwrap_or_default());

@@ -1,11 +1,12 @@
-//! Simulates slow nodes and links, with random sizes and times. Each seed writes a script.
+//! Simulates slow nodes and links, with random severity and timing. Each seed generates a script.
 
 use crate::harness::chance::Chance;
 use crate::harness::script::{parse, play};
 
 const SEEDS: u64 = 24;
 
-/// Starts a cluster that n1 leads, and plays the commands that `write` returns for this many nodes.
+/// Starts a cluster led by n1, and runs the commands that `write` generates for that number of
+/// nodes.
 fn simulate(write: impl Fn(&mut Chance, u64) -> String) {
     for seed in 0..SEEDS {
         let mut chance = Chance::new(seed);
@@ -22,7 +23,7 @@ fn simulate(write: impl Fn(&mut Chance, u64) -> String) {
     }
 }
 
-/// Returns a command that makes `node` slow, but never silent for an election timeout.
+/// Returns a command that makes `node` slow, but never silent for a full election timeout.
 fn sickness(chance: &mut Chance, node: u64) -> String {
     match chance.below(3) {
         0 => format!("slow {node} {}\n", chance.between(15, 30)),
@@ -31,7 +32,7 @@ fn sickness(chance: &mut Chance, node: u64) -> String {
     }
 }
 
-/// Returns the commands for one write at n1 in each second.
+/// Returns the commands for one write per second at n1.
 fn writes(seconds: usize) -> String {
     "propose 1 x\nrun 1000ms\n".repeat(seconds)
 }

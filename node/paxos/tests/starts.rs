@@ -1,6 +1,6 @@
-//! A small cluster must soon have a leader, from any initial state. One test tries every
-//! combination of promises and logs that three nodes may have on disk (PITFALLS 63). The other test
-//! starts many clusters in which all nodes act at the same moments (PITFALLS 21).
+//! A small cluster must elect a leader quickly from any initial state. One test tries every
+//! combination of promises and logs that three nodes can have on disk (PITFALLS 63). The other
+//! starts many clusters whose nodes all act in lockstep (PITFALLS 21).
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -16,7 +16,7 @@ const IDS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 // ---- all initial states -------------------------------------------------------------------------
 
 /// Time limit for an election, in milliseconds. The nodes first wait up to 200 ms for a heartbeat.
-/// Then they may have to wait for the end of leases from before the start. The first election may
+/// They may then have to wait for leases granted before startup to expire. The first election may
 /// fail, so the limit also covers a second one.
 const LEADER_WITHIN_MS: u64 = 600;
 
@@ -30,15 +30,14 @@ enum Held {
     Chosen(usize),
 }
 
-/// What a node has on disk at the start: its promised ballot (0 means none) and its log of two
-/// slots.
+/// What a node has on disk at startup: its promised ballot (0 means none) and its log of two slots.
 #[derive(Clone, Copy, Debug)]
 struct Disk {
     promised: usize,
     slots: [Held; 2],
 }
 
-/// Which values were proposed before the start, and under which ballots. Ballot 1 belongs to n1,
+/// Which values were proposed before startup, and under which ballots. Ballot 1 belongs to n1,
 /// ballot 2 to n2.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum History {
@@ -46,7 +45,7 @@ enum History {
     Commands,
     /// Slot 1 has a new configuration. The second slot is empty.
     Change,
-    /// Slot 1 has a new configuration. Ballot 2 was begun under this configuration.
+    /// Slot 1 has a new configuration. Ballot 2 was started under this configuration.
     Changed,
 }
 
@@ -76,7 +75,10 @@ fn pitfall_63_cluster_soon_has_a_leader_from_any_initial_state() {
         };
         let threads = std::thread::available_parallelism().map_or(1, usize::from);
         let threads: Vec<_> = (0..threads).map(|_| scope.spawn(work)).collect();
-        threads.into_iter().map(|thread| thread.join().expect("it says why")).max()
+        threads
+            .into_iter()
+            .map(|thread| thread.join().expect("a worker thread panicked; see its message above"))
+            .max()
     });
     println!("{} starts, at most {longest_ms:?} ms without a leader", starts.len());
     assert!(starts.len() > 5_000, "only {} starts", starts.len());
@@ -99,9 +101,9 @@ fn disks(history: History) -> Vec<Disk> {
                 let fits = match history {
                     History::Commands => true,
                     History::Change => second == Nothing,
-                    // Ballot 2 belongs to the new configuration, which is in slot 1. So ballot 2 is
-                    // used only above slot 1, and only a node that knows the new configuration
-                    // promises it.
+                    // Ballot 2 belongs to the new configuration, which is in slot 1. It is
+                    // therefore used only above slot 1, and only a node that knows the new
+                    // configuration promises it.
                     History::Changed => {
                         !matches!(first, Open(2) | Chosen(2))
                             && !matches!(second, Open(1) | Chosen(1))
@@ -133,7 +135,7 @@ fn is_possible(history: History, disks: &[Disk; 3]) -> bool {
         // An entry is accepted only under a ballot that a quorum has promised.
         && (0..2).all(|slot| (1..=2).all(|b| accepted(slot, b) == 0 || promised(b) >= 2))
         && (0..2).all(|slot| !is_known(slot) || is_chosen(slot))
-        // Leave out states with a chosen slot above a slot that is not chosen, because the checker
+        // Skip states with a chosen slot above a slot that is not chosen, because the checker
         // cannot handle them.
         && (!is_known(1) || is_chosen(0))
         && (history != History::Changed || !begun(2) || is_chosen(0))
@@ -143,7 +145,7 @@ fn leader_after_ms(history: History, disks: &[Disk; 3]) -> u64 {
     let mut cluster = Cluster::new((3, 0, 0), |id| Settings::new(id, 0, u64::from(id.0)));
     write_disks(&mut cluster, history, disks);
     let start = format!("{history:?} {disks:?}");
-    assert_eq!(cluster.checker.violation, None, "no such start: {start}");
+    assert_eq!(cluster.checker.violation, None, "impossible initial state: {start}");
     IDS.into_iter().for_each(|id| cluster.start(id));
     let leads = |cluster: &Cluster| {
         let leaders = cluster.leaders();
@@ -159,8 +161,8 @@ fn leader_after_ms(history: History, disks: &[Disk; 3]) -> u64 {
     cluster.time_us / MS
 }
 
-/// Writes the given content to the three disks. The checker checks every record, so the records are
-/// written in an order that is possible in a real cluster.
+/// Writes the given content to the three disks. The checker verifies every record, so the records
+/// are written in an order that a real cluster could produce.
 fn write_disks(cluster: &mut Cluster, history: History, disks: &[Disk; 3]) {
     let next = Configuration { number: 1, slot: Slot(1), ..cluster.configuration.clone() };
     let id = |slot: usize| BatchId { incarnation: 77, counter: slot as u64 };
@@ -179,7 +181,7 @@ fn write_disks(cluster: &mut Cluster, history: History, disks: &[Disk; 3]) {
     IDS.into_iter().for_each(|id| cluster.checker.can_do(id, 1));
     let mut write = |at: usize, record: Record| {
         let records = [record];
-        let disk = &mut cluster.nodes.get_mut(&IDS[at]).expect("one of three").disk;
+        let disk = &mut cluster.nodes.get_mut(&IDS[at]).expect("the node exists").disk;
         disk.append(&records);
         disk.sync(disk.end());
         cluster.checker.written(IDS[at], &records);
@@ -209,8 +211,8 @@ fn write_disks(cluster: &mut Cluster, history: History, disks: &[Disk; 3]) {
             write(at, Record::Promised(ballot(number)));
         }
     };
-    // Write the promises of ballot 1. Leave out the nodes that have promised ballot 2 afterwards,
-    // because the higher promise replaces the lower one.
+    // Write the promises for ballot 1. Skip the nodes that later promised ballot 2, because the
+    // higher promise replaces the lower one.
     for (at, _) in each().filter(|(_, disk)| disk.promised == 1) {
         write(at, Record::Promised(ballot(1)));
     }
@@ -226,14 +228,13 @@ fn write_disks(cluster: &mut Cluster, history: History, disks: &[Disk; 3]) {
         learn(0, &mut write);
     }
     learn(1, &mut write);
-    // Cut the power of all nodes. The test starts them again with the records that were written
-    // above.
+    // Cut the power to all nodes. The test restarts them with the records written above.
     cluster.nodes.values_mut().for_each(|node| drop(node.disk.lose_power(0)));
 }
 
-// ---- nodes that act together --------------------------------------------------------------------
+// ---- nodes in lockstep --------------------------------------------------------------------------
 
-/// `make test` runs few seeds, so that it is quick. `cargo xtask sim` runs more.
+/// `make test` runs only a few seeds, to stay fast. `cargo xtask sim` runs more.
 const SEEDS_QUICK: u64 = 100;
 const SEEDS_MAX: u64 = 1_000;
 
@@ -259,14 +260,14 @@ fn elect_twice(seed: u64) {
         }
         elect(&mut cluster, seed);
         // Stop the leader. All other nodes received its last message at the same moment, so their
-        // election timeouts begin together.
+        // election timeouts start together.
         let (leader, _) = cluster.leaders()[0];
         cluster.crash(leader, 0);
         elect(&mut cluster, seed);
     }
 }
 
-/// Lets one second pass. After that there must be exactly one leader.
+/// Advances time by one second, after which there must be exactly one leader.
 fn elect(cluster: &mut Cluster, seed: u64) {
     let before = cluster.checker.begun_count();
     let until_us = cluster.time_us + 1_000 * MS;
@@ -276,8 +277,8 @@ fn elect(cluster: &mut Cluster, seed: u64) {
     let begun = cluster.checker.begun_count() - before;
     assert_eq!(cluster.checker.violation, None, "seed {seed}");
     assert_eq!(cluster.leaders().len(), 1, "seed {seed}");
-    // Each node may begin one ballot, because all of them may start an election at the same moment.
-    // No node may need a second ballot.
+    // Each node may start one ballot, because they may all start an election at the same moment.
+    // None of them should need a second one.
     assert!(begun <= cluster.ids().len(), "seed {seed}: {begun} ballots");
 }
 

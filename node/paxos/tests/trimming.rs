@@ -1,5 +1,5 @@
-//! Tests of trimming, which removes old entries from the log. A trim is written to the journal, and
-//! a node that lacks trimmed entries still catches up.
+//! Tests of trimming, which removes old entries from the log. A trim is recorded in the journal,
+//! and a node that is missing trimmed entries still catches up.
 
 use std::collections::BTreeSet;
 
@@ -11,8 +11,8 @@ use paxos::{
 };
 
 /// A node restarts from a snapshot. Its journal still holds accepted entries below the snapshot,
-/// but the node does not load them. When it trims these entries, it must write a record about that.
-/// Otherwise it would report these slots as empty if it later loses its snapshots.
+/// but the node does not load them. When it trims these entries, it must record the trim. Otherwise
+/// it would report these slots as empty if it later lost its snapshots.
 #[test]
 fn a_trim_after_a_restart_is_recorded() {
     let id = NodeId(1);
@@ -62,22 +62,22 @@ fn learn(replica: &mut Replica, slots: std::ops::Range<u64>, output: &mut Output
     replica.step(NOW, Envelope { from: NodeId(2), to: NodeId(1), message }, output);
 }
 
-/// After a snapshot transfer, many chosen slots wait to be applied. The replica passes them to the
-/// store in pieces. To apply all of them in one iteration would take seconds, and the node would
-/// send no messages in that time. The same happens when a gap in the log is filled.
+/// After a snapshot transfer, many chosen slots are waiting to be applied. The replica passes them
+/// to the store in chunks, because applying them all in one iteration would take seconds, during
+/// which the node would send no messages. The same applies when a gap in the log is filled.
 #[test]
 fn slots_chosen_after_a_snapshot_are_handed_out_in_pieces() {
     let (mut replica, mut output) = (follower(), Output::default());
     learn(&mut replica, 60..2_000, &mut output);
-    assert!(output.applicable.is_empty(), "what is below is not known");
+    assert!(output.applicable.is_empty(), "the lower slots are still unknown");
 
     replica.install(NOW, Slot(50), members(), &mut output);
     assert!(!replica.has_more_chosen(), "there is a gap");
     learn(&mut replica, 50..60, &mut output);
     let mut next = 50;
     while replica.has_more_chosen() {
-        // While one piece waits to be applied, other calls in the same event loop iteration must
-        // not pass more slots to the store.
+        // While one chunk is waiting to be applied, other calls in the same event-loop iteration
+        // must not pass more slots to the store.
         replica.deliver_next_chunk(NOW, &mut output);
         replica.tick(NOW, &mut output);
         let piece = std::mem::take(&mut output.applicable);
@@ -92,8 +92,8 @@ fn slots_chosen_after_a_snapshot_are_handed_out_in_pieces() {
     assert_eq!(next, 2_000);
 }
 
-/// A candidate first hands all slots that it knows to be chosen to its store, and begins its ballot
-/// above them. Otherwise the other nodes would send these entries to the candidate again.
+/// A candidate first passes all slots that it knows to be chosen to its store, and starts its
+/// ballot above them. Otherwise the other nodes would resend these entries to it.
 #[test]
 fn candidate_begins_its_ballot_above_all_known_chosen_slots() {
     let (mut replica, mut output) = (follower(), Output::default());
@@ -120,9 +120,9 @@ struct LogRange {
     kept: u64,
 }
 
-/// PITFALLS 72: the leader of three nodes has failed. Each of the two others knows the log up to
-/// some slot, and has trimmed some part of it. In every combination, one of them can bring the
-/// other up to date, either as the leader or in its answer to a Prepare.
+/// PITFALLS 72: the leader of a three-node cluster has failed. Each of the other two knows the log
+/// up to some slot, and has trimmed part of it. In every combination, one of them can bring the
+/// other up to date, either as leader or in its reply to a Prepare.
 #[test]
 #[ignore = "slow"]
 fn node_that_is_behind_catches_up_from_any_trimmed_log() {
@@ -134,7 +134,7 @@ fn node_that_is_behind_catches_up_from_any_trimmed_log() {
                 let names = format!("{candidate} leads: {source:?}, {behind:?}");
                 let mut cluster = left_behind(source, behind);
                 for (id, log_range) in [(SOURCE, source), (BEHIND, behind)] {
-                    let replica = cluster.replica(id).expect("it runs");
+                    let replica = cluster.replica(id).expect("the node is running");
                     let (known, kept) = (replica.first_unchosen().0, replica.first_kept().0);
                     let has = LogRange { known, kept };
                     // The node may keep one slot more than expected: if it starts from a snapshot
@@ -150,7 +150,10 @@ fn node_that_is_behind_catches_up_from_any_trimmed_log() {
                 cluster.take_over(candidate);
                 cluster.run(1_500, 5, &[]);
                 let [(leader, _)] = cluster.leaders()[..] else { panic!("no leader: {names}") };
-                cluster.propose(leader, "more").expect("it runs").expect("it leads");
+                cluster
+                    .propose(leader, "more")
+                    .expect("the node is running")
+                    .expect("the node is leader");
                 cluster.run(100, 5, &[]);
                 assert_eq!(cluster.checker.violation, None, "{names}");
                 assert!(cluster.is_level() && cluster.checker.last_chosen().0 > END, "{names}");
@@ -164,10 +167,10 @@ fn node_that_is_behind_catches_up_from_any_trimmed_log() {
     assert_eq!(had.len(), 26, "{had:?}");
 }
 
-/// The leader has failed, and the node with the highest id lacks 3 or 10 entries of the log. The
-/// other node can report 3 entries in its Promise. It must not report 10 entries at once, so the
-/// candidate must catch up first. Then the cluster must have a leader again. With the strategy
-/// highest-id, only the candidate can lead.
+/// The leader has failed, and the node with the highest id is missing 3 or 10 log entries. The
+/// other node can report 3 entries in its Promise, but not 10 at once, so in that case the
+/// candidate must catch up first. The cluster must then elect a leader. With the highest-id
+/// strategy, only the candidate can lead.
 #[test]
 fn candidate_that_lacks_much_of_the_log_catches_up_first() {
     let ballot = ElectionStrategy::Ballot;
@@ -183,7 +186,10 @@ fn candidate_that_lacks_much_of_the_log_catches_up_first() {
         let [(leader, _)] = cluster.leaders()[..] else { panic!("{name}: no leader") };
         for _ in 0..count {
             let value = "x".repeat(60_000);
-            cluster.propose(leader, &value).expect("it runs").expect("it leads");
+            cluster
+                .propose(leader, &value)
+                .expect("the node is running")
+                .expect("the node is leader");
             cluster.run(50, 5, &[BEHIND]);
         }
         cluster.crash(leader, 0);
@@ -191,14 +197,14 @@ fn candidate_that_lacks_much_of_the_log_catches_up_first() {
         cluster.run(3_000, 5, &[]);
         assert_eq!(cluster.coverage.of(Rare::AnsweredBehind) > 0, count == 10, "{name}");
         let [(leader, _)] = cluster.leaders()[..] else { panic!("{name}: no leader") };
-        cluster.propose(leader, "more").expect("it runs").expect("it leads");
+        cluster.propose(leader, "more").expect("the node is running").expect("the node is leader");
         cluster.run(100, 5, &[]);
         assert_eq!(cluster.checker.violation, None, "{name}");
         assert!(cluster.is_level(), "{name}");
     }
 }
 
-/// Returns a cluster after the crash of its leader n1. The arguments say how much of the log n2 and
+/// Returns a cluster whose leader n1 has crashed. The arguments specify how much of the log n2 and
 /// n3 know and keep.
 fn left_behind(source: LogRange, behind: LogRange) -> Cluster {
     let mut cluster = Cluster::new((3, 0, 0), |id| Settings::new(id, 0, u64::from(id.0)));
@@ -208,14 +214,19 @@ fn left_behind(source: LogRange, behind: LogRange) -> Cluster {
         match first_unchosen {
             1 => {}
             2 => cluster.take_over(LEADER),
-            _ => drop(cluster.propose(LEADER, "x").expect("it runs").expect("it leads")),
+            _ => drop(
+                cluster
+                    .propose(LEADER, "x")
+                    .expect("the node is running")
+                    .expect("the node is leader"),
+            ),
         }
         if first_unchosen > 1 {
             cluster.run(50, 5, &isolated);
         }
         for (id, LogRange { known, kept }) in [(SOURCE, source), (BEHIND, behind)] {
             if first_unchosen == kept || first_unchosen == known {
-                let snapshot = cluster.snapshot(id).expect("it runs");
+                let snapshot = cluster.snapshot(id).expect("the node is running");
                 cluster.snapshot_synced(id, snapshot);
             }
             if first_unchosen == known && id == BEHIND {
@@ -225,7 +236,7 @@ fn left_behind(source: LogRange, behind: LogRange) -> Cluster {
     }
     cluster.crash(LEADER, 0);
     for (id, LogRange { known, kept }) in [(SOURCE, source), (BEHIND, behind)] {
-        // This node must have trimmed its whole log. Restart it, because a node that starts from
+        // This node must have trimmed its entire log. Restart it, because a node that starts from
         // its snapshot loads no entries below the snapshot.
         if known == kept {
             cluster.crash(id, 0);

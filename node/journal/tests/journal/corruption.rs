@@ -1,6 +1,6 @@
-//! Tests with damaged bytes in the journal. If a synced group is damaged, opening fails and the
-//! error names the file and the offset. If the last group may be unsynced, the journal cuts it off
-//! instead. (PITFALLS 3, 58 and 61)
+//! Tests with corrupt bytes in the journal. If a synced group is corrupt, opening fails with an
+//! error that names the file and the offset. If the corrupt group is the last one and may be
+//! unsynced, the journal discards it instead. (PITFALLS 3, 58 and 61)
 
 use faulty_disk::FaultyDisk;
 use journal::{Disk, Error};
@@ -13,8 +13,8 @@ struct Sample {
     disk: FaultyDisk,
     closed: &'static str,
     active: &'static str,
-    /// Offsets at which the groups of the active segment start. The first group is the checkpoint.
-    /// The last element of the list is the end of the last group.
+    /// Start offsets of the groups in the active segment. The first group is the checkpoint. The
+    /// last element is the end of the last group.
     starts: Vec<u64>,
     /// Id of the first group in the active segment.
     first_id: u64,
@@ -52,8 +52,8 @@ fn sample() -> Sample {
     Sample { disk, closed: "segment-000000000001", active, starts, first_id }
 }
 
-/// Checks that the journal on this disk cannot be opened: the error is `Corrupt` and names this
-/// file, and no file has changed. Returns the offset in the error.
+/// Asserts that opening the journal fails with a `Corrupt` error that names this file, and that no
+/// file is modified. Returns the offset reported in the error.
 fn assert_refused(disk: &FaultyDisk, name: &str, why: &str) -> u64 {
     let before = everything(disk);
     let error = refusal(disk, why);
@@ -78,7 +78,7 @@ pub(crate) fn damaged_synced_group_is_an_error_and_damaged_last_group_is_cut_off
                 && open(&disk).is_ok()
             {
                 let next = starts.iter().find(|start| *start > group).unwrap();
-                assert!(at + 8 > *next, "{why}, but opening did not notice it");
+                assert!(at + 8 > *next, "{why}, but opening did not detect it");
                 assert_eq!(open(&disk).unwrap().1.next_id(), first_id + 4, "{why}");
                 continue;
             }
@@ -92,12 +92,12 @@ pub(crate) fn damaged_synced_group_is_an_error_and_damaged_last_group_is_cut_off
     }
 }
 
-/// `salvage` returns all groups except the damaged one, although the journal cannot be opened.
+/// `salvage` returns all groups except the corrupt one, even though the journal cannot be opened.
 #[test]
 fn salvage_returns_all_undamaged_groups() {
     let Sample { disk, active, starts, first_id, .. } = sample();
     disk.flip(active, starts[2] + 60, 0xff);
-    refusal(&disk, "a synced group is damaged");
+    refusal(&disk, "a synced group is corrupt");
     let mut found = Replayed::default();
     journal::salvage(&disk, &mut |entry| found.see(entry)).unwrap();
     let whole: Vec<u64> = (1..first_id + 4).filter(|id| *id != first_id + 1).collect();
@@ -110,7 +110,7 @@ fn zeroed_end_loses_only_its_groups_and_truncated_file_is_refused() {
     let end = *starts.last().unwrap();
     let len = disk.contents(active).len();
     for at in 4096..=end {
-        // Fill the segment with zeroes from `at` on, as if the last writes were lost.
+        // Zero the segment from `at` onward, as if the last writes had been lost.
         let zeroed = disk.fork();
         zeroed.overwrite(active, at, &vec![0; len - at as usize]);
         if at < starts[1] - 8 {
@@ -118,16 +118,19 @@ fn zeroed_end_loses_only_its_groups_and_truncated_file_is_refused() {
         } else if at >= starts[1] {
             let (_, replayed, _) = open(&zeroed).unwrap();
             let whole = starts[2..].iter().filter(|end| **end <= at).count() as u64;
-            // The group that contains `at` may still be complete: perhaps only its padding, or
-            // bytes that were zero before, were overwritten.
+            // The group that contains `at` may still be intact, if only its padding or bytes that
+            // were already zero were overwritten.
             let found = replayed.next_id() - first_id;
-            assert!(found == whole || found == whole + 1, "zero from {at}: {found}, {whole} whole");
+            assert!(
+                found == whole || found == whole + 1,
+                "zero from {at}: {found}, {whole} intact"
+            );
         }
-        // A crash never truncates a file, because segments have their full size from the start. So
-        // a truncated file is an error.
+        // Segments are preallocated to their full size, so a crash never truncates one. A truncated
+        // file is therefore an error.
         let short = disk.fork();
         short.truncate(active, at);
-        assert_refused(&short, active, &format!("cut to {at} bytes"));
+        assert_refused(&short, active, &format!("truncated to {at} bytes"));
     }
 }
 
@@ -163,8 +166,8 @@ pub(crate) fn damage_anywhere_in_a_closed_segment_is_an_error() {
     assert!(refused > 1000, "{refused}");
 }
 
-// A seal proves that the last group was synced. The journal writes a seal when it is opened and
-// when it is idle. From then on, damage in the last group is an error too.
+// A seal proves that the last group was synced. The journal writes one when it is opened and when
+// it is idle. After that, corruption in the last group is an error too.
 #[test]
 fn damaged_last_group_is_an_error_after_a_seal() {
     let Sample { disk, active, starts, first_id, .. } = sample();
@@ -178,7 +181,7 @@ fn damaged_last_group_is_an_error_after_a_seal() {
     disk.crash_keeping_nothing();
     let reopened = disk.fork();
     reopened.flip(active, last + 60, 1);
-    assert_eq!(assert_refused(&reopened, active, "rot after a seal"), last);
+    assert_eq!(assert_refused(&reopened, active, "corruption after a seal"), last);
 
     let (mut journal, replayed, _) = open(&disk).unwrap();
     append(&mut journal, replayed.next_id(), 1, 5).unwrap();
@@ -189,7 +192,7 @@ fn damaged_last_group_is_an_error_after_a_seal() {
     let contents = disk.contents(active);
     let rotten = contents.iter().rposition(|byte| *byte == 4).unwrap() as u64;
     disk.flip(active, rotten.min(last + 200), 1);
-    assert_refused(&disk, active, "rot after a seal when idle");
+    assert_refused(&disk, active, "corruption after an idle seal");
 }
 
 #[test]
@@ -235,7 +238,7 @@ fn missing_and_renamed_segments_are_refused() {
     let gone = disk.fork();
     gone.remove(active).unwrap();
     gone.remove(closed).unwrap();
-    assert!(matches!(refusal(&gone, "nothing there"), Error::NotCreated { .. }));
+    assert!(matches!(refusal(&gone, "without any segment"), Error::NotCreated { .. }));
 }
 
 #[test]
@@ -255,8 +258,8 @@ fn newer_format_is_refused_and_nothing_is_changed() {
     assert!(before == everything(&disk));
 }
 
-// PITFALLS 58: the header of a segment claims that only later segments are needed. The journal must
-// refuse this header. Otherwise it would delete this segment, which it still needs.
+// PITFALLS 58: a segment header claims that only later segments are needed. The journal must reject
+// the header, or it would delete a segment that it still needs.
 #[test]
 fn impossible_oldest_segment_in_a_header_deletes_nothing() {
     for first in [0_u64, 1_000, u64::MAX] {
@@ -267,14 +270,14 @@ fn impossible_oldest_segment_in_a_header_deletes_nothing() {
         page[56..60].copy_from_slice(&crc.to_le_bytes());
         disk.overwrite(active, 0, &page);
         let before = everything(&disk);
-        let message = refusal(&disk, "needs later ones").to_string();
-        assert!(message.contains(&format!("gives {first} as the oldest segment")), "{message}");
+        let message = refusal(&disk, "the header needs only later segments").to_string();
+        assert!(message.contains(&format!("lists {first} as the oldest segment")), "{message}");
         assert!(before == everything(&disk));
     }
 }
 
 // PITFALLS 61: if the disk cannot read a byte of the journal, opening must fail, even if the byte
-// is in the last group. Otherwise the journal would treat this group as incomplete and cut it off.
+// is in the last group. Otherwise the journal would discard the group as an incomplete write.
 #[test]
 fn unreadable_byte_is_an_error() {
     let Sample { disk, active, closed, starts, .. } = sample();

@@ -1,5 +1,5 @@
-//! Tests with crashes between any two disk operations, and with failed syncs (PITFALLS 1, 2, 5 and
-//! 7).
+//! Tests that crash between any two disk operations, and tests with failed fsyncs (PITFALLS 1, 2, 5
+//! and 7).
 
 use faulty_disk::{FailedSync, FaultyDisk, Kept, Unsynced};
 use journal::{Entry, Error, Group, Journal};
@@ -15,9 +15,8 @@ struct Reached {
     trimmed_below: u64,
 }
 
-/// Calls all functions of a journal (append, sync, seal, trim, new segment) until the disk stops
-/// after `changes` disk operations. Returns how far the scenario got, and whether it reached the
-/// end.
+/// Exercises every journal operation (append, sync, seal, trim, new segment) until the disk stops
+/// after `changes` disk operations. Returns how far the scenario got, and whether it finished.
 fn scenario(disk: &FaultyDisk, changes: u64) -> (Reached, bool) {
     let mut journal = create(disk);
     disk.stop_after(changes);
@@ -65,8 +64,7 @@ fn check(disk: &FaultyDisk, reached: Reached, why: &str) {
     assert_eq!(open(disk).unwrap().1.next_id(), next_id + 20, "{why}");
 }
 
-// PITFALLS 5 and 7: a crash may lose every file name and block that is not synced. The synced
-// groups must survive.
+// PITFALLS 5 and 7: a crash may lose any unsynced file name or block. Synced groups must survive.
 #[test]
 pub(crate) fn synced_groups_survive_a_crash_after_each_disk_operation() {
     let mut changes = 0;
@@ -110,7 +108,7 @@ fn journal_can_be_created_after_a_crash_during_its_creation() {
                 Err(Error::NotCreated { .. }) if !done => {}
                 Err(error) => panic!("stopped after {changes}, crash {seed}: {error}"),
             }
-            // After a crash during `paxos-node format`, an operator may run this command again. It
+            // After a crash during `paxos-node format`, an operator may rerun the command, which
             // must then create a usable journal.
             let mut journal = create(&disk);
             append(&mut journal, 1, 1, 1).unwrap();
@@ -131,8 +129,8 @@ fn journal_can_be_opened_after_a_crash_during_an_opening() {
     let disk = FaultyDisk::with_block_bytes(9, 512);
     let (mut reached, done) = scenario(&disk, u64::MAX);
     assert!(done);
-    // Leave four unsynced groups at the end of the journal, so that the next opening must repair
-    // it. On disk, the first group is complete, and the second group lacks a block.
+    // Leave four unsynced groups at the end of the journal, so that the next open has to repair it.
+    // On disk, the first group is complete and the second is missing a block.
     disk.kill();
     let (mut journal, replayed, _) = open(&disk).unwrap();
     while journal.prepare(1 << 20).unwrap() {}
@@ -166,9 +164,8 @@ fn journal_can_be_opened_after_a_crash_during_an_opening() {
     }
 }
 
-// PITFALLS 2: after a failed sync, every call to the journal fails. When the journal is opened
-// again, it rewrites the groups of the failed sync, because they may exist only in the kernel's
-// cache and not on the disk.
+// PITFALLS 2: after a failed fsync, every call to the journal fails. When the journal is reopened,
+// it rewrites the affected groups, because they may exist only in the page cache and not on disk.
 #[test]
 pub(crate) fn failed_sync_is_final_and_next_opening_writes_its_groups_again() {
     for manner in [FailedSync::KeepsDirty, FailedSync::DropsDirty] {
@@ -193,13 +190,13 @@ pub(crate) fn failed_sync_is_final_and_next_opening_writes_its_groups_again() {
                 assert!(failing > 10, "only {failing} syncs");
                 break;
             };
-            assert!(failure.to_string().starts_with("cannot sync"), "{failure}");
+            assert!(failure.to_string().starts_with("cannot fsync"), "{failure}");
             for _ in 0..3 {
                 assert_dead(&mut journal, id);
             }
             drop(journal);
 
-            // The process restarts while the kernel still has its cache. Then the power fails.
+            // The process restarts with the page cache intact, and then the power fails.
             disk.kill();
             let (_, shown, _) = open(&disk).unwrap();
             assert!(shown.next_id() >= synced && shown.next_id() <= id + 1, "{shown:?}, {synced}");
@@ -220,13 +217,13 @@ fn assert_dead(journal: &mut Journal, id: u64) {
     ];
     for result in results {
         let message = result.unwrap_err().to_string();
-        assert!(message.contains("an earlier disk operation failed (cannot sync"), "{message}");
+        assert!(message.contains("an earlier disk operation failed (cannot fsync"), "{message}");
         assert!(message.contains("simulated fault: this sync fails"), "{message}");
     }
     assert!(!journal.can_grow());
 }
 
-// PITFALLS 1: a group is not durable before its sync, and always durable after it.
+// PITFALLS 1: a group is durable after its fsync, and not before.
 #[test]
 fn group_is_durable_after_its_sync_and_not_before() {
     let disk = FaultyDisk::new(1);
@@ -251,7 +248,7 @@ fn trimming_stops_at_the_first_segment_that_is_needed() {
     let mut journal = create(&disk);
     let labels = [500, 5, 7, 400, 6, 0];
     for label in labels {
-        // Each record is so large that it gets its own segment.
+        // Each record is large enough to get its own segment.
         let bytes = [1; 9_000];
         let group = Group { records: &[(label, &bytes)], checkpoint: &checkpoint(1) };
         journal.append(group).unwrap();
@@ -301,7 +298,7 @@ fn busy_journal_writes_no_zeroes_and_idle_one_fills_its_spare_files() {
     }
     let busy = disk.counts().written_bytes;
     assert!(busy - before < journal.stats().written_bytes + 1_000, "{:?}", journal.stats());
-    assert!(journal.stats().spares >= 1, "a busy journal has its reserve too");
+    assert!(journal.stats().spares >= 1, "a busy journal must also keep its reserve");
     while journal.prepare(1_000).unwrap() {}
     let spare_bytes = journal.stats().spares * SMALL.segment_bytes;
     assert_eq!(disk.counts().written_bytes - busy, spare_bytes);

@@ -1,5 +1,5 @@
-//! Tests with a full disk: nothing is lost, and the journal continues when there is space again.
-//! PITFALLS 11, 59 and 66.
+//! Full-disk tests: nothing is lost, and the journal resumes once space is available. PITFALLS 11,
+//! 59 and 66.
 
 use faulty_disk::FaultyDisk;
 use journal::{Error, Journal, Options};
@@ -24,14 +24,14 @@ fn fill(journal: &mut Journal, mut id: u64, until: u64) -> (u64, bool) {
     (id, false)
 }
 
-/// Checks that a journal continues after a full disk as soon as there is space, both in the same
+/// Checks that a journal that hit a full disk resumes as soon as there is space, both in the same
 /// process and after a crash.
 fn check_replay(disk: &FaultyDisk, journal: Journal, id: u64, why: &str) {
     let mut journal = journal;
     let crashed = disk.fork();
     crashed.crash(id);
     let opened = match open(&crashed) {
-        // On a full disk, even a write over old bytes can fail. Then opening the journal returns
+        // On a full disk even an overwrite can fail, in which case opening the journal returns
         // `Full`.
         Err(Error::Full { .. }) => {
             crashed.kill();
@@ -47,15 +47,15 @@ fn check_replay(disk: &FaultyDisk, journal: Journal, id: u64, why: &str) {
     disk.set_write_allowance(None);
     disk.claim_free(None);
     let (end, full) = fill(&mut journal, id, id + 40);
-    assert!(!full && end == id + 40, "{why}: still full with space at {end}");
+    assert!(!full && end == id + 40, "{why}: still reports a full disk at group {end}");
     assert!(journal.can_grow());
     drop(journal);
     disk.crash_keeping_nothing();
     assert_eq!(open(disk).unwrap().1.next_id(), id + 40, "{why}");
 }
 
-// The journal fills each new segment file with zeroes. The test lets the disk become full at many
-// different bytes of this file. An existing segment file never grows, so it needs no such test.
+// The journal zero-fills each new segment file. This test runs out of space at many different
+// offsets in that file. Existing segment files never grow, so they need no such test.
 #[test]
 fn journal_continues_after_the_disk_was_full_for_a_new_file() {
     let steps = (0..600).chain((600..40_000).step_by(193)).chain(16_300..16_400);
@@ -64,8 +64,8 @@ fn journal_continues_after_the_disk_was_full_for_a_new_file() {
         let disk = FaultyDisk::new(room);
         let mut journal = create(&disk);
         disk.set_capacity(Some(disk.used_bytes() + room));
-        // The disk still reports much free space, as if another program took the space after the
-        // journal had checked it.
+        // The disk still reports plenty of free space, as if another process took it after the
+        // journal's check.
         disk.claim_free(Some(1 << 30));
         let (id, full) = fill(&mut journal, 1, 40);
         met += u64::from(full);
@@ -86,7 +86,7 @@ pub(crate) fn journal_continues_after_the_disk_was_full_in_any_write() {
         disk.set_write_allowance(Some(allowance));
         let (id, full) = fill(&mut journal, 1, 40);
         met += u64::from(full);
-        check_replay(&disk, journal, id, &format!("{allowance} bytes more"));
+        check_replay(&disk, journal, id, &format!("{allowance} bytes writable"));
     }
     assert!(met > 1_000, "the disk was full only {met} times");
 }
@@ -121,9 +121,9 @@ fn full_disk_takes_promises_and_trimming_frees_space() {
     }
     journal.sync().unwrap();
     assert!(journal.stats().spares >= 2);
-    // Fill the disk in two steps. The first step uses the space for requests that were accepted
-    // before `can_grow` became false (`urgent_bytes`). The second step uses the space for records
-    // that help to free space.
+    // Fill the disk in two steps. The first uses up the space set aside for requests that were
+    // accepted before `can_grow` became false (`urgent_bytes`). The second uses up the space set
+    // aside for records that help free space.
     for is_left in [true, false] {
         let warned_at = id;
         while (journal.leeway().urgent_bytes > 0) == is_left
@@ -143,12 +143,12 @@ fn full_disk_takes_promises_and_trimming_frees_space() {
         journal.sync().unwrap();
         assert!(
             !journal.can_grow() && journal.leeway().urgent_bytes == 0,
-            "the reserve is not space for new requests"
+            "the reserve must not count as space for new requests"
         );
         id += 1;
         promises += 1;
     }
-    assert!(promises > 50, "{promises} promises in the whole reserve");
+    assert!(promises > 50, "only {promises} promises fit in the reserve");
     let crashed = disk.fork();
     crashed.crash_keeping_nothing();
     assert_eq!(open(&crashed).unwrap().1.next_id(), id);
@@ -161,8 +161,8 @@ fn full_disk_takes_promises_and_trimming_frees_space() {
     assert!(!full);
 }
 
-// The disk becomes full while the reserve has no file. The journal then takes no new requests, but
-// the records of earlier requests must still fit into the active segment.
+// The disk fills up while the reserve has no file. The journal then accepts no new requests, but
+// the records of earlier requests must still fit in the active segment.
 #[test]
 fn full_disk_without_reserve_takes_records_of_earlier_requests() {
     for first_segment in [true, false] {
@@ -170,8 +170,8 @@ fn full_disk_without_reserve_takes_records_of_earlier_requests() {
         let mut journal = create(&disk);
         let mut id = 1;
         if !first_segment {
-            // The next segment uses the file of the reserve, because the disk reports space for a
-            // new file. But another program takes this space first.
+            // The next segment takes the reserve's file, because the disk reports enough space for
+            // a replacement. But another process takes that space first.
             assert!(journal.prepare(SMALL.segment_bytes).unwrap());
             disk.set_capacity(Some(disk.used_bytes()));
             disk.claim_free(Some(1 << 30));
@@ -269,9 +269,9 @@ fn large_group_gets_its_own_segment_and_too_large_one_is_refused() {
         error.to_string(),
         "cannot append 65544 bytes to the journal at once: at most 65536 bytes are allowed"
     );
-    assert_eq!(disk.counts().changes, before, "the refused group was written in part");
-    // The journal still accepts other groups. A group that is larger than a segment has its own,
-    // larger file. After a trim, such files are gone, and all files have the normal size.
+    assert_eq!(disk.counts().changes, before, "the rejected group was partially written");
+    // The journal still accepts other groups. A group that is larger than a segment gets its own
+    // oversized file. Trimming deletes such files, so that only files of normal size remain.
     append(&mut journal, 4, 1, 10).unwrap();
     journal.sync().unwrap();
     for id in 5..9 {

@@ -1,5 +1,5 @@
-//! Tests of the journal's public interface, on a real directory and on a simulated disk with
-//! faults.
+//! Tests of the journal's public API, on a real directory and on a simulated disk with fault
+//! injection.
 
 mod corruption;
 mod crashes;

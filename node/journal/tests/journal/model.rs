@@ -1,7 +1,7 @@
-//! Random test of a journal against a model, with many seeds. Each run appends, syncs, trims, fills
-//! the disk, injects faults, crashes, and opens the journal again. After each opening the test
-//! checks that the journal holds all synced groups, perhaps followed by the first unsynced ones.
-//! Groups that were cut off must never return.
+//! Randomized test of the journal against a model, over many seeds. Each run appends, syncs, trims,
+//! fills the disk, injects faults, crashes and reopens the journal. After each reopen, the journal
+//! must contain all synced groups, optionally followed by a prefix of the unsynced ones. Discarded
+//! groups must never reappear.
 
 use faulty_disk::{FailedSync, FaultyDisk};
 use journal::{Error, Journal, Options};
@@ -25,13 +25,14 @@ struct Life {
     synced: u64,
     /// Groups from this id on must not be trimmed.
     needed_from: u64,
-    /// True if the disk failed during the last append. Then the journal may or may not contain the
-    /// appended group.
+    /// True if the disk failed during the last append, so the journal may or may not contain that
+    /// group.
     maybe: bool,
     coverage: Coverage,
 }
 
-/// Counts events in all random runs. If one kind is too rare, the test covers too little and fails.
+/// Event counts across all runs. The test fails if any kind of event is too rare, because its
+/// coverage would be too low.
 #[derive(Debug, Default)]
 struct Coverage {
     openings: u64,
@@ -66,7 +67,7 @@ impl Life {
 
     fn step(&mut self, random: &mut SmallRng) {
         let Some(journal) = &self.journal else { return self.reopen(random) };
-        // `stats` must count the bytes of exactly the files that exist.
+        // `stats` must report exactly the total size of the existing files.
         assert_eq!(journal.stats().bytes, self.disk.used_bytes());
         match random.random_range(0..100) {
             0..45 => self.append(random),
@@ -111,8 +112,8 @@ impl Life {
     }
 
     fn append(&mut self, random: &mut SmallRng) {
-        // Give half of the groups the same size. Then a new group often ends exactly where an old
-        // group begins that was cut off. The test notices if the journal returns the old group.
+        // Give half of the groups the same size, so that a new group often ends exactly where a
+        // discarded group starts. The test fails if the journal returns the discarded group.
         let alike = random.random();
         let records = if alike { 1 } else { random.random_range(1..4) };
         let bytes = match random.random_range(0..40) {
@@ -131,7 +132,7 @@ impl Life {
             self.coverage.large_groups += u64::from(records as usize * bytes > 16_000);
             if self.journal().stats().segments > segments {
                 self.coverage.rolls += 1;
-                // Starting a new segment syncs the whole previous segment.
+                // Starting a new segment fsyncs the entire previous segment.
                 self.synced = self.synced.max(id);
             }
         } else {
@@ -151,7 +152,7 @@ impl Life {
                 let poisoned = self.journal().sync();
                 assert!(
                     matches!(poisoned, Err(Error::Poisoned { .. })),
-                    "a call succeeded after the final error {error}"
+                    "a call succeeded after the fatal error {error}"
                 );
                 self.coverage.failed += 1;
                 self.journal = None;
@@ -185,7 +186,7 @@ impl Life {
         }
         let (journal, replayed, summary) = match open_with(&self.disk, self.options) {
             Ok(opened) => opened,
-            // The disk failed during the opening. Only an I/O error is allowed.
+            // The disk failed while the journal was being opened. Only an I/O error is allowed.
             Err(error) => return assert!(matches!(error, Error::Io { .. }), "{error}"),
         };
         let next_id = replayed.next_id();
@@ -202,7 +203,7 @@ impl Life {
         let front = replayed.checkpoints[0];
         assert!(
             front <= self.needed_from,
-            "the journal begins with group {front}, but group {} is needed",
+            "the journal starts at group {front}, but group {} is needed",
             self.needed_from
         );
 
@@ -217,7 +218,7 @@ impl Life {
     }
 
     fn journal(&mut self) -> &mut Journal {
-        self.journal.as_mut().expect("looked at before")
+        self.journal.as_mut().expect("the journal is open")
     }
 }
 

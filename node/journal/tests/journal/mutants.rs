@@ -1,9 +1,9 @@
-//! Checks that the other tests of this folder find bugs. The list below names one test for each
-//! rule of the journal. A debug build can break the rules on purpose, one after the other. If
-//! the named test still passes, no test covers the rule.
+//! Mutation tests: checks that the other tests in this directory can find bugs. The list below
+//! names one test for each journal rule. A debug build breaks the rules on purpose, one at a time.
+//! If the named test still passes, the rule is not covered.
 //!
-//! `cargo test -p journal --test journal mutant -- --nocapture` prints each
-//! rule, and the test that fails when this rule is broken.
+//! `cargo test -p journal --test journal mutant -- --nocapture` prints each rule and the test that
+//! fails when it is broken.
 
 #[macro_use]
 #[path = "../../../tests/broken_rules/caught.rs"]

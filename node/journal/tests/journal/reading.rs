@@ -1,4 +1,4 @@
-//! Long journals: reading records by their labels, and trimming many segments.
+//! Tests with long journals: reading records by label, and trimming many segments.
 
 use faulty_disk::FaultyDisk;
 use journal::{Disk, Group, Journal, Options, Reader};
@@ -16,7 +16,7 @@ fn read(reader: &Reader, label: u64) -> Vec<u8> {
     found
 }
 
-/// Two sequences of labels alternate and overlap, as at a node that catches up.
+/// Two label sequences interleave and overlap, as they do on a node that is catching up.
 #[test]
 fn reader_finds_all_synced_records_of_a_label_in_order() {
     let (disk, options) = (FaultyDisk::new(1), Options { segment_bytes: 1 << 20, ..SMALL });
@@ -40,7 +40,7 @@ fn reader_finds_all_synced_records_of_a_label_in_order() {
     assert_eq!(journal.reader().run_from(3), None);
 }
 
-/// A new file makes syncs slower, and deleting many files at once would delay a sync.
+/// Creating a file slows down fsyncs, and deleting many files at once would delay one.
 #[test]
 fn files_of_a_long_journal_are_reused_or_deleted_one_by_one() {
     let disk = FaultyDisk::new(1);

@@ -1,4 +1,4 @@
-//! Tests of the journal on a real directory of this machine.
+//! Tests of the journal on a real file system.
 
 use std::io::{BufRead, BufReader, Write};
 use std::sync::Arc;
@@ -45,7 +45,7 @@ fn records_survive_a_restart_and_trimming_removes_the_oldest() {
         }
     }
     let segments = journal.stats().segments;
-    assert!(segments > 3, "{segments} segments are too few to show anything");
+    assert!(segments > 3, "only {segments} segments, too few for this test");
     drop(journal);
 
     let (mut journal, records, _) = open(directory.path()).unwrap();
@@ -65,20 +65,24 @@ fn records_survive_a_restart_and_trimming_removes_the_oldest() {
 #[test]
 fn opening_creates_no_journal_and_creating_replaces_no_records() {
     let directory = tempfile::tempdir().unwrap();
-    let Err(Error::NotCreated { .. }) = open(directory.path()) else { panic!("opened nothing") };
+    let Err(Error::NotCreated { .. }) = open(directory.path()) else {
+        panic!("opened an empty directory")
+    };
     let disk = || Arc::new(RealDisk::open(directory.path()).unwrap());
     drop(Journal::create(disk(), OPTIONS, b"first try").unwrap());
     let mut journal = Journal::create(disk(), OPTIONS, b"second try").unwrap();
     journal.append(Group { records: &[(1, b"x")], checkpoint: b"" }).unwrap();
     journal.sync().unwrap();
     drop(journal);
-    let Err(error) = Journal::create(disk(), OPTIONS, b"third try") else { panic!("created") };
+    let Err(error) = Journal::create(disk(), OPTIONS, b"third try") else {
+        panic!("created a journal over existing records")
+    };
     assert!(error.to_string().contains("which holds records"), "{error}");
     let (_, records, checkpoint) = open(directory.path()).unwrap();
     assert_eq!((records.len(), checkpoint.as_slice()), (1, &b"second try"[..]));
 }
 
-// PITFALLS 9 and 67: a journal that is already open cannot be opened again. If the caller refuses a
+// PITFALLS 9 and 67: a journal that is already open cannot be opened again. If the caller rejects a
 // record, the error names the file and the offset.
 #[test]
 fn locked_journal_and_invalid_record_are_refused() {
@@ -87,21 +91,25 @@ fn locked_journal_and_invalid_record_are_refused() {
     let mut journal = Journal::create(disk, OPTIONS, b"").unwrap();
     journal.append(Group { records: &[(1, b"x")], checkpoint: b"" }).unwrap();
     journal.sync().unwrap();
-    let Err(Error::Locked { .. }) = open(directory.path()) else { panic!("two owners") };
+    let Err(Error::Locked { .. }) = open(directory.path()) else {
+        panic!("the journal was opened twice")
+    };
     drop(journal);
     let disk = Arc::new(RealDisk::open(directory.path()).unwrap());
     let refuse = &mut |entry: Entry<'_>| match entry {
         Entry::Record { .. } => Err("gibberish".into()),
         Entry::Checkpoint(_) => Ok(()),
     };
-    let Err(error) = Journal::open(disk, OPTIONS, refuse) else { panic!("accepted") };
+    let Err(error) = Journal::open(disk, OPTIONS, refuse) else {
+        panic!("the invalid record was accepted")
+    };
     let message = error.to_string();
     assert!(message.contains("segment-000000000001"), "{message}");
     assert!(message.contains("at byte 4144 is not valid"), "{message}");
 }
 
-/// Runs in the child process that the next test starts and kills. The child appends and syncs
-/// groups without end, and prints the number of each durable group.
+/// Runs in the child process that the next test spawns and kills. The child appends and syncs
+/// groups forever, and prints the number of each durable group.
 #[test]
 fn child_that_is_killed() {
     let Some(directory) = std::env::var_os("JOURNAL_CHILD_DIRECTORY") else { return };
@@ -116,9 +124,9 @@ fn child_that_is_killed() {
     }
 }
 
-// PITFALLS 9: a second process cannot open the journal, and the error names the first process. When
-// the first process is killed, the journal can be opened, and all groups that it reported as
-// durable are there.
+// PITFALLS 9: a second process cannot open the journal, and the error names the first process. Once
+// the first process is killed, the journal can be opened and contains every group that was reported
+// as durable.
 #[test]
 fn records_reported_as_durable_survive_a_killed_process() {
     let directory = tempfile::tempdir().unwrap();
@@ -139,12 +147,16 @@ fn records_reported_as_durable_survive_a_killed_process() {
         let wanted = 50 + 150 * round;
         while durable().unwrap() < wanted {}
         let message = open(&directory).map(|_| ()).unwrap_err().to_string();
-        assert!(message.contains(&format!("process {} already uses it", child.id())), "{message}");
+        assert!(message.contains(&format!("in use by process {}", child.id())), "{message}");
         child.kill().unwrap();
         child.wait().unwrap();
         let last = std::iter::from_fn(durable).last().unwrap_or(wanted);
         let (_, records, _) = open(&directory).unwrap();
-        assert!(records.len() as u64 >= last, "{last} were durable, {} are there", records.len());
+        assert!(
+            records.len() as u64 >= last,
+            "{last} records were durable, but {} were found",
+            records.len()
+        );
         for (index, (label, bytes)) in records.iter().enumerate() {
             assert_eq!(*label, index as u64 + 1);
             assert_eq!(*bytes, vec![*label as u8; (label % 999) as usize]);
@@ -152,7 +164,7 @@ fn records_reported_as_durable_survive_a_killed_process() {
     }
 }
 
-/// A file system in memory (tmpfs) of a limited size. Dropping the value unmounts it.
+/// A size-limited tmpfs, unmounted on drop.
 struct SmallDisk(tempfile::TempDir);
 
 impl SmallDisk {
@@ -177,7 +189,7 @@ impl SmallDisk {
     }
 }
 
-#[expect(clippy::print_stderr, reason = "a skipped test says why")]
+#[expect(clippy::print_stderr, reason = "prints why the test is skipped")]
 fn skipped(why: &str) {
     eprintln!("skipped: a small tmpfs is needed: {why}");
 }
@@ -189,7 +201,7 @@ impl Drop for SmallDisk {
 }
 
 // PITFALLS 11 and 59: on a full file system, the journal accepts only records that may use its
-// reserve. When there is space again, it accepts all records.
+// reserve. Once space is available again, it accepts all records.
 #[test]
 fn full_file_system_takes_only_reserved_records_until_there_is_space() {
     let Some(small) = SmallDisk::mount(2 << 20) else { return };
@@ -197,7 +209,7 @@ fn full_file_system_takes_only_reserved_records_until_there_is_space() {
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(directory).unwrap());
     let mut journal = Journal::create(Arc::clone(&disk), OPTIONS, b"").unwrap();
     while journal.prepare(1 << 20).unwrap() {}
-    // Another program fills the disk except for one segment and 10,000 bytes.
+    // Another process fills the disk except for one segment and 10,000 bytes.
     let rest = disk.free_bytes().unwrap() - OPTIONS.segment_bytes - 10_000;
     std::fs::write(directory.join("somebody-elses"), vec![1; rest as usize]).unwrap();
 
@@ -210,7 +222,7 @@ fn full_file_system_takes_only_reserved_records_until_there_is_space() {
             Err(error) => break error,
         }
         journal.sync().unwrap();
-        assert!(label < 4000, "a disk of 2 MiB took more than 4 MB");
+        assert!(label < 4000, "a 2 MiB disk accepted more than 4 MB");
     };
     assert!(full.is_full() && !journal.can_grow(), "{full}");
     let must = Group { records: &[group(&label)], checkpoint: b"" };

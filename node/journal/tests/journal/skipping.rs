@@ -1,11 +1,12 @@
-//! A caller that can get lost records back lets the journal open behind its damage.
+//! Tests of skipping corruption: a caller that can recover lost records elsewhere may open the
+//! journal and replay what follows the corrupt part.
 
 use faulty_disk::FaultyDisk;
 use journal::{Disk, Entry, Error, Group, Journal, Owner, Refusal, Replayer};
 
 use crate::support::{SMALL, create, everything, shared};
 
-/// Accepts all damage, and keeps the labels after the last one.
+/// A replayer that tolerates all corruption and keeps the labels that follow the last corrupt part.
 #[derive(Default)]
 struct Lenient {
     labels: Vec<u64>,
@@ -32,12 +33,13 @@ impl Replayer for Lenient {
     }
 }
 
-/// The record consists of 1 500 times the letter `text`.
+/// Appends a record that consists of the letter `text` repeated 1,500 times.
 fn append(journal: &mut Journal, label: u64, text: u8) {
     journal.append(Group { records: &[(label, &[text; 1_500])], checkpoint: b"state" }).unwrap();
 }
 
-/// Returns a sealed journal with one group for each label. Their texts are a, b, c and so on.
+/// Returns a sealed journal with one group per label. The records are filled with the letters a, b,
+/// c and so on.
 fn journal_with(labels: impl IntoIterator<Item = u64>) -> FaultyDisk {
     journal_on(FaultyDisk::new(1), labels)
 }
@@ -59,7 +61,7 @@ fn damage(disk: &FaultyDisk, text: u8) {
             return disk.flip(&name, at as u64 + 700, 1);
         }
     }
-    panic!("no record has this text");
+    panic!("no record contains this letter");
 }
 
 fn open(disk: &FaultyDisk, lost_label: u64) -> Result<(Journal, Lenient), Error> {
@@ -110,7 +112,8 @@ pub(crate) fn damaged_segment_stays_until_its_lost_labels_are_trimmed() {
     journal::read(&disk, &mut |_| Ok(())).unwrap();
 }
 
-/// Only the headers of the unfinished groups c and d show that b was synced, and opening erases such headers.
+/// Only the headers of the incomplete groups c and d prove that b was synced, and opening the
+/// journal erases such headers.
 #[test]
 pub(crate) fn damage_directly_before_an_unfinished_write_is_refused() {
     let disk = FaultyDisk::new(1);
@@ -163,7 +166,8 @@ pub(crate) fn unreadable_sector_costs_no_more_than_a_changed_one() {
             unreadable.fail_reads_at(name, offset);
             assert_eq!(salvaged(&unreadable), salvaged(&changed), "{name} at {offset}");
             let replayed = |disk| open(disk, 0).ok().map(|(_, lenient)| lenient.labels);
-            // A changed end passes for an unfinished write. An unreadable end must not.
+            // An overwritten tail is indistinguishable from an incomplete write. An unreadable tail
+            // must not be treated as one.
             let expected = replayed(&changed).filter(|labels| labels.contains(&11));
             assert_eq!(replayed(&unreadable), expected, "{name} at {offset}");
         }
@@ -215,7 +219,10 @@ pub(crate) fn segment_of_another_owner_is_never_replayed() {
         assert_eq!(open(&disk, 0).unwrap().1.labels, [8, 9, 10, 11]);
         assert_eq!(salvaged(&disk), [8, 9, 10, 11]);
         disk.put(SECOND, &foreign.contents(SECOND));
-        let error = open(&disk, 0).err().expect("the end is unknown").to_string();
+        let error = open(&disk, 0)
+            .err()
+            .expect("opening must fail if the journal's end is unknown")
+            .to_string();
         assert!(error.contains(SECOND) && error.contains(&other.to_string()), "{error}");
     }
     let of_former_release = journal_with([1]).owned_by(ours);

@@ -16,8 +16,8 @@ pub(crate) fn shared(disk: &FaultyDisk) -> Arc<dyn Disk> {
     Arc::new(disk.clone())
 }
 
-/// Appends a group of records that the tests can recognize when they read the journal. Each record
-/// has the label `id`. It contains `id`, its own index, and the number of records in the group.
+/// Appends a group of records that tests can recognize on replay. Each record is labeled `id` and
+/// contains `id`, its own index, and the number of records in the group.
 pub(crate) fn append(
     journal: &mut Journal,
     id: u64,
@@ -67,7 +67,7 @@ impl Replayed {
         match entry {
             Entry::Checkpoint(bytes) => {
                 let next = u64::from_le_bytes(bytes[..8].try_into().unwrap());
-                assert_eq!(bytes, checkpoint(next), "a checkpoint came back changed");
+                assert_eq!(bytes, checkpoint(next), "a checkpoint changed");
                 if let Some(last) = self.ids.last() {
                     assert!(next > *last, "checkpoint of group {next} follows group {last}");
                 }
@@ -79,21 +79,21 @@ impl Replayed {
                 assert_eq!(label, id);
                 assert_eq!(bytes, body(id, index, count, bytes.len() - 24), "a record changed");
                 if self.left == 0 {
-                    assert_eq!(index, 0, "group {id} starts in its middle");
+                    assert_eq!(index, 0, "group {id} does not start with its first record");
                     self.ids.push(id);
                     self.left = count;
                 }
-                assert_eq!(self.ids.last(), Some(&id), "group {id} begins inside another group");
+                assert_eq!(self.ids.last(), Some(&id), "group {id} starts inside another group");
                 assert_eq!(index, count - self.left, "records of group {id} out of order");
                 self.left -= 1;
             }
         }
     }
 
-    /// Checks that all groups are complete and have consecutive ids, beginning with the id in the
+    /// Checks that all groups are complete and have consecutive ids, starting with the id in the
     /// first checkpoint.
     pub(crate) fn check(&self) {
-        assert_eq!(self.left, 0, "the last group was replayed only in part");
+        assert_eq!(self.left, 0, "the last group was only partially replayed");
         let first = self.checkpoints[0];
         let wanted: Vec<u64> = (first..first + self.ids.len() as u64).collect();
         assert_eq!(self.ids, wanted, "groups are missing, duplicated or out of order");
@@ -122,7 +122,7 @@ pub(crate) fn open_with(
     Ok((journal, replayed, summary))
 }
 
-/// Checks that the journal cannot be opened, and returns the error.
+/// Asserts that the journal cannot be opened, and returns the error.
 pub(crate) fn refusal(disk: &FaultyDisk, why: &str) -> Error {
     match open(disk) {
         Err(error) => error,
@@ -134,7 +134,7 @@ pub(crate) fn create(disk: &FaultyDisk) -> Journal {
     Journal::create(shared(disk), SMALL, &checkpoint(1)).unwrap()
 }
 
-/// Returns names and contents of all files on the disk.
+/// Returns the names and contents of all files on the disk.
 pub(crate) fn everything(disk: &FaultyDisk) -> Vec<(String, Vec<u8>)> {
     let mut names = disk.list().unwrap();
     names.sort();

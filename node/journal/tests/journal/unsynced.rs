@@ -9,9 +9,9 @@ use rand::{Rng, SeedableRng};
 use crate::seeds;
 use crate::support::{append, create, open};
 
-/// Creates a journal with three synced groups, and groups of the given sizes that are written but
-/// not synced. If `sealed`, a seal is between them: a note that all earlier groups are synced.
-/// Returns the disk and the next group id.
+/// Creates a journal with three synced groups, followed by groups of the given sizes that are
+/// written but not synced. If `sealed`, a seal (a marker that all earlier groups are synced)
+/// separates the two. Returns the disk and the next group id.
 fn journal_with_a_tail(block_bytes: usize, sealed: bool, unsynced: &[usize]) -> (FaultyDisk, u64) {
     let disk = FaultyDisk::with_block_bytes(5, block_bytes);
     let mut journal = create(&disk);
@@ -20,8 +20,8 @@ fn journal_with_a_tail(block_bytes: usize, sealed: bool, unsynced: &[usize]) -> 
         append(&mut journal, id, 1, 100).unwrap();
         journal.sync().unwrap();
     }
-    // Without a seal, the next opening writes one over the first unsynced group. With a seal, it
-    // writes nothing, so the next new group begins exactly where the first unsynced group began.
+    // Without a seal, the next open writes one over the first unsynced group. With a seal it writes
+    // nothing, so the next new group starts exactly where the first unsynced group started.
     if sealed {
         journal.seal().unwrap();
     }
@@ -38,11 +38,11 @@ fn journal_with_a_tail(block_bytes: usize, sealed: bool, unsynced: &[usize]) -> 
     (disk, id)
 }
 
-/// Opens the journal after a crash and appends new groups. Old groups that the journal has cut off
-/// must not return, not even after a new group of the same size.
+/// Opens the journal after a crash and appends new groups. Discarded groups must not reappear, not
+/// even after a new group of the same size.
 fn check_afterwards(disk: &FaultyDisk, bytes: &[usize], appended: u64) {
     let (mut journal, replayed, _) =
-        open(disk).expect("an unfinished write must not count as corruption");
+        open(disk).expect("an incomplete write must not count as corruption");
     let next_id = replayed.next_id();
     assert!((4..=appended).contains(&next_id), "{replayed:?}");
     disk.crash_keeping_nothing();
@@ -50,21 +50,21 @@ fn check_afterwards(disk: &FaultyDisk, bytes: &[usize], appended: u64) {
     assert_eq!(again.next_id(), next_id);
     drop(journal);
 
-    journal = open(disk).expect("opened before").0;
-    // Give the new group the size of the lost group that it overwrites. Then it ends exactly where
-    // the next lost group begins on the disk. The journal must not return that lost group.
+    journal = open(disk).expect("the journal was opened before").0;
+    // Give the new group the size of the lost group that it overwrites, so that it ends exactly
+    // where the next lost group starts on disk. The journal must not return that lost group.
     let size = bytes.get(next_id as usize - 4).copied().unwrap_or(9);
     append(&mut journal, next_id, 1, size).unwrap();
     journal.sync().unwrap();
     drop(journal);
     disk.crash_keeping_all();
     let (_, replayed, _) = open(disk).unwrap();
-    assert_eq!(replayed.next_id(), next_id + 1, "a group that was cut off has returned");
+    assert_eq!(replayed.next_id(), next_id + 1, "a discarded group reappeared");
 }
 
 #[test]
 pub(crate) fn journal_opens_after_a_crash_with_any_subset_of_unsynced_blocks() {
-    // Sizes of three groups that are written together and take at least seven blocks.
+    // Sizes of three groups that are written together and span at least seven blocks.
     let sizes = [1000, 700, 1300];
     for sealed in [false, true] {
         every_subset(&sizes, sealed);
@@ -117,8 +117,8 @@ fn crash_with_random_writes(seed: u64) {
     check_afterwards(&disk, &sizes, appended);
 }
 
-/// Fills segments with groups of equal size. So in a recycled file, each new group ends exactly
-/// where an old group begins.
+/// Fills segments with groups of equal size, so that in a recycled file each new group ends exactly
+/// where an old group starts.
 fn fill_segments(journal: &mut Journal, mut id: u64, segments: u64) -> u64 {
     let until = journal.stats().segments + segments;
     while journal.stats().segments < until {

@@ -1,4 +1,5 @@
-//! Decides whether this node starts an election, keeps its role or steps down.
+//! The election's decision logic: whether this node starts an election, keeps its role, or steps
+//! down.
 
 use rules::{required, rule};
 
@@ -9,9 +10,9 @@ use crate::output::Deposed;
 use crate::settings::ElectionStrategy;
 
 impl Election {
-    /// Returns what this node should do now. `stalled`: none of this leader's entries has been
-    /// chosen for too long. `bound`: this node cannot start a ballot yet, because of a lease grant,
-    /// or because it has to catch up first.
+    /// Returns what this node should do now. `stalled` means that none of this leader's entries has
+    /// been chosen for too long. `bound` means that this node cannot start a ballot yet, because it
+    /// has granted a lease or has to catch up first.
     pub(crate) fn decide(
         &mut self,
         now_us: u64,
@@ -104,8 +105,8 @@ impl Election {
         let is_recent = |peer: &Peer| {
             peer.received_us.is_some_and(|at| now_us.saturating_sub(at) < patience_us)
         };
-        // A peer could lead if it can accept proposals, reaches a quorum, knows from the newest
-        // configuration that it is a voter, and has sent a heartbeat recently.
+        // A peer could become leader if it can accept proposals, can reach a quorum, knows from the
+        // newest configuration that it is a voter, and has sent a heartbeat recently.
         let could_lead = |peer: &Peer| {
             let heartbeat = &peer.heartbeat;
             heartbeat.can_accept
@@ -114,25 +115,25 @@ impl Election {
                 && is_recent(peer)
         };
         let is_higher = |node: NodeId| node > self.settings.id && configuration.is_voter(node);
-        // Wait for a node with a higher id if it could lead, or if a peer already follows it. The
-        // heartbeats of such a leader may reach the peer but not this node.
+        // Defer to a node with a higher id if it could become leader, or if a peer already follows
+        // it. That leader's heartbeats may be reaching the peer but not this node.
         let waits_for_higher = |(node, peer): (&NodeId, &Peer)| {
             let follows_higher = peer.heartbeat.happy_with.is_some_and(is_higher);
             is_higher(*node) && could_lead(peer) || follows_higher && is_recent(peer)
         };
         let higher = rule!(HigherIdLeads, self.peers.iter().any(waits_for_higher));
-        // A leader with a lease outbids every candidate at once, so the elections would never end.
-        // Such a leader exists only while other nodes use the strategy `Ballot`.
+        // A leader with a lease immediately preempts every candidate, so the elections would never
+        // end. Such a leader exists only while other nodes use the `Ballot` strategy.
         let leader = self.happy_with(now_us).and_then(|leader| self.peers.get(&leader));
         let leader_uses_leases = leader.is_some_and(|leader| leader.heartbeat.lease_us > 0);
-        // The first Accept of a new leader may arrive before a heartbeat that says it could lead.
+        // A new leader's first Accept may arrive before any heartbeat that shows it could lead.
         let leader_is_higher = rule!(
             HigherLeaderIsKept,
             self.happy_with(now_us).is_some_and(is_higher)
                 && self.followed.is_some_and(|followed| followed.can_choose)
         );
         let waits = leader_uses_leases || leader_is_higher || now_us < self.waits_until_us();
-        // After a start, give the other nodes time to report whether they reach a quorum.
+        // After startup, give the other nodes time to report whether they can reach a quorum.
         let just_started = now_us.saturating_sub(self.started_us) < 2 * patience_us;
         let cut_off_us = now_us.saturating_sub(self.quorum_connected_us);
         let is_cut_off = cut_off_us >= self.settings.timing.silence_us;
@@ -155,13 +156,13 @@ impl Election {
         self.back_off.own_until_us.max(self.back_off.candidate_until_us)
     }
 
-    /// True if another node should lead, because this node cannot accept proposals.
+    /// True if another node should take over because this node cannot accept proposals.
     pub(crate) fn should_yield(&self, configuration: &Configuration) -> bool {
         !self.health.can_accept && configuration.voters().count() > 1
     }
 
-    /// Returns the number of connected voters that may start an election before this node. They
-    /// have a higher priority, or the same priority and a higher id.
+    /// Returns the number of connected voters that get to start an election before this node: those
+    /// with a higher priority, or with the same priority and a higher id.
     fn rank(&self, now_us: u64, configuration: &Configuration) -> u64 {
         let own = (self.settings.priority, self.settings.id);
         let better = self.connected(now_us).filter(|(node, peer)| {

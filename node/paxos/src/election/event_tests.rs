@@ -1,27 +1,27 @@
-//! Tests of how events change the state of the election: which leader a node follows, how long it
-//! waits before its next election, how often it sends heartbeats, and what full disks change.
+//! Tests how events change the election state: which leader a node follows, how long it backs off
+//! before its next election, how often it sends heartbeats, and the effect of full disks.
 
 use super::tests::{HIGHER, LOWER, NOW_US, OWN, ballot, connected};
 use super::*;
 use crate::configuration::{Configuration, Member};
 use crate::settings::Timing;
 
-/// The name of an event, the event, and the expected results. A result is the round of the leader
-/// that the node follows after the event. There are four results, one for each state before the
-/// event: the node followed no leader, or the leader of round 4, 5 or 6 (`FOLLOWED_BEFORE`).
+/// An event's name, the event itself, and the round of the leader that the node is expected to
+/// follow afterward. There are four expectations, one for each initial state in `FOLLOWED_BEFORE`:
+/// following no leader, or the leader of round 4, 5 or 6.
 type Event = (&'static str, fn(&mut Election), [Option<u64>; 4]);
 
 const FOLLOWED_BEFORE: [Option<u64>; 4] = [None, Some(4), Some(5), Some(6)];
 
 const EVENTS: [Event; 12] = [
     (
-        "n3 leads in round 5",
+        "n3 is the leader in round 5",
         |election| hear(election, HIGHER, Some(5)),
         [Some(5), Some(5), Some(5), Some(6)],
     ),
-    ("n3 does not lead", |election| hear(election, HIGHER, None), [None; 4]),
+    ("n3 is not the leader", |election| hear(election, HIGHER, None), [None; 4]),
     (
-        "n1, which was not the leader, does not lead",
+        "n1, which was not the leader, reports that it is not the leader",
         |election| hear(election, LOWER, None),
         [None, Some(4), Some(5), Some(6)],
     ),
@@ -63,13 +63,13 @@ fn behind_every_event_it_is_clear_who_is_followed() {
             let mut election = following(before);
             happen(&mut election);
             let followed = election.followed().map(|(_, ballot)| ballot.round);
-            assert_eq!(followed, after, "{event}, before round {before:?} was followed");
+            assert_eq!(followed, after, "{event}; previously following round {before:?}");
         }
     }
 }
 
-/// Checks how long a node waits before it starts its next election. The waiting time depends on the
-/// reason why its last ballot has ended, and on the number of attempts since the last election.
+/// Checks how long a node backs off before its next election. The backoff depends on why its last
+/// ballot ended, and on the number of attempts since the last election.
 #[test]
 fn behind_every_end_of_a_ballot_it_is_clear_how_long_to_wait() {
     let Timing { silence_us, takeover_rank_us: rank_us, phase1_us, .. } = Timing::LAN;
@@ -98,7 +98,7 @@ fn behind_every_end_of_a_ballot_it_is_clear_how_long_to_wait() {
 }
 
 /// With the highest-id strategy, no other node starts an election while the node with the highest
-/// id is alive. So this node must try again soon after a failed attempt.
+/// id is alive, so that node must retry quickly after a failed attempt.
 #[test]
 fn the_highest_id_does_not_pause_after_a_failed_attempt() {
     let mut election = following(None);
@@ -108,8 +108,8 @@ fn the_highest_id_does_not_pause_after_a_failed_attempt() {
     assert!(election.back_off.own_until_us <= NOW_US + Timing::LAN.takeover_rank_us);
 }
 
-/// A candidate that has failed pauses only until a leader is elected. If that leader fails soon,
-/// this node can replace it at once.
+/// A failed candidate backs off only until a leader is elected. If that leader fails soon
+/// afterward, this node can replace it immediately.
 #[test]
 fn a_new_leader_ends_the_pause_of_a_failed_candidate() {
     let mut election = following(None);
@@ -119,8 +119,8 @@ fn a_new_leader_ends_the_pause_of_a_failed_candidate() {
     assert!(election.back_off.own_until_us <= NOW_US);
 }
 
-/// A node that waits for a candidate stops waiting when a leader with the candidate's ballot or a
-/// higher one appears. A message of a lower ballot changes nothing.
+/// A node stops waiting for a candidate once a leader with the same or a higher ballot appears. A
+/// message with a lower ballot has no effect.
 #[test]
 fn behind_every_word_of_a_leader_it_is_clear_whether_a_candidate_is_waited_for() {
     for (round, waits) in [(4, true), (5, false), (6, false)] {
@@ -135,9 +135,9 @@ fn behind_every_word_of_a_leader_it_is_clear_whether_a_candidate_is_waited_for()
     }
 }
 
-/// A node counts an election when it hears of a leader with a new ballot, or is elected itself. It
-/// counts nothing when a leader continues in a new configuration, or when it hears the same leader
-/// again.
+/// A node counts an election when it hears from a leader with a new ballot, or is elected itself.
+/// It does not count one when a leader continues in a new configuration, or when it hears from the
+/// same leader again.
 #[test]
 fn three_elections_within_a_minute_double_the_silence_for_any_elected_node() {
     let mut election = following(None);
@@ -153,7 +153,7 @@ fn three_elections_within_a_minute_double_the_silence_for_any_elected_node() {
     let other = Ballot { configuration: 1, round: 4, node: LOWER };
     election.on_leader_message(other, NOW_US);
     assert_eq!(silence_us(&election, NOW_US), 2 * base_us);
-    // There was no Accept for a minute, so the leader sends its heartbeats less often.
+    // There has been no Accept for a minute, so the leader sends heartbeats less often.
     let heartbeat_us = election.settings.timing.heartbeat_us;
     assert_eq!(silence_us(&election, NOW_US + MINUTE_US), base_us + heartbeat_us);
 }
@@ -178,8 +178,8 @@ fn rule(election: &mut Election, led: bool) {
     assert_eq!(election.back_off.candidate_until_us, until_us);
 }
 
-/// The state of a node's disk. `MakesDo` is a nearly full disk of a node that accepts proposals
-/// anyway.
+/// The state of a node's disk. `MakesDo` means that the disk is nearly full, but the node still
+/// accepts proposals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Disk {
     Fine,
@@ -190,8 +190,8 @@ enum Disk {
 
 const DISKS: [Disk; 4] = [Disk::Fine, Disk::Hangs, Disk::Full, Disk::MakesDo];
 
-/// Creates the election state of n2 in a cluster of three. The arguments give the state of each
-/// disk. `they_meet` says whether n1 and n3 reach each other.
+/// Creates the election state of n2 in a three-node cluster, given the state of each disk.
+/// `they_meet` is true if n1 and n3 can reach each other.
 fn of_three(own: Disk, others: [Disk; 2], they_meet: bool) -> (Election, Configuration) {
     let said = |disk: Disk| {
         (disk == Disk::Fine || disk == Disk::MakesDo, disk == Disk::Full || disk == Disk::MakesDo)
@@ -208,8 +208,8 @@ fn of_three(own: Disk, others: [Disk; 2], they_meet: bool) -> (Election, Configu
     (election, Configuration { members, ..Configuration::default() })
 }
 
-/// PITFALLS 59, 103: nodes with full disks must help to form a quorum if too few nodes have free
-/// disk space. They need not help if a quorum is impossible even with them.
+/// PITFALLS 59, 103: nodes with full disks must help form a quorum if too few nodes have free disk
+/// space. They are not needed if a quorum is impossible even with them.
 #[test]
 fn full_disks_are_needed_where_those_with_space_are_too_few() {
     let combinations = DISKS
@@ -224,18 +224,18 @@ fn full_disks_are_needed_where_those_with_space_are_too_few() {
             assert_eq!(election.needs_full_disks(NOW_US, &configuration), needed, "{disks:?}");
             let go_on = they_meet && others == [Disk::Fine; 2];
             let others_have_space = election.others_have_space(NOW_US, &configuration);
-            assert_eq!(others_have_space, go_on, "{disks:?}, they meet: {they_meet}");
+            assert_eq!(others_have_space, go_on, "{disks:?}, peers connected: {they_meet}");
         }
     }
 }
 
-/// n2 has a full disk and follows n3. The heartbeats of n3 tell n2 whether n3 needs n2 for a
-/// quorum. Heartbeats that n3 sent before it was elected under its current ballot do not count.
+/// n2 has a full disk and follows n3, whose heartbeats report whether it needs n2 for a quorum.
+/// Heartbeats that n3 sent before it was elected under its current ballot are ignored.
 #[test]
 fn a_leader_says_whether_it_needs_the_full() {
     for full in [true, false] {
         let mut election = following(Some(2));
-        assert_eq!(election.leader_needs_full_disks(NOW_US), None, "not heard");
+        assert_eq!(election.leader_needs_full_disks(NOW_US), None, "no heartbeat yet");
         let says = |election: &mut Election, round, quorum_connected| {
             let leading = Some(ballot(round, HIGHER));
             let heartbeat = Heartbeat { leading, full, quorum_connected, ..Heartbeat::default() };
@@ -248,26 +248,25 @@ fn a_leader_says_whether_it_needs_the_full() {
             None,
             "no recent heartbeat"
         );
-        // The leader n3 now reports that it reaches no quorum. If it does not ask for nodes with
-        // full disks, it is unknown whether it needs this node.
+        // The leader n3 now reports that it cannot reach a quorum. Unless it asks for nodes with
+        // full disks, there is no way to tell whether it needs this node.
         says(&mut election, 2, false);
         assert_eq!(election.leader_needs_full_disks(NOW_US), full.then_some(true));
         election.on_leader_message(ballot(3, HIGHER), NOW_US);
-        assert_eq!(election.leader_needs_full_disks(NOW_US), None, "of another ballot");
+        assert_eq!(election.leader_needs_full_disks(NOW_US), None, "heartbeat from another ballot");
     }
 }
 
-/// Returns the time between the next two heartbeats of a node, while no election or transfer is in
-/// progress.
+/// Returns the interval between a node's next two heartbeats, when no election or leadership
+/// transfer is in progress.
 fn next_interval_us(election: &mut Election, now_us: u64) -> u64 {
     let first_us = election.next_due_us(now_us).max(now_us);
     assert!(election.heartbeat_is_due(first_us, true));
     election.next_due_us(first_us) - first_us
 }
 
-/// While there are no writes, a node sends half as many heartbeats. But a heartbeat interval of 100
-/// ms does not get longer, because the node would take a longer interval for a pause of its
-/// process.
+/// While there are no writes, a node sends half as many heartbeats. A 100 ms heartbeat interval is
+/// not extended, however, because the node would mistake a longer interval for a process pause.
 #[test]
 fn idle_nodes_send_fewer_heartbeats() {
     for (heartbeat_us, idle_us) in [(25_000, 50_000), (100_000, 100_000)] {

@@ -1,15 +1,15 @@
-//! The information that this node has about one peer.
+//! The state that this node tracks for each peer.
 
 use crate::ballot::{Ballot, Slot};
 use crate::message::Heartbeat;
 use crate::settings::travel_us;
 
-/// A message with log entries that was sent to a peer and may still be on its way.
+/// A message with log entries that was sent to a peer and may still be in transit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sent<T> {
     pub(crate) content: T,
     sent_us: u64,
-    /// The time that a message of this size may need on the link.
+    /// The time that a message of this size may take to transmit.
     travel_us: u64,
 }
 
@@ -18,8 +18,8 @@ impl<T> Sent<T> {
         Some(Sent { content, sent_us, travel_us: travel_us(bytes) })
     }
 
-    /// True if the message or its answer may still be on its way. The peer should answer within
-    /// `answer_us` after the arrival.
+    /// True if the message or its reply may still be in transit. The peer is expected to reply
+    /// within `answer_us` of receiving it.
     pub(crate) fn is_under_way(&self, now_us: u64, answer_us: u64) -> bool {
         now_us.saturating_sub(self.sent_us) < self.travel_us + answer_us
     }
@@ -28,23 +28,23 @@ impl<T> Sent<T> {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Peer {
     pub(crate) heartbeat: Heartbeat,
-    /// When the last heartbeat of the peer arrived. Set to `None` again if the peer was the leader
-    /// and its connection has closed.
+    /// When the peer's last heartbeat arrived. Reset to `None` if the peer was the leader and its
+    /// connection closed.
     pub(crate) received_us: Option<u64>,
-    /// Sending time of this node's newest heartbeat that the peer has confirmed.
+    /// The send time of the newest heartbeat from this node that the peer has echoed.
     pub(super) echoed_us: Option<u64>,
     pub(crate) round_trip_us: Option<u64>,
-    /// The sum and the number of the round trips in the current second.
+    /// The sum and count of the round-trip times measured in the current second.
     pub(super) round_trips_us: u64,
     pub(super) round_trip_count: u64,
-    /// One bit for each of the last eight seconds, the newest lowest. It is 1 if this node was slow, and
-    /// the peer was much faster.
+    /// One bit for each of the last eight seconds, with the most recent in the lowest bit. A bit is
+    /// set if this node was slow and the peer was much faster.
     pub(super) faster_seconds: u8,
-    /// The first slot that is not chosen yet, according to the peer's last report.
+    /// The peer's first unchosen slot, according to its last report.
     pub(crate) first_unchosen: Slot,
-    /// The last `Chosen` message to the peer. `content` is the first slot after its entries.
+    /// The last `Chosen` message sent to the peer. `content` is the first slot after its entries.
     pub(crate) sent_chosen: Option<Sent<Slot>>,
-    /// The last Promise to the peer. Its `content` is the promised ballot.
+    /// The last Promise sent to the peer. `content` is the promised ballot.
     pub(crate) sent_promise: Option<Sent<Ballot>>,
     /// The first slot that the peer has not trimmed, according to its last `Behind` message.
     pub(crate) first_kept: Slot,
@@ -67,17 +67,18 @@ impl Peer {
         is_recent(self.received_us, span_us) && is_recent(self.echoed_us, 2 * span_us)
     }
 
-    /// Forgets which messages were in transit, because the old connection may have lost them.
+    /// Forgets the messages in transit, because they may have been lost with the old connection.
     pub(crate) fn on_new_connection(&mut self) {
         self.sent_chosen = None;
         self.sent_promise = None;
     }
 
-    /// Stores the first slot that the peer lacks. A restart of the peer can lower this slot.
+    /// Records the first slot that the peer is missing. This slot can decrease if the peer
+    /// restarts.
     pub(crate) fn asks_from(&mut self, first_unchosen: Slot) {
         self.first_unchosen = first_unchosen;
-        // The last `Chosen` message may be lost. Forget it if it was small, so that its entries are
-        // sent again immediately. A large one may still be on its way.
+        // The last `Chosen` message may have been lost. If it was small, forget it so that its
+        // entries are resent immediately. A large one may still be in transit.
         self.sent_chosen = self.sent_chosen.filter(|sent| sent.travel_us > 0);
     }
 }

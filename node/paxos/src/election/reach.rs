@@ -1,4 +1,4 @@
-//! Determines which nodes this node reaches, and whether they are a quorum.
+//! Connectivity: determines which peers this node can reach, and whether they form a quorum.
 
 use rules::required;
 
@@ -8,12 +8,12 @@ use crate::configuration::Configuration;
 use crate::message::{Heartbeat, Pace};
 
 impl Election {
-    /// Returns the `command_bytes_max` in the last heartbeat of each peer.
+    /// Returns `command_bytes_max` from each peer's last heartbeat.
     pub(crate) fn command_limits(&self) -> impl Iterator<Item = u64> {
         self.peers.values().map(|peer| peer.heartbeat.command_bytes_max)
     }
 
-    /// Returns the peers from and to which heartbeats have recently arrived.
+    /// Returns the peers with which this node has recently exchanged heartbeats in both directions.
     pub(crate) fn connected(&self, now_us: u64) -> impl Iterator<Item = (NodeId, &Peer)> + '_ {
         let silence_us = self.settings.timing.silence_us;
         let is_connected =
@@ -21,8 +21,8 @@ impl Election {
         self.peers.iter().filter(is_connected).map(|(node, peer)| (*node, peer))
     }
 
-    /// Returns the peers that reach every node that this node reaches, and at least one more. Each
-    /// comes with the number of nodes that it reaches. A former leader that was slow is left out.
+    /// Returns the peers that can reach every node that this node can, plus at least one more, each
+    /// with the number of nodes it reaches. Excludes previous leaders that resigned for being slow.
     pub(crate) fn better_connected(&self, now_us: u64) -> impl Iterator<Item = (usize, NodeId)> {
         let own_count = self.connected(now_us).count();
         self.connected(now_us).filter_map(move |(node, peer)| {
@@ -34,13 +34,14 @@ impl Election {
         })
     }
 
-    /// True if the peer `node` reaches every node that this node reaches.
+    /// True if the peer `node` can reach every node that this node can.
     pub(super) fn reaches_as_much(&self, now_us: u64, node: NodeId, peer: &Peer) -> bool {
         let theirs = &peer.heartbeat.connected;
         self.connected(now_us).all(|(other, _)| other == node || theirs.contains(&other))
     }
 
-    /// True if this node reaches, in both directions, a quorum of voters that can accept proposals.
+    /// True if this node is connected, in both directions, to a quorum of voters that can accept
+    /// proposals.
     pub(crate) fn is_quorum_connected(&self, now_us: u64, configuration: &Configuration) -> bool {
         self.reaches_quorum_of(now_us, configuration, |_| true)
     }
@@ -64,8 +65,9 @@ impl Election {
         own_vote + others >= configuration.quorum_size()
     }
 
-    /// True if this node needs nodes with nearly full disks for a quorum. They count even if they
-    /// refuse proposals now, because they will accept if the cluster needs them.
+    /// True if this node cannot form a quorum without nodes whose disks are nearly full. Those
+    /// nodes count even if they currently reject proposals, because they will accept them if the
+    /// cluster needs them.
     pub(crate) fn needs_full_disks(&self, now_us: u64, configuration: &Configuration) -> bool {
         let own = (self.settings.id, self.health.can_accept, self.health.disk_full);
         let others = self.connected(now_us).map(|(id, peer)| {
@@ -83,8 +85,8 @@ impl Election {
         with_space < quorum_size && all >= quorum_size
     }
 
-    /// True if the other nodes could continue without this one: enough of them for a quorum have
-    /// disk space, and one of these nodes is connected to the rest of this quorum.
+    /// True if the other nodes could make progress without this one: a quorum of them has free disk
+    /// space, and one member of that quorum is connected to the rest.
     pub(crate) fn others_have_space(&self, now_us: u64, configuration: &Configuration) -> bool {
         let with_space: Vec<(NodeId, &Peer)> = self
             .connected(now_us)
@@ -102,8 +104,8 @@ impl Election {
     }
 
     /// Returns whether the leader needs nodes with nearly full disks for its quorum, according to
-    /// its heartbeats. `None` if no heartbeat of its ballot has arrived recently, or if the leader
-    /// reaches no quorum but does not ask for these nodes.
+    /// its heartbeats. Returns `None` if there is no recent heartbeat for its ballot, or if the
+    /// leader cannot reach a quorum but does not ask for those nodes.
     pub(crate) fn leader_needs_full_disks(&self, now_us: u64) -> Option<bool> {
         let (node, ballot) = self.followed()?;
         let heartbeat = &self.peers.get(&node)?.heartbeat;
@@ -115,17 +117,17 @@ impl Election {
         }
     }
 
-    /// True if this leader reaches a quorum. Also true directly after the election, when the
-    /// answers to its first heartbeats are still on their way. Otherwise its followers would start
-    /// an election.
+    /// True if this leader can reach a quorum. Also true right after the election, while the
+    /// replies to its first heartbeats are still in transit, because its followers would otherwise
+    /// start another election.
     pub(crate) fn leader_reaches_quorum(&self, now_us: u64, configuration: &Configuration) -> bool {
         self.is_fresh(now_us) || self.is_quorum_connected(now_us, configuration)
     }
 
-    /// True if this leader can expect lease grants from a quorum: from nodes that allow leases and
-    /// send heartbeats. Directly after the election, a node whose first heartbeat has not arrived
-    /// yet counts too. If the result is false, the leader must not wait for grants, because they
-    /// would never come.
+    /// True if this leader can expect lease grants from a quorum, counting nodes that have leases
+    /// enabled and are sending heartbeats. Right after the election, a node whose first heartbeat
+    /// has not arrived yet counts too. If this is false, the leader must not wait for grants,
+    /// because they would never arrive.
     pub(crate) fn can_be_granted(&self, now_us: u64, configuration: &Configuration) -> bool {
         let might_grant = |node: &NodeId| {
             let Some(peer) = self.peers.get(node) else { return self.is_fresh(now_us) };
@@ -142,7 +144,7 @@ impl Election {
         count >= configuration.quorum_size()
     }
 
-    /// True if answers to this leader's first heartbeats may still be on their way.
+    /// True if the replies to this leader's first heartbeats may still be in transit.
     fn is_fresh(&self, now_us: u64) -> bool {
         let silence_us = self.settings.timing.silence_us;
         self.elected_us.is_some_and(|at| now_us.saturating_sub(at) < silence_us)

@@ -1,11 +1,13 @@
-//! Finds out whether this node has become much slower than another voter.
+//! Slow-leader detection: determines whether this node has become much slower than another voter.
 //!
-//! Each second, a node takes its mean round trip to each voter, and picks the one that completes its
-//! fastest quorum. Delays, lost packets and waits for a processor all lengthen this *quorum round
-//! trip*. The second counts in favour of a peer if all of this is true:
-//! - The round trip is much longer than the peer's. So trouble that all nodes share does not count.
-//! - It is much longer than this node's own shortest one. So distance does not count.
-//! - This node has had little work. So load does not count, which would follow to the next leader.
+//! Once per second, a node computes its mean round-trip time to each voter, and picks the one that
+//! completes its fastest quorum. Network delay, packet loss and CPU contention all increase this
+//! *quorum round trip*. A second counts in a peer's favor if all of the following hold:
+//! - This node's round trip is much longer than the peer's. This rules out problems that affect all
+//!   nodes.
+//! - It is much longer than this node's own best round trip. This rules out distance.
+//! - This node was lightly loaded. This rules out load, which would just follow the leadership to
+//!   the next node.
 
 use rules::{required, rule};
 
@@ -15,44 +17,48 @@ use crate::configuration::Configuration;
 use crate::message::Pace;
 
 const SECOND_US: u64 = 1_000_000;
-/// A round trip is much longer than another one if it exceeds this multiple plus a margin.
+/// One round trip is "much longer" than another if it exceeds this multiple of the other plus a
+/// margin.
 const SLOWER_FACTOR: u64 = 4;
 /// The margin is `silence_us` divided by this number: 10 ms by default.
 const MARGINS_PER_SILENCE: u64 = 15;
-/// A peer should lead if it was faster in this many of the last eight seconds.
+/// A peer should take over if it was faster in at least this many of the last eight seconds.
 const SLOW_SECONDS_MIN: u32 = 5;
-/// From one of these amounts in a second on, its own work may be what slows a node down.
+/// If a node reaches either of these amounts in one second, its own load may be what is slowing it
+/// down.
 const BUSY: Work = Work { processor_us: 200_000, network_bytes: 1 << 20 };
-/// A former leader is still judged for this long, because an election may replace a slow leader first.
+/// How long a replaced leader keeps being evaluated, because an election may replace a slow leader
+/// before it is detected as slow.
 const JUDGED_US: u64 = 10 * SECOND_US;
-/// A slow leader is no successor for this long. So N voters make fewer than N such transfers in this time.
+/// How long a leader that resigned for being slow is passed over as a successor. With N voters,
+/// this limits such transfers to fewer than N per period.
 const RESIGNED_US: u64 = 3_600 * SECOND_US;
 
-/// What the whole process of a node has used.
+/// The resources that a node's entire process has used.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Work {
     pub processor_us: u64,
-    /// The bytes from and to all peers and clients.
+    /// Bytes sent to and received from all peers and clients.
     pub network_bytes: u64,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Slowness {
-    /// The work since the start of the process.
+    /// Resource usage since the process started.
     pub(crate) work: Work,
-    /// The start of the current second, and `work` at this time.
+    /// The start of the current second, and the value of `work` at that time.
     began_us: u64,
     work_before: Work,
-    /// The quorum round trip of the last second. `None` if no quorum has answered.
+    /// The quorum round trip in the last second. `None` if no quorum replied.
     pub(crate) last_us: Option<u64>,
-    /// The longer quorum round trip of the last two seconds. Peers compare with this one, because their
-    /// seconds begin at other times.
+    /// The longer of the quorum round trips in the last two seconds. Peers compare against this
+    /// value, because their one-second intervals are not aligned with this node's.
     recent_us: Option<u64>,
-    /// The lowest `recent_us` since this process has started, or was last asked to lead.
+    /// The lowest `recent_us` since this process started or was last asked to become leader.
     shortest_us: Option<u64>,
-    /// When this node last led.
+    /// When this node was last the leader.
     pub(crate) led_us: Option<u64>,
-    /// When this node was found too slow to lead.
+    /// When this node was found to be too slow to lead.
     pub(crate) resigned_us: Option<u64>,
 }
 
@@ -65,7 +71,7 @@ impl Slowness {
         self.recent_us.map_or(Pace::Unknown, Pace::RoundTripUs)
     }
 
-    /// True if this node has led until a moment ago, and has not resigned.
+    /// True if this node was the leader until recently and has not resigned.
     pub(crate) fn was_just_replaced(&self, now_us: u64) -> bool {
         self.led_us.is_some_and(|at_us| now_us < at_us + JUDGED_US)
             && self.pace(now_us) != Pace::Resigned
@@ -79,7 +85,7 @@ impl Slowness {
 }
 
 impl Election {
-    /// Called at each tick. Once a second, compares this node with each peer.
+    /// Called on every tick. Once per second, compares this node with each peer.
     pub(crate) fn compare_paces(&mut self, now_us: u64, configuration: &Configuration) {
         if now_us < self.slowness.began_us + SECOND_US {
             return;
@@ -120,7 +126,8 @@ impl Election {
         means_us.get(configuration.quorum_size() - 1).copied()
     }
 
-    /// Returns the peers that should lead instead of this slow node, each with its quorum round trip.
+    /// Returns the peers that should take over from this slow node, each with its quorum round
+    /// trip.
     pub(crate) fn faster_peers(&self, now_us: u64) -> impl Iterator<Item = (u64, NodeId)> {
         let was_faster = |peer: &Peer| {
             peer.faster_seconds & 1 == 1
@@ -135,8 +142,8 @@ impl Election {
         })
     }
 
-    /// Called when this node is too slow to lead. A failed transfer has delayed the clients, so
-    /// the next one needs two more slow seconds.
+    /// Called when this node is too slow to lead. Even a failed transfer delays clients, so another
+    /// attempt requires two more slow seconds.
     pub(crate) fn on_resigning(&mut self, now_us: u64) {
         self.slowness.resigned_us = Some(now_us);
         for peer in self.peers.values_mut() {
@@ -144,8 +151,8 @@ impl Election {
         }
     }
 
-    /// Called when this node is asked to lead, for example by an operator. Its present speed then
-    /// counts as normal.
+    /// Called when this node is asked to become leader, for example by an operator. Its current
+    /// speed becomes the new baseline.
     pub(crate) fn accept_own_pace(&mut self) {
         self.slowness.shortest_us = self.slowness.recent_us;
         self.slowness.resigned_us = None;

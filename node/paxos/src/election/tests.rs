@@ -1,5 +1,5 @@
-//! Tests of the complete decision table of the election. The table lists the node's decision for
-//! every role and every combination of received information.
+//! Tests the election against a complete decision table, which lists the expected decision for
+//! every role and every combination of inputs.
 
 use super::*;
 use crate::ballot::Slot;
@@ -11,21 +11,21 @@ pub(super) const HIGHER: NodeId = NodeId(3);
 pub(super) const NOW_US: u64 = 10_000_000;
 const LONG_AGO_US: u64 = 0;
 
-/// The leader that this node (n2) follows, as n2 sees it.
+/// The state of the leader, as seen by this node (n2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Leader {
     Unknown,
     Silent,
-    /// The leader is alive but says that it cannot get entries chosen.
+    /// The leader is alive, but reports that it cannot get entries chosen.
     Helpless,
     Content,
 }
 
-/// The other possible leader, n3, as this node (n2) sees it.
+/// The state of n3, the other potential leader, as seen by this node (n2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Higher {
     Gone,
-    /// n3 is alive but reaches no quorum.
+    /// n3 is alive but cannot reach a quorum.
     Helpless,
     Able,
 }
@@ -33,9 +33,9 @@ enum Higher {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Waits {
     Not,
-    /// This node waits because its own last attempt to become leader has failed.
+    /// This node is backing off because its own last attempt to become leader failed.
     BacksOff,
-    /// This node waits because another candidate is in phase 1.
+    /// This node is waiting for another candidate to finish phase 1.
     ForCandidate,
 }
 
@@ -43,24 +43,24 @@ enum Waits {
 struct Case {
     strategy: ElectionStrategy,
     proposer_state: ProposerState,
-    /// False for a learner and for a removed node.
+    /// False for a learner or a removed node.
     is_voter: bool,
     /// This node is the only voter; n1 and n3 are learners.
     is_alone: bool,
     can_accept: bool,
-    /// Heartbeats between n1 and this node (n2) arrive in both directions.
+    /// n1 and this node (n2) exchange heartbeats in both directions.
     hears_lower: bool,
     higher: Higher,
     leader: Leader,
-    /// n1 reports n3 as its working leader. This node (n2) knows it only if n1's heartbeats arrive.
+    /// n1 reports n3 as its working leader. This node (n2) knows that only if it receives n1's
+    /// heartbeats.
     lower_is_happy: bool,
     waits: Waits,
     has_just_started: bool,
-    /// This node has waited long enough for candidates with a higher rank. It may start an
-    /// election.
+    /// This node has waited long enough for higher-ranked candidates, and may start an election.
     has_waited: bool,
-    /// Before this decision, the node had reached no quorum for at least `silence_us`. A leader
-    /// then steps down if it still reaches no quorum.
+    /// The node had been unable to reach a quorum for at least `silence_us` before this decision. A
+    /// leader in this state steps down if it still cannot reach one.
     was_cut_off: bool,
     is_stalled: bool,
     is_bound: bool,
@@ -94,8 +94,8 @@ impl Case {
         self.is_voter && self.strategy == ElectionStrategy::HighestId && follows == is_following
     }
 
-    /// True if this node may start an election: it reaches a quorum, and neither it nor a node that
-    /// it reaches has a working leader (DESIGN §3).
+    /// True if this node may start an election: it can reach a quorum, and neither it nor any node
+    /// that it can reach has a working leader (DESIGN §3).
     fn is_free(&self) -> bool {
         self.can_accept
             && !self.is_bound
@@ -131,22 +131,22 @@ type Row = (&'static str, fn(&Case) -> bool, Decision);
 /// The decision table. Each case matches exactly one row.
 const ROWS: [Row; 15] = [
     (
-        "a follower without a vote starts no election",
+        "a non-voting follower does not start an election",
         |case| !case.is_voter && case.proposer_state == ProposerState::Following,
         Decision::Stay,
     ),
     (
-        "a leader or candidate without a vote steps down",
+        "a non-voting leader or candidate steps down",
         |case| !case.is_voter && case.proposer_state != ProposerState::Following,
         Decision::StepDown(Deposed::NewConfiguration),
     ),
     (
-        "a leader steps down if its entries are not chosen, or if it lost its quorum",
+        "a leader steps down if its entries are not being chosen or it has lost its quorum",
         |case| case.by_ballot(ProposerState::Leading) && (case.is_stalled || case.is_lost()),
         Decision::StepDown(Deposed::LostQuorum),
     ),
     (
-        "a leader that cannot accept proposals transfers its leadership",
+        "a leader that cannot accept proposals transfers leadership",
         |case| {
             case.by_ballot(ProposerState::Leading)
                 && !(case.is_stalled || case.is_lost())
@@ -164,12 +164,12 @@ const ROWS: [Row; 15] = [
     ),
     ("a candidate continues", |case| case.by_ballot(ProposerState::Preparing), Decision::Stay),
     (
-        "a follower stays if a condition for an election is not met",
+        "a follower does nothing unless all conditions for an election hold",
         |case| case.by_ballot(ProposerState::Following) && !case.is_free(),
         Decision::Stay,
     ),
     (
-        "a follower waits for a candidate with a higher rank",
+        "a follower waits for a higher-ranked candidate",
         |case| case.by_ballot(ProposerState::Following) && case.is_free() && case.ranks_second(),
         Decision::Stay,
     ),
@@ -179,12 +179,12 @@ const ROWS: [Row; 15] = [
         Decision::TakeOver,
     ),
     (
-        "by id: a follower stays if a higher id leads or could lead, or if it has to wait",
+        "by id: a follower does nothing if a higher id is or could be leader, or if it must wait",
         |case| case.by_id(true) && !case.may_try(),
         Decision::Stay,
     ),
     (
-        "by id: a follower stays if it has no quorum or cannot accept proposals",
+        "by id: a follower does nothing if it has no quorum or cannot accept proposals",
         |case| {
             let could = case.reaches_quorum() && !case.is_in_the_way();
             case.by_id(true) && case.may_try() && !could
@@ -200,12 +200,13 @@ const ROWS: [Row; 15] = [
         Decision::TakeOver,
     ),
     (
-        "by id: a leader or candidate steps down if a higher id could lead",
+        "by id: a leader or candidate steps down if a higher id could be leader",
         |case| case.by_id(false) && case.hears_of_higher(),
         Decision::StepDown(Deposed::HigherId),
     ),
     (
-        "by id: a node steps down if it cannot accept, or has led without a quorum or progress",
+        "by id: a node steps down if it cannot accept, or if it is leader and has no quorum or is \
+         stalled",
         |case| {
             let fails = case.proposer_state == ProposerState::Leading
                 && (case.is_stalled || case.is_lost());
@@ -234,12 +235,13 @@ fn for_every_role_and_all_that_may_be_heard_it_is_clear_what_to_do() {
         met[row] += 1;
         assert_eq!(decide(&case), decision, "{rule}: {case:?}");
     }
-    assert!(met.iter().all(|count| *count > 0), "a row that never applies: {met:?}");
+    assert!(met.iter().all(|count| *count > 0), "a row never matches: {met:?}");
     assert_eq!(met.iter().sum::<u32>(), 165_888);
 }
 
 fn cases() -> impl Iterator<Item = Case> {
-    // Number of possible values for each field of a case. The code below creates all combinations.
+    // The number of possible values for each field of a case. The code below generates all
+    // combinations.
     const BASES: [usize; 15] = [2, 3, 2, 2, 2, 2, 3, 4, 2, 3, 2, 2, 2, 2, 2];
     let all = BASES.iter().product::<usize>();
     let case = |mut number: usize| {
@@ -271,7 +273,7 @@ fn cases() -> impl Iterator<Item = Case> {
             is_bound: is(14),
         }
     };
-    // Leave out impossible cases: if there is only one voter, it is this node (n2).
+    // Skip impossible cases: if there is only one voter, it is this node (n2).
     (0..all).map(case).filter(|case| case.is_voter || !case.is_alone)
 }
 
@@ -328,8 +330,8 @@ fn decide(case: &Case) -> Decision {
     election.decide(NOW_US, &configuration, case.proposer_state, stalled, bound)
 }
 
-/// Returns the state of a peer whose heartbeat has just arrived. The peer has received a heartbeat
-/// of this node, too.
+/// Returns the state of a peer that has just exchanged heartbeats with this node in both
+/// directions.
 pub(super) fn connected(heartbeat: Heartbeat) -> Peer {
     Peer {
         first_unchosen: heartbeat.first_unchosen,

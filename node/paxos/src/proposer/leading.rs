@@ -1,4 +1,4 @@
-//! Phase 2: a leader proposes values for many slots at the same time, and counts the votes.
+//! Phase 2: the leader proposes values for many slots concurrently and counts the votes.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -17,26 +17,27 @@ use crate::settings::{Limits, travel_us};
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Leading {
     pub(crate) ballot: Ballot,
-    /// Only the voters of this configuration can vote. It never changes during a ballot.
+    /// Only this configuration's voters can vote. It never changes during a ballot.
     pub(crate) configuration: Configuration,
-    /// A new configuration that the leader will propose when no slot is in flight. Until this
-    /// configuration is chosen, the leader proposes nothing else.
+    /// A new configuration that the leader will propose once no slot is in flight. The leader
+    /// proposes nothing else until it is chosen.
     pub(crate) next_configuration: Option<(BatchId, Configuration)>,
     pub(crate) next_slot: Slot,
     /// Every slot below this one is chosen. Accepts and heartbeats report it to the followers.
     pub(crate) chosen_below: Slot,
-    /// The slot of this leader's first own entry, a no-op. All entries of earlier leaders are in
-    /// lower slots. So reads wait until this slot is chosen.
+    /// The slot of this leader's first new entry, a no-op. All entries from earlier leaders are in
+    /// lower slots, so reads wait until this slot is chosen.
     pub(crate) own_slot: Slot,
     pub(crate) in_flight: BTreeMap<Slot, Proposal>,
     pub(crate) in_flight_bytes: usize,
-    /// When this leader last made progress: a slot was chosen, or a slot was proposed while no
-    /// other slot was in flight.
+    /// When this leader last made progress: a slot was chosen, or one was proposed while no other
+    /// was in flight.
     pub(crate) progress_us: u64,
-    /// The leadership transfer in progress. Until it ends, the leader proposes nothing new and does
-    /// not use its lease.
+    /// The leadership transfer in progress, if any. During a transfer, the leader proposes nothing
+    /// new and does not use its lease.
     pub(crate) transfer: Option<Transfer>,
-    /// The newest slots that were chosen under this ballot, but not yet accepted by every member.
+    /// The most recent slots that were chosen under this ballot but have not been accepted by every
+    /// member yet.
     pub(crate) chosen: BTreeMap<Slot, ChosenSlot>,
 }
 
@@ -45,13 +46,13 @@ pub(crate) struct Leading {
 pub(crate) struct Proposal {
     value: Value,
     tally: Tally,
-    /// A quorum has accepted the value. It is chosen when all lower slots are chosen too.
+    /// True if a quorum has accepted the value. It is chosen once all lower slots are chosen too.
     has_quorum: bool,
     first_sent_us: u64,
     sent_us: u64,
 }
 
-/// A slot that was chosen under this ballot, and that some member has not accepted yet.
+/// A slot that was chosen under this ballot, but that some member has not accepted yet.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct ChosenSlot {
     tally: Tally,
@@ -59,7 +60,7 @@ pub(crate) struct ChosenSlot {
     travel_us: u64,
 }
 
-/// A leadership transfer that waits until all slots in flight are chosen.
+/// A leadership transfer that is waiting for all slots in flight to be chosen.
 #[derive(Clone, Copy, Debug, Hash)]
 pub(crate) struct Transfer {
     pub(crate) to: NodeId,
@@ -97,20 +98,20 @@ impl Leading {
             bytes += proposal.value.len_bytes();
         }
         assert_eq!(expected, next_slot, "the slots in flight do not end at the next free slot");
-        assert_eq!(bytes, self.in_flight_bytes, "the count of the bytes in flight is wrong");
+        assert_eq!(bytes, self.in_flight_bytes, "the in-flight byte count is wrong");
         if let Some((slot, _)) = self.chosen.last_key_value() {
             assert!(*slot < chosen_below, "slot {slot} is listed as chosen too early");
         }
         assert!(
             self.transfer.is_none() || !self.change_is_under_way(),
-            "a leadership transfer and a configuration change are under way at the same time"
+            "a leadership transfer and a configuration change are in progress at the same time"
         );
     }
 
     // ---- proposals ----------------------------------------------------------------------------
 
-    /// True if the leader may propose a value of `bytes` bytes now. If no slot is in flight, any
-    /// size is allowed, because a value above the limit could otherwise never be proposed.
+    /// True if the leader may propose a value of `bytes` bytes now. Any size is allowed if no slot
+    /// is in flight, because a value above the limit could otherwise never be proposed.
     pub(crate) fn has_room_for(&self, bytes: usize, limits: Limits) -> bool {
         if self.transfer.is_some() {
             return false;
@@ -140,7 +141,7 @@ impl Leading {
         self.in_flight.insert(slot, proposal);
     }
 
-    /// Counts the vote of `from`. Returns true if this vote completes the quorum of the slot.
+    /// Counts the vote from `from`. Returns true if it completes the slot's quorum.
     pub(crate) fn on_accepted(&mut self, from: NodeId, slot: Slot) -> bool {
         if let Some(chosen) = self.chosen.get_mut(&slot) {
             chosen.tally.add(from);
@@ -156,8 +157,8 @@ impl Leading {
         completes
     }
 
-    /// If the lowest slot in flight is chosen, removes it. Returns the slot, and the microseconds
-    /// since its proposal.
+    /// Removes the lowest slot in flight if it is chosen. Returns the slot and the time since it
+    /// was proposed, in microseconds.
     pub(crate) fn take_next_chosen(&mut self, now_us: u64) -> Option<(Slot, u64)> {
         let slot = self.chosen_below;
         let is_chosen = rule!(
@@ -186,7 +187,7 @@ impl Leading {
         open.map(|(slot, proposal)| (*slot, proposal.value.clone())).collect()
     }
 
-    /// Returns the Accepts that have to be sent again: (receiver, slot, value).
+    /// Returns the Accepts that must be resent, as (recipient, slot, value).
     pub(crate) fn take_unanswered(
         &mut self,
         peers: &[NodeId],
@@ -196,8 +197,8 @@ impl Leading {
         let mut unanswered = Vec::new();
         let mut bytes = 0;
         for (&slot, proposal) in &mut self.in_flight {
-            // Values are sent one after the other, so an answer may take as long as the transfer of
-            // all values up to this one. Repeating this value earlier would only delay the others.
+            // Values are sent sequentially, so a reply may take as long as transmitting all values
+            // up to this one. Resending it any earlier would only delay the others.
             bytes += proposal.value.len_bytes();
             if now_us.saturating_sub(proposal.sent_us) < resend_us + travel_us(bytes) {
                 continue;
@@ -214,9 +215,9 @@ impl Leading {
         others.any(|node| self.in_flight.values().any(|proposal| proposal.tally.contains(*node)))
     }
 
-    /// True if slots are in flight, but none was chosen for too long. The limit is `stalled_us`
-    /// plus the time to send the value of the lowest slot three times, because two older messages
-    /// with the same value may still be in the send queue.
+    /// True if slots are in flight but none has been chosen for too long. The timeout is
+    /// `stalled_us` plus the time to transmit the lowest slot's value three times, because two
+    /// older messages with the same value may still be in the send queue.
     pub(crate) fn is_stalled(&self, now_us: u64, stalled_us: u64) -> bool {
         let Some((_, next)) = self.in_flight.first_key_value() else { return false };
         let patience_us = stalled_us + travel_us(3 * next.value.len_bytes());
@@ -230,9 +231,10 @@ impl Leading {
         }
     }
 
-    /// `value` is chosen in `slot`. Returns true if a leader with a higher ballot must have
-    /// proposed it: this node proposed nothing in the slot, or another value that has no quorum. (A
-    /// new leader proposes all values again that may have been chosen under lower ballots.)
+    /// Given that `value` is chosen in `slot`, returns true if a leader with a higher ballot must
+    /// have proposed it. That is the case if this node proposed nothing in the slot, or proposed a
+    /// different value that has no quorum. (A new leader re-proposes every value that may have been
+    /// chosen under a lower ballot.)
     pub(crate) fn outvoted_by(&self, slot: Slot, value: &Value) -> bool {
         let other = |proposal: &Proposal| !proposal.has_quorum && proposal.value != *value;
         slot >= self.next_slot || self.in_flight.get(&slot).is_some_and(other)
@@ -240,14 +242,14 @@ impl Leading {
 
     // ---- configuration changes ----------------------------------------------------------------
 
-    /// True if a new configuration waits to be proposed, or is in flight.
+    /// True if a new configuration is waiting to be proposed or is in flight.
     pub(crate) fn change_is_under_way(&self) -> bool {
         let newest = self.in_flight.last_key_value().map(|(_, proposal)| &proposal.value);
         self.next_configuration.is_some() || matches!(newest, Some(Value::Configuration { .. }))
     }
 
-    /// Returns the waiting configuration if all lower slots are chosen. The caller must propose it
-    /// in the next slot.
+    /// Returns the pending configuration once all lower slots are chosen. The caller must propose
+    /// it in the next slot.
     pub(crate) fn take_change(&mut self, first_unchosen: Slot) -> Option<(BatchId, Configuration)> {
         let is_next = self.in_flight.is_empty()
             && self.next_slot == first_unchosen
@@ -271,9 +273,9 @@ impl Leading {
             && later.all(|chosen| chosen.tally.contains(peer))
     }
 
-    /// True if the leader has to send the value of the chosen `slot` to `peer`. False if the peer
-    /// has accepted it under this ballot, or if the Accept with the value may still arrive (so that
-    /// a slow follower does not receive the value twice).
+    /// True if the leader must send the value of the chosen `slot` to `peer`. False if the peer
+    /// accepted it under this ballot, or if the Accept may still be in transit, so that a slow
+    /// follower does not receive the value twice.
     pub(crate) fn must_send_chosen(
         &self,
         peer: NodeId,
@@ -287,7 +289,7 @@ impl Leading {
         })
     }
 
-    /// For the model checker: hashes, for each slot, which members have accepted it.
+    /// For the model checker: hashes which members have accepted each slot.
     pub(crate) fn hash_deliveries<H: Hasher>(&self, hasher: &mut H) {
         self.chosen.iter().for_each(|(slot, chosen)| (slot, &chosen.tally).hash(hasher));
         self.in_flight.iter().for_each(|(slot, proposal)| (slot, &proposal.tally).hash(hasher));
@@ -299,7 +301,7 @@ impl Leading {
         self.configuration.number.hash(hasher);
         self.transfer.map(|transfer| transfer.to).hash(hasher);
         for (slot, proposal) in &self.in_flight {
-            // When a slot has its quorum, further votes have no effect.
+            // Once a slot has a quorum, further votes have no effect.
             let open = (!proposal.has_quorum).then_some(&proposal.tally);
             (slot, &proposal.value, open).hash(hasher);
         }

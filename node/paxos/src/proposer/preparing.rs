@@ -1,4 +1,4 @@
-//! Phase 1: a candidate collects the promises of a quorum.
+//! Phase 1: a candidate collects promises from a quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
@@ -13,9 +13,9 @@ use crate::quorum::Tally;
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Preparing {
     pub(crate) ballot: Ballot,
-    /// The ballot that another leader gave up in a transfer to this node.
+    /// The ballot that the previous leader released when it transferred leadership to this node.
     pub(crate) release: Option<Ballot>,
-    /// Only the voters of this configuration can vote. It never changes during a ballot.
+    /// Only this configuration's voters can vote. It never changes during a ballot.
     pub(crate) configuration: Configuration,
     pub(crate) from_slot: Slot,
     pub(crate) started_us: u64,
@@ -25,27 +25,28 @@ pub(crate) struct Preparing {
     pub(crate) answers: BTreeMap<NodeId, Answer>,
     /// For each slot, the reported entry with the highest ballot.
     pub(crate) highest: BTreeMap<Slot, (Accepted, Value)>,
-    /// The large values that each acceptor has reported. The new leader does not send them back.
+    /// The large values that each acceptor reported. The new leader does not send them back to that
+    /// acceptor.
     pub(crate) held: BTreeSet<(NodeId, Slot, BatchId)>,
 }
 
-/// A value above this size is large.
+/// Values above this size are considered large.
 const SMALL_VALUE_BYTES_MAX: usize = 64 << 10;
 
-/// The end of the last Promise chunk in an answer. This chunk has no upper limit: it covers all
-/// higher slots.
+/// The end of the last Promise chunk in a reply. That chunk is unbounded: it covers all higher
+/// slots.
 const END: Slot = Slot(u64::MAX);
 
-/// The answer of one acceptor. Its Promise chunks may arrive in any order, and several times.
+/// One acceptor's reply. Its Promise chunks may arrive out of order or more than once.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Answer {
-    /// Maps the first slot of each Promise chunk to its end, which is not part of the chunk.
+    /// Maps the first slot of each Promise chunk to its exclusive end.
     chunks: BTreeMap<Slot, Slot>,
     wall_ms: u64,
 }
 
 impl Answer {
-    /// True if the Promise chunks cover all slots from `from_slot` on without a gap.
+    /// True if the Promise chunks cover all slots at or above `from_slot` without a gap.
     fn is_complete(&self, from_slot: Slot) -> bool {
         let covered_to = self.chunks.iter().fold(from_slot, |covered_to, (start, end)| {
             if *start <= covered_to { covered_to.max(*end) } else { covered_to }
@@ -55,7 +56,7 @@ impl Answer {
 }
 
 impl Preparing {
-    /// Processes one chunk of a promise. `own` returns the values that the promise leaves out.
+    /// Processes one chunk of a promise. `own` looks up the values that the promise omits.
     pub(crate) fn on_promise(
         &mut self,
         from: NodeId,
@@ -69,9 +70,9 @@ impl Preparing {
                 Accepted::Under(ballot) => own(slot, ballot),
                 Accepted::Chosen => None,
             });
-            // The promise leaves out a value that this node had when it sent its Prepare. If this
-            // node no longer has the value, ignore the report. Either the slot is chosen now, and
-            // this node knows the chosen value. Or an entry of a higher ballot replaced the value,
+            // The promise omits values that this node had when it sent its Prepare. If this node no
+            // longer has the value, ignore the report. Either the slot has been chosen since and
+            // this node knows the chosen value, or an entry with a higher ballot replaced the value
             // and this candidacy will fail.
             let Some(value) = value else { continue };
             if value.len_bytes() > SMALL_VALUE_BYTES_MAX {
@@ -104,7 +105,7 @@ impl Preparing {
         tally.reached(&self.configuration)
     }
 
-    /// Returns the value that the new leader has to propose again in `slot`.
+    /// Returns the value that the new leader must re-propose in `slot`.
     pub(crate) fn reported(&self, slot: Slot) -> Option<&Value> {
         rule!(ReportedValuesAreAdopted, self.highest.get(&slot).map(|(_, value)| value))
     }
@@ -113,9 +114,9 @@ impl Preparing {
         self.highest.last_key_value().map(|(slot, _)| *slot)
     }
 
-    /// Returns the lower median of the wall-clock times in the answers. One clock that is ahead
-    /// cannot change the result. If there are only two answers, one clock that is behind can change
-    /// it, so the caller has to limit this effect (PITFALLS 107).
+    /// Returns the lower median of the wall-clock times in the replies. A single clock that is
+    /// ahead cannot affect the result. With only two replies, a single clock that is behind can, so
+    /// the caller must limit that effect (PITFALLS 107).
     pub(crate) fn wall_ms_median(&self) -> u64 {
         let complete = self.answers.values().filter(|answer| answer.is_complete(self.from_slot));
         let mut clocks: Vec<u64> = complete.map(|answer| answer.wall_ms).collect();

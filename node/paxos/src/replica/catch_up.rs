@@ -1,4 +1,5 @@
-//! Sends chosen entries to nodes that lack them, and asks for entries that this node lacks.
+//! Catch-up: sends chosen entries to peers that are missing them, and requests the entries that
+//! this node is missing.
 
 use std::ops::Range;
 
@@ -12,16 +13,16 @@ use crate::output::{JournalRead, Output};
 
 #[derive(Clone, Debug)]
 pub(super) struct CatchUp {
-    /// When this node last learned that a further slot is chosen.
+    /// When this node last learned that another slot is chosen.
     pub(super) progress_us: u64,
     pub(super) asked_us: u64,
-    /// The last request for a newer configuration: the peer that this node asked, and the time.
+    /// The last request for a newer configuration: the peer it was sent to, and when.
     pub(super) asked_configuration: Option<(NodeId, u64)>,
 }
 
 impl Replica {
-    /// Stores that `peer` knows all slots below `first_unchosen` to be chosen. A late report with a
-    /// lower slot is ignored.
+    /// Records that `peer` knows all slots below `first_unchosen` to be chosen. A delayed report
+    /// with a lower slot is ignored.
     pub(super) fn peer_knows(&mut self, peer: NodeId, first_unchosen: Slot) {
         if peer != self.settings.id {
             let peer = self.election.peer_or_new(peer);
@@ -29,7 +30,7 @@ impl Replica {
         }
     }
 
-    /// If this node leads, sends `peer` the next chosen entries that it lacks.
+    /// If this node is the leader, sends `peer` the next chosen entries that it is missing.
     pub(super) fn bring_up_to_date(&mut self, peer: NodeId) {
         let Some(leading) = self.proposer.leading() else { return };
         let Some(known) = self.election.peers.get(&peer) else { return };
@@ -37,7 +38,8 @@ impl Replica {
         if !rule!(LaggingMembersGetEntries, slot < self.learner.first_unchosen) {
             return;
         }
-        // The successor in a leadership transfer gets missing entries without the usual delay.
+        // The successor in a leadership transfer receives its missing entries without the usual
+        // delay.
         let is_successor = leading.transfer.is_some_and(|transfer| transfer.to == peer);
         let resend_us = if is_successor { 0 } else { self.settings.timing.resend_us };
         if leading.must_send_chosen(peer, slot, self.now.mono_us, resend_us) {
@@ -45,14 +47,15 @@ impl Replica {
         }
     }
 
-    /// Sends the peer one `Chosen` message with entries that it lacks. After the peer's answer, the
-    /// next message follows. If the entries are trimmed, asks the event loop to send a snapshot.
+    /// Sends the peer one `Chosen` message with entries that it is missing. The next message is
+    /// sent when the peer replies. If the entries have been trimmed, asks the event loop to send a
+    /// snapshot instead.
     pub(super) fn send_missing(&mut self, peer: NodeId) {
         let (now_us, resend_us) = (self.now.mono_us, self.settings.timing.resend_us);
         let after_removal = self.removal_slot(peer).next();
         let Some(known) = self.election.peers.get_mut(&peer) else { return };
         let first = known.first_unchosen.max(Slot::FIRST);
-        // A removed member gets only the entries from which it learns of its removal.
+        // A removed member receives only the entries that it needs to learn of its removal.
         let is_removed = self.configuration.removed.contains(&peer);
         let known_until = self.learner.first_unchosen;
         let until = if is_removed { known_until.min(after_removal) } else { known_until };
@@ -85,7 +88,7 @@ impl Replica {
         JournalRead { node, slots, enough_bytes: self.settings.limits.chunk_bytes }
     }
 
-    /// Returns the first values that fill one `Chosen` message, and their size.
+    /// Returns the leading values that fill one `Chosen` message, and their total size.
     fn first_chunk(&self, values: impl IntoIterator<Item = Value>) -> (Vec<Value>, usize) {
         let mut chunk = Vec::new();
         let mut bytes = 0;
@@ -99,18 +102,20 @@ impl Replica {
         (chunk, bytes)
     }
 
-    /// Sends as many of the chosen `values` as fit into one message. They begin at the slot `first`.
+    /// Sends as many of the chosen `values` as fit in one message. The first value belongs to slot
+    /// `first`.
     pub(super) fn send_chosen(&mut self, peer: NodeId, first: Slot, values: Vec<Value>) {
         let (values, bytes) = self.first_chunk(values);
         let Some(known) = self.election.peers.get_mut(&peer) else { return };
         let end = Slot(first.0 + values.len() as u64);
         known.sent_chosen = Sent::new(end, bytes, self.now.mono_us);
-        // Entries that are not synced here yet may be sent, because a quorum has them on disk.
+        // It is safe to send entries that are not durable locally yet, because a quorum has them on
+        // disk.
         self.send(peer, Message::Chosen { first, values });
     }
 
-    /// If this node has learned nothing for some time, asks the peer with the most chosen entries
-    /// for more.
+    /// If this node has not learned any new entries for a while, requests more from the peer with
+    /// the longest chosen log.
     pub(super) fn ask_for_missing(&mut self) {
         let last_us = self.catch_up.progress_us.max(self.catch_up.asked_us);
         let is_stuck = self.since_us(last_us) >= 2 * self.settings.timing.resend_us;
@@ -138,8 +143,8 @@ impl Replica {
         self.send(peer, Message::CatchUp { first_unchosen: self.learner.first_unchosen });
     }
 
-    /// Asks `peer` for missing entries, because an operator has named this peer. This helps a node
-    /// that was offline while all members that it knows were replaced.
+    /// Requests missing entries from `peer`, which an operator specified. This helps a node that
+    /// was offline while all the members it knows were replaced.
     pub fn ask(&mut self, peer: NodeId, output: &mut Output) {
         if peer != self.settings.id {
             self.call(self.now, output, |replica| replica.ask_for_entries(peer));

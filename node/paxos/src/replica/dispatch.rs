@@ -1,4 +1,4 @@
-//! The dispatcher: one match arm for each message, and the functions that process the messages.
+//! Message dispatch: one match arm per message type, followed by the message handlers.
 
 use rules::rule;
 
@@ -12,8 +12,8 @@ use crate::proposer::Proposer;
 
 impl Replica {
     pub(super) fn dispatch(&mut self, from: NodeId, message: Message) {
-        // For a request under a ballot: this ballot, and the first slot that the sender may lack
-        // (`sender_lacks`).
+        // For a request that carries a ballot: that ballot, and the first slot that the sender may
+        // be missing (`sender_lacks`).
         let ballot = match &message {
             Message::Prepare { ballot, from_slot, .. } => Some((*ballot, *from_slot)),
             Message::Accept { ballot, chosen_below, .. } => Some((*ballot, *chosen_below)),
@@ -34,11 +34,12 @@ impl Replica {
             }
         }
         match message {
-            // Phase 1a. Report the accepted entries of all slots from `from_slot` on.
+            // Phase 1a. Report the accepted entries in all slots at or above `from_slot`.
             Message::Prepare { ballot, from_slot, holds, .. } => {
                 self.on_prepare(from, ballot, from_slot, &holds);
             }
-            // Phase 1b. A quorum's promises contain all values that may have been chosen before.
+            // Phase 1b. The promises of a quorum contain every value that may already have been
+            // chosen.
             Message::Promise { ballot, from_slot, to_slot, entries, wall_ms, .. } => {
                 self.on_promise(from, ballot, (from_slot, to_slot), entries, wall_ms);
             }
@@ -53,9 +54,10 @@ impl Replica {
                     self.ask_for_configuration(from);
                 }
             }
-            // The peer has trimmed a slot that this node asked about, or this node lacks too many
-            // entries for one Promise. End the ballot if it still needs votes for a slot that the
-            // peer knows to be chosen. Otherwise continue, because the others may be a quorum.
+            // The peer has trimmed a slot that this node's request covers, or this node is missing
+            // too many entries for one Promise. End the ballot if it still needs votes for a slot
+            // that the peer knows to be chosen. Otherwise continue, because the other nodes may
+            // form a quorum.
             Message::Behind { ballot, first_kept, first_unchosen: peer_first_unchosen } => {
                 self.election.peer_or_new(from).first_kept = first_kept;
                 let first_unchosen = self.learner.first_unchosen;
@@ -72,11 +74,11 @@ impl Replica {
                     self.ask_for_entries(from);
                 }
             }
-            // Phase 2a. Accept the value unless a higher ballot is promised.
+            // Phase 2a. Accept the value unless a higher ballot has been promised.
             Message::Accept { ballot, slot, value, chosen_below } => {
                 self.on_accept(from, ballot, slot, value, chosen_below);
             }
-            // Phase 2b. The value is chosen when a quorum has accepted it.
+            // Phase 2b. The value is chosen once a quorum has accepted it.
             Message::Accepted { ballot, slot, first_unchosen } => {
                 self.on_accepted(from, ballot, slot, first_unchosen);
             }
@@ -87,7 +89,7 @@ impl Replica {
             Message::Learned { first_unchosen } => {
                 self.peer_knows(from, first_unchosen);
                 self.bring_up_to_date(from);
-                // A node that does not lead sends entries only to a peer that has asked for them.
+                // A node that is not the leader sends entries only to peers that requested them.
                 let peer = self.election.peers.get(&from);
                 let has_asked = peer.is_some_and(|peer| peer.sent_chosen.is_some());
                 if has_asked && self.leading().is_none() {
@@ -162,14 +164,14 @@ impl Replica {
         for (from_slot, to_slot, entries) in report {
             let promise =
                 Message::Promise { ballot, from_slot, to_slot, entries, first_unchosen, wall_ms };
-            // Send the promise only when all entries that it lists are on disk, too.
+            // Send the promise only once all the entries that it lists are durable too.
             self.withhold(self.journal.written, from, promise);
         }
     }
 
-    /// True if the answer to this candidate's Prepare waits for a sync, or is large and may still
-    /// be in transit. The candidate repeats its Prepare, but a second promise would only delay the
-    /// first.
+    /// True if the reply to this candidate's Prepare is waiting for an fsync, or is large and may
+    /// still be in transit. The candidate resends its Prepare, but a second promise would only
+    /// delay the first.
     fn is_promise_under_way(&self, candidate: NodeId, ballot: Ballot) -> bool {
         let sent = self.election.peers.get(&candidate).and_then(|peer| peer.sent_promise);
         let is_promise = |message: &Message| match message {
@@ -289,8 +291,8 @@ impl Replica {
         self.observe_ballot(heartbeat.promised);
         self.notify_stale_leader(from, &mut heartbeat);
         let Heartbeat { leading, chosen_below, promised, asks_grant, sequence, .. } = heartbeat;
-        // If this node has trimmed slots that the peer lacks, it would answer a Prepare of the peer
-        // with `Behind`. So do not wait for this peer to become leader.
+        // If this node has trimmed slots that the peer is missing, it would reply to the peer's
+        // Prepare with `Behind`, so do not wait for that peer to become leader.
         if leading.is_none() && heartbeat.first_unchosen < self.acceptor.first_kept {
             heartbeat.quorum_connected = false;
         }
@@ -307,9 +309,9 @@ impl Replica {
                 self.grant(from, ballot, sequence);
             }
         }
-        // The peer has promised a higher ballot, so it no longer votes for this leader. Its vote
-        // may be needed when another voter fails. So end this ballot. With a valid lease, this node
-        // immediately starts a ballot above the promised one.
+        // The peer has promised a higher ballot and no longer votes for this leader. Its vote may
+        // be needed if another voter fails, so end this ballot. If this node holds a valid lease,
+        // it immediately starts a ballot above the promised one.
         if self.leading().is_some_and(|ballot| promised > ballot) {
             self.outbid();
         }
@@ -321,8 +323,8 @@ impl Replica {
     }
 
     pub(super) fn on_chosen(&mut self, from: NodeId, first: Slot, mut values: Vec<Value>) {
-        // The key of a removed member may have been stolen, and the values may be forged. The
-        // answer only tells it how much of the log this node has.
+        // A removed member's key may have been stolen, so its values may be forged. The reply only
+        // reveals how much of the log this node has.
         if rule!(RemovedMembersAreNotBelieved, self.configuration.removed.contains(&from)) {
             values.clear();
         }
@@ -341,7 +343,7 @@ impl Replica {
         if ballot < self.acceptor.promised {
             return self.refuse(from, ballot);
         }
-        // This may be the first message of `ballot`. Promising a higher ballot is always safe.
+        // This may be the first message for `ballot`. Promising a higher ballot is always safe.
         if self.acceptor.raise(ballot) {
             self.record_promise(ballot);
         }

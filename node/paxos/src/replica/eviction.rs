@@ -1,8 +1,9 @@
-//! Keeps only a tail of the log in memory. Older entries are *evicted*: only the journal has them.
+//! Log eviction: keeps only the tail of the log in memory. Older entries are *evicted*, and exist
+//! only in the journal.
 //!
-//! For the acceptor, an evicted slot is a trimmed slot: it answers `Behind`. But the value is still
-//! available without a snapshot. The event loop reads it from the journal for a peer that lacks it,
-//! or for this node's own store after a restart.
+//! The acceptor treats an evicted slot like a trimmed one and replies with `Behind`. The value is
+//! still available without a snapshot, however: the event loop reads it from the journal for a peer
+//! that is missing it, or for this node's own store after a restart.
 
 use super::Replica;
 use crate::ballot::Slot;
@@ -12,16 +13,16 @@ use crate::output::{JournalRead, Output};
 use crate::settings::Now;
 
 impl Replica {
-    /// Evicts the oldest entries below `applied_below`, until at most `tail_bytes` of them are
-    /// left. Call this function regularly, because an entry has to wait for a sync first.
+    /// Evicts the oldest entries below `applied_below` until at most `tail_bytes` of them remain.
+    /// Call this regularly, because an entry can be evicted only after an fsync.
     pub fn evict(&mut self, applied_below: Slot, tail_bytes: u64, output: &mut Output) {
         let applied_below = applied_below.min(self.learner.first_unchosen);
         let wanted = self.acceptor.start_of_tail(applied_below, tail_bytes);
-        // Without this record, a restart would have to load the entries into memory again.
+        // Without this record, a restart would have to reload the entries into memory.
         if wanted > self.journal.chosen_below {
             self.record_chosen(output);
         }
-        // Before the sync, a reader could find an older value of a slot, which was not chosen.
+        // Until the fsync, a reader could find an older, unchosen value for a slot.
         let (position, evictable_below) = self.journal.evictable;
         if !self.journal.is_synced(position) {
             return;
@@ -35,14 +36,15 @@ impl Replica {
         }
     }
 
-    /// Returns the evicted slots that this node's own store needs next, if there are any.
+    /// Returns the evicted slots that this node's own store needs next, if any.
     pub fn own_journal_read(&self) -> Option<JournalRead> {
         let (first, evicted) = (self.learner.first_unchosen, self.evicted.slots());
         let read = self.journal_read(self.settings.id, first..evicted.end);
         (self.learner.has_store && evicted.contains(&first)).then_some(read)
     }
 
-    /// Takes the values of the first slots of `read`. Sends them to the peer, or delivers them.
+    /// Completes `read` with the values of its first slots, and either sends them to the peer or
+    /// delivers them locally.
     pub fn finish_journal_read(
         &mut self,
         now: Now,
@@ -65,8 +67,9 @@ impl Replica {
         });
     }
 
-    /// Handles a failed read. Returns false if the slots were trimmed meanwhile, which explains the
-    /// failure. Otherwise the journal is damaged, so peers get a snapshot for all evicted slots.
+    /// Handles a failed read. Returns false if the slots were trimmed in the meantime, which
+    /// explains the failure. Otherwise the journal is corrupt, and peers that need any evicted slot
+    /// get a snapshot from now on.
     pub fn fail_journal_read(&mut self, read: &JournalRead) -> bool {
         let is_damaged = self.evicted.slots().contains(&read.slots.start);
         if is_damaged {

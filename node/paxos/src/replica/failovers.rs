@@ -1,13 +1,13 @@
-//! Counts failovers, for monitoring. A failover is an election that was not planned.
+//! Counts failovers (unplanned elections) for monitoring.
 //!
-//! A leadership transfer and a configuration change also begin a new ballot, but they are planned.
-//! Only the new leader knows why its ballot began, so its heartbeats tell the other nodes.
+//! Leadership transfers and configuration changes also start a new ballot, but they are planned.
+//! Only the new leader knows why its ballot started, so it reports the reason in its heartbeats.
 
 use crate::ballot::Ballot;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Failovers {
-    /// The highest ballot of all leaders that were observed since this process started.
+    /// The highest ballot of any leader observed since this process started.
     newest: Option<Ballot>,
     /// True if the leader of `newest` was elected in a failover.
     newest_is_failover: bool,
@@ -15,8 +15,8 @@ pub(super) struct Failovers {
 }
 
 impl Failovers {
-    /// Call this function when this node is elected, and for each heartbeat of a leader. The first
-    /// leader does not count, because it may have been elected long before this process started.
+    /// Call this when this node is elected, and for every heartbeat from a leader. The first leader
+    /// observed is not counted, because it may have been elected long before this process started.
     pub(super) fn observe_leader(&mut self, ballot: Ballot, is_failover: bool) {
         if self.newest.is_some_and(|newest| ballot <= newest) {
             return;
@@ -28,7 +28,7 @@ impl Failovers {
         self.newest_is_failover = is_failover;
     }
 
-    /// True if `ballot` is the newest ballot, and its leader was elected in a failover.
+    /// True if `ballot` is the newest ballot and its leader was elected in a failover.
     pub(super) fn is_failover(&self, ballot: Ballot) -> bool {
         self.newest == Some(ballot) && self.newest_is_failover
     }

@@ -1,4 +1,5 @@
-//! Linearizable reads at a follower. The leader tells the follower which slot it must apply first.
+//! Linearizable reads on a follower. The leader tells the follower which slot it must apply before
+//! serving the read.
 
 use std::collections::BTreeMap;
 
@@ -13,10 +14,10 @@ use crate::settings::Now;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct FollowerReads {
-    /// Reads for which the leader has not answered yet.
+    /// Reads that are waiting for the leader's reply.
     requested: BTreeMap<ReadId, IndexRequest>,
-    /// Reads with the slot that the leader has named. They wait until this node knows that this
-    /// slot is chosen.
+    /// Reads with the read index that the leader returned. Each waits until this node knows that
+    /// its slot is chosen.
     indexed: Vec<(ReadId, Slot)>,
 }
 
@@ -30,15 +31,18 @@ struct IndexRequest {
 impl FollowerReads {
     pub(super) fn check_invariants(&self, first_unchosen: Slot) {
         for (id, slot) in &self.indexed {
-            assert!(*slot >= first_unchosen, "{id:?} still waits for the chosen slot {slot}");
+            assert!(
+                *slot >= first_unchosen,
+                "{id:?} is still waiting for slot {slot}, which is already chosen"
+            );
         }
     }
 }
 
 impl Replica {
-    /// Asks the leader which slot this follower must apply before it serves the read (the read
-    /// index). Later, the read appears in `Output::reads` or `Output::reads_refused`. `id` must be
-    /// unique, even across restarts, because the answer to an old read may be late.
+    /// Asks the leader for the read index: the slot that this follower must apply before serving
+    /// the read. The read later appears in `Output::reads` or `Output::reads_refused`. `id` must be
+    /// unique even across restarts, because the reply to an old read may arrive late.
     pub fn read_at_follower(
         &mut self,
         now: Now,
@@ -59,14 +63,14 @@ impl Replica {
         })
     }
 
-    /// Forgets all reads with an id up to `up_to`.
+    /// Discards all reads with an id up to and including `up_to`.
     pub fn forget_reads_at_follower(&mut self, up_to: ReadId) {
         self.follower_reads.requested.retain(|id, _| *id > up_to);
         self.follower_reads.indexed.retain(|(id, _)| *id > up_to);
     }
 
-    /// Answers a follower that asks for the read index: immediately with a valid lease, otherwise
-    /// after a quorum round.
+    /// Replies to a follower's request for the read index: immediately if this leader holds a valid
+    /// lease, otherwise after a quorum round.
     pub(super) fn on_read_index(&mut self, from: NodeId, read: u64) {
         let requester = Requester::Peer(from, read);
         let Some(leading) = self.proposer.leading() else {
@@ -79,8 +83,8 @@ impl Replica {
         self.read_index.add(requester, slot);
     }
 
-    /// Returns the slot that has to be applied before a read that arrives now is served. It is at
-    /// least `own_slot`, this leader's first own entry, because that entry is above all writes that
+    /// Returns the slot that must be applied before a read that arrives now can be served. It is at
+    /// least `own_slot`, this leader's first new entry, because that entry is above all writes that
     /// earlier leaders acknowledged (PITFALLS 32).
     pub(super) fn read_point(&self, own_slot: Slot) -> Slot {
         let last_chosen = self.learner.first_unchosen.previous();
@@ -100,15 +104,15 @@ impl Replica {
         }
     }
 
-    /// Tells the event loop which reads it may serve, because their slot is chosen.
+    /// Tells the event loop which reads it may serve now that their slot is chosen.
     pub(super) fn serve_follower_reads(&mut self) {
         let first_unchosen = self.learner.first_unchosen;
         let indexed = &mut self.follower_reads.indexed;
         self.output.reads.extend(indexed.extract_if(.., |(_, slot)| *slot < first_unchosen));
     }
 
-    /// Tells the requester, this node's event loop or a follower, that it may serve the read when
-    /// `slot` is applied. `None` refuses the read, because this node no longer leads.
+    /// Tells the requester (this node's event loop or a follower) that it may serve the read once
+    /// `slot` is applied. `None` rejects the read, because this node is no longer the leader.
     pub(super) fn answer_read(&mut self, requester: Requester, slot: Option<Slot>) {
         match (requester, slot) {
             (Requester::Own(id), Some(slot)) => self.output.reads.push((id, slot)),
@@ -119,8 +123,8 @@ impl Replica {
         }
     }
 
-    /// Repeats unanswered requests. Refuses a read if the leader changes or does not answer in
-    /// time.
+    /// Resends requests that have no reply yet. Rejects a read if the leader changes or does not
+    /// reply in time.
     pub(super) fn resend_read_requests(&mut self) {
         let (now_us, resend_us) = (self.now.mono_us, self.settings.timing.resend_us);
         let leader = self.happy_with(self.now);

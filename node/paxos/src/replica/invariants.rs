@@ -1,11 +1,11 @@
-//! Checks the conditions that hold between any two calls of a replica.
+//! Checks the invariants that hold between any two calls into a replica.
 
 use super::Replica;
 use crate::ballot::Ballot;
 
 impl Replica {
-    /// Panics if the state of this replica contradicts itself. The simulators call this function
-    /// after each step. Its cost grows with the work in flight, but not with the length of the log.
+    /// Panics if this replica's state is inconsistent. The simulators call this after every step.
+    /// Its cost grows with the amount of work in flight, but not with the length of the log.
     pub fn check_invariants(&self) {
         let promised = self.acceptor.promised;
         let first_unchosen = self.learner.first_unchosen;
@@ -14,7 +14,7 @@ impl Replica {
         let evicted = self.evicted.slots();
         assert!(
             evicted.end == self.acceptor.first_kept,
-            "the log in memory does not follow the evicted slots {evicted:?}"
+            "the in-memory log does not start right after the evicted slots {evicted:?}"
         );
         self.journal.check_invariants(self.settings.id, evicted.start, first_unchosen);
         self.leases.granter.check_invariants(promised);
@@ -27,18 +27,21 @@ impl Replica {
         );
         assert!(
             promised <= self.ids.highest_seen,
-            "the next ballot of this node may be below its promise {promised}"
+            "this node's next ballot may be below its promise {promised}"
         );
         if let Some(ballot) = self.proposer.ballot() {
             self.check_own_ballot(ballot);
         }
         if let Some(leading) = self.proposer.leading() {
             leading.check_invariants(first_unchosen);
-            assert!(self.released.is_none(), "this node leads while it waits for its successor");
+            assert!(
+                self.released.is_none(),
+                "this node is the leader while waiting for its successor"
+            );
         }
     }
 
-    /// Checks a node that leads or runs phase 1 under `ballot`.
+    /// Checks a node that is the leader or a candidate under `ballot`.
     fn check_own_ballot(&self, ballot: Ballot) {
         let promised = self.acceptor.promised;
         let number = self.configuration.number;
@@ -49,9 +52,9 @@ impl Replica {
         );
         assert!(
             self.learner.first_unchosen > self.configuration.slot,
-            "this node uses {ballot}, but lacks slots of an older configuration"
+            "this node uses {ballot}, but is missing slots from an older configuration"
         );
-        assert!(self.is_voter(), "this node uses {ballot}, but is no voter");
+        assert!(self.is_voter(), "this node uses {ballot}, but is not a voter");
         assert!(self.learner.has_store, "this node uses {ballot}, but has no store");
     }
 }

@@ -1,4 +1,5 @@
-//! The records of this replica, and the messages that wait until these records are synced.
+//! Tracks the journal records that this replica has produced, and holds back the messages that must
+//! wait until those records are durable.
 
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
@@ -10,30 +11,30 @@ use crate::ballot::{NodeId, Slot};
 use crate::message::Message;
 use crate::output::{Output, Position, Record, Withheld};
 
-/// Invariant: between two calls of the replica, every message to another node in `withheld` waits
-/// for records that are not synced yet.
+/// Invariant: between calls into the replica, every message in `withheld` that is addressed to
+/// another node is waiting for records that are not durable yet.
 #[derive(Clone, Debug, Default)]
 pub(super) struct JournalState {
-    /// The position of the last record that this replica has made.
+    /// The position of the last record that this replica produced.
     pub(super) written: Position,
     pub(super) synced: Position,
     /// The position of the record that holds the current promise.
     pub(super) promised_at: Position,
-    /// The position of the record that holds the configuration in effect.
+    /// The position of the record that holds the current configuration.
     pub(super) configured_at: Position,
-    /// Messages that wait for a sync, ordered by the position that has to be synced.
+    /// Messages that are waiting for an fsync, sorted by the position that must be durable.
     pub(super) withheld: VecDeque<Withheld>,
     /// All slots below this one are chosen, according to a journal record or a snapshot.
     pub(super) chosen_below: Slot,
-    /// The entries below this slot may be evicted when the journal is synced up to this position.
+    /// The entries below this slot may be evicted once the journal is durable up to this position.
     pub(super) evictable: (Position, Slot),
     /// When this replica last checked whether it needs a new `ChosenRange` record.
     pub(super) chosen_checked_us: u64,
     /// All slots below this one are trimmed, according to the newest `TrimmedBelow` record.
     ///
-    /// After a restart, the acceptor may begin at a higher slot, because it does not load all
-    /// entries that the newest snapshot covers. The journal keeps them in case the snapshot is
-    /// damaged.
+    /// After a restart, the acceptor's log may start at a higher slot, because it does not load all
+    /// the entries that the newest snapshot covers. The journal keeps them in case that snapshot is
+    /// corrupt.
     pub(super) trimmed_below: Slot,
 }
 
@@ -41,18 +42,18 @@ impl JournalState {
     pub(super) fn check_invariants(&self, own: NodeId, first_kept: Slot, first_unchosen: Slot) {
         assert!(
             self.chosen_below <= first_unchosen,
-            "the journal marks slot {first_unchosen} as chosen, but it is not delivered"
+            "the journal marks slot {first_unchosen} as chosen, but it has not been delivered"
         );
         assert!(
             self.trimmed_below <= first_kept,
-            "the journal may delete slot {first_kept}, but the replica still answers for it"
+            "the journal may delete slot {first_kept}, but the replica still serves it"
         );
         let mut previous = Position(0);
         for Withheld { after, to, message } in &self.withheld {
-            assert!(previous <= *after, "the messages that wait for a sync are out of order");
+            assert!(previous <= *after, "the messages waiting for an fsync are out of order");
             assert!(
                 *to == own || !self.is_synced(*after),
-                "{} to {to} still waits, although its records are synced",
+                "{} to {to} is still withheld, although its records are durable",
                 message.kind()
             );
             previous = *after;
@@ -66,19 +67,20 @@ impl JournalState {
         position <= self.synced
     }
 
-    /// Removes and returns the next message whose records are synced.
+    /// Removes and returns the next message whose records are durable.
     pub(super) fn take_sendable(&mut self) -> Option<(NodeId, Message)> {
         self.withheld.front().filter(|withheld| withheld.after <= self.synced)?;
         self.withheld.pop_front().map(|withheld| (withheld.to, withheld.message))
     }
 
-    /// True if an answer to the node `to` already waits for a sync. Then no second answer is
-    /// needed. While the disk hangs, the node may repeat its request many times (PITFALLS 44).
+    /// True if a reply to node `to` is already waiting for an fsync, so that a second one is
+    /// unnecessary. The node may resend its request many times while the disk is stalled (PITFALLS
+    /// 44).
     pub(super) fn holds_answer(&self, to: NodeId, is_answer: impl Fn(&Message) -> bool) -> bool {
         self.withheld.iter().any(|withheld| withheld.to == to && is_answer(&withheld.message))
     }
 
-    /// For the model checker: hashes the messages that wait for a sync.
+    /// For the model checker: hashes the messages that are waiting for an fsync.
     pub(super) fn hash_withheld<H: Hasher>(&self, hasher: &mut H) {
         for withheld in &self.withheld {
             withheld.after.0.saturating_sub(self.synced.0).hash(hasher);
@@ -94,12 +96,13 @@ impl Replica {
         self.output.records.push(record);
     }
 
-    /// Records now which slots are chosen, so that a restart applies them without other nodes.
+    /// Journals which slots are chosen right away, so that after a restart this node can apply them
+    /// without contacting other nodes.
     pub fn record_chosen(&mut self, output: &mut Output) {
         self.call(self.now, output, Replica::record_chosen_below);
     }
 
-    /// Records which slots are chosen, unless the journal contains this already.
+    /// Journals which slots are chosen, unless the journal is already up to date.
     pub(super) fn record_chosen_below(&mut self) {
         self.journal.chosen_checked_us = self.now.mono_us;
         let (from, below) = (self.journal.chosen_below, self.learner.first_unchosen);

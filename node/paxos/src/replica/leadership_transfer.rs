@@ -1,16 +1,17 @@
-//! Leadership transfer: a leader gives up its ballot, and another node takes over without waiting
-//! for an election timeout (DESIGN §3). The transfer has three steps:
-//! 1. The leader proposes nothing new, uses its lease for no new reads, and does not renew it. It
+//! Leadership transfer: the leader releases its ballot, and another node takes over without waiting
+//! for an election timeout (DESIGN §3). A transfer has three steps:
+//! 1. The leader stops proposing, stops using its lease for new reads, and stops renewing it. It
 //!    waits until all slots in flight are chosen and its successor has them.
-//! 2. It ends its ballot and its lease, and sends `Release` to its successor.
-//! 3. The successor starts phase 1 immediately. Its Prepares contain the released ballot, so lease
+//! 2. It ends its ballot and its lease, and sends `Release` to the successor.
+//! 3. The successor starts phase 1 immediately. Its Prepares carry the released ballot, so lease
 //!    grants to that ballot do not block them.
 //!
-//! A lost message only delays the transfer. If no successor leads within a time limit, the old
-//! leader starts a new ballot. The released ballot never has a lease again (PITFALLS 33, 106).
+//! A lost message only delays the transfer. If no successor has become leader by the deadline, the
+//! old leader starts a new ballot. The released ballot never holds a lease again (PITFALLS 33,
+//! 106).
 //!
-//! A removed leader transfers its leadership to the first voter that has the configuration change
-//! on disk. It keeps running until this voter leads.
+//! A removed leader transfers leadership to the first voter that has the configuration change on
+//! disk, and keeps running until that voter is the leader.
 
 use rules::{required, rule};
 
@@ -21,57 +22,59 @@ use crate::output::{Deposed, Note, Output};
 use crate::proposer::{Proposer, Transfer};
 use crate::settings::{ElectionStrategy, Now};
 
-/// A leader transfers its leadership if another voter reaches more members for this long. The time is
-/// longer than a restart of a link, and shorter than the time for which a node keeps a write waiting.
+/// A leader transfers leadership once another voter has been able to reach more members for this
+/// long. This is longer than it takes to reestablish a peer connection, and shorter than a node
+/// keeps a write waiting.
 const OUTREACHED_US_MAX: u64 = 3_000_000;
 
-/// Why a leadership transfer was refused. A refused transfer has no effect.
+/// Why a leadership transfer was rejected. A rejected transfer has no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HandoverRefusal {
-    /// `leader` is the leader that this node follows, if there is one.
+    /// `leader` is the leader that this node follows, if any.
     NotLeading { leader: Option<NodeId> },
-    /// A leadership transfer to `to` is already under way.
+    /// A leadership transfer to `to` is already in progress.
     UnderWay { to: NodeId },
-    /// A configuration change is under way, and will end this ballot.
+    /// A configuration change is in progress, and will end this ballot.
     ChangeUnderWay,
-    /// This node already leads.
+    /// The target is this node, which is already the leader.
     LeadsAlready,
-    /// `to` is not a voter of the configuration in effect.
+    /// `to` is not a voter in the current configuration.
     NotAVoter { to: NodeId },
     /// This node and `to` are not connected in both directions.
     Unreachable { to: NodeId },
-    /// `to` cannot accept proposals now, for example because its disk is full or hangs.
+    /// `to` currently cannot accept proposals, for example because its disk is full or stalled.
     CannotAccept { to: NodeId },
-    /// `to` lacks too many slots for a quick transfer.
+    /// `to` lags by too many slots for a quick transfer.
     Behind { to: NodeId, slots: u64 },
-    /// `to` reports that it reaches no quorum or waits for a snapshot.
+    /// `to` reports that it cannot reach a quorum or is waiting for a snapshot.
     CouldNotBegin { to: NodeId },
-    /// No other voter could lead now.
+    /// No other voter can currently become leader.
     NobodyCould,
 }
 
 impl HandoverRefusal {
-    /// True if the same transfer may succeed later.
+    /// True if retrying the same transfer later may succeed.
     pub fn passes(self) -> bool {
         !matches!(self, HandoverRefusal::LeadsAlready | HandoverRefusal::NotAVoter { .. })
     }
 }
 
-/// A ballot that this node has given up to transfer its leadership. The replica keeps this value
-/// until another node leads, or until the time limit has passed.
+/// A ballot that this node released in order to transfer leadership. The replica keeps this value
+/// until another node becomes leader or the deadline passes.
 #[derive(Clone, Copy, Debug, Hash)]
 pub(super) struct Released {
     pub(super) ballot: Ballot,
-    /// The successor. `None` if this leader was removed, and no voter is known to have the
-    /// configuration change on disk.
+    /// The successor. `None` if this leader was removed and no voter is known to have the
+    /// configuration change on disk yet.
     pub(super) to: Option<NodeId>,
     sent_us: u64,
     pub(super) deadline_us: u64,
 }
 
 impl Replica {
-    /// Starts a leadership transfer to `to`, or to the best voter, and returns the successor. The
-    /// result is in `Output::notes`: `Released` and then a new leader, or `HandoverGivenUp`.
+    /// Starts a leadership transfer to `to`, or to the best voter if `to` is `None`, and returns
+    /// the successor. The outcome appears in `Output::notes`: either `Released` followed by a new
+    /// leader, or `HandoverGivenUp`.
     pub fn hand_over(
         &mut self,
         now: Now,
@@ -85,9 +88,9 @@ impl Replica {
         })
     }
 
-    /// Called when this leader can no longer accept proposals, but other nodes can. Starts a
-    /// leadership transfer, because a successor then takes over without an election timeout. If no
-    /// voter can take over, this leader steps down.
+    /// Called when this leader can no longer accept proposals but other nodes can. Starts a
+    /// leadership transfer, so that a successor takes over without an election timeout. If no voter
+    /// can take over, this leader steps down.
     pub(super) fn transfer_before_stepping_down(&mut self) {
         if self.is_handing_over() {
             return;
@@ -98,9 +101,9 @@ impl Replica {
         }
     }
 
-    /// Called at each tick. A member that reaches a quorum, but not the leader, cannot serve its clients.
-    /// So the leader transfers its leadership to a voter that also reaches this member. Each new leader
-    /// reaches more members than the one before, so the transfers end.
+    /// Called on every tick. A member that can reach a quorum but not the leader cannot serve its
+    /// clients, so the leader transfers leadership to a voter that can also reach that member. This
+    /// terminates, because each new leader reaches more members than the previous one.
     pub(super) fn transfer_to_better_connected(&mut self) {
         if self.leading().is_none() || self.settings.election != ElectionStrategy::Ballot {
             return;
@@ -112,7 +115,8 @@ impl Replica {
             self.election.outreached_since_us = None;
             return;
         }
-        // The time depends only on the links. Under load, each follower is often behind for a moment.
+        // The timer depends only on connectivity, because under load every follower frequently lags
+        // for a moment.
         let since_us = *self.election.outreached_since_us.get_or_insert(now_us);
         let able = better.into_iter().filter(|(_, node)| self.could_lead(*node).is_ok());
         if let Some((_, to)) = able.max()
@@ -120,13 +124,14 @@ impl Replica {
         {
             self.election.outreached_since_us = None;
             self.output.notes.push(Note::BetterConnected { to });
-            // The transfer is refused only during another transfer, or during a configuration change.
+            // This can be rejected only during another transfer or a configuration change.
             let _ = self.begin_transfer(Some(to));
         }
     }
 
-    /// Called at each tick. A leader that has become slow transfers its leadership to the fastest voter.
-    /// If it was replaced already, it only resigns, so that it reports the cause and does not return.
+    /// Called on every tick. A leader that has become slow transfers leadership to the fastest
+    /// voter. If it has already been replaced, it just resigns, so that it reports the cause and
+    /// does not take leadership back.
     pub(super) fn transfer_to_faster(&mut self) {
         let is_on =
             self.settings.leave_slow_leader && self.settings.election == ElectionStrategy::Ballot;
@@ -149,12 +154,12 @@ impl Replica {
         }
     }
 
-    /// Returns the mean time in which a quorum has answered this node in the last second.
+    /// Returns the mean time that a quorum took to reply to this node in the last second.
     pub fn quorum_round_trip_us(&self) -> Option<u64> {
         self.election.slowness.last_us
     }
 
-    /// True if this node has given up its leadership within the last hour, because it was slow.
+    /// True if this node resigned as leader within the last hour because it was slow.
     pub fn has_resigned(&self, now: Now) -> bool {
         self.leading().is_none() && self.election.slowness.pace(now.mono_us) == Pace::Resigned
     }
@@ -184,7 +189,7 @@ impl Replica {
         Ok(to)
     }
 
-    /// True if this node is transferring its leadership, and so takes no requests.
+    /// True if this node is transferring leadership, and therefore does not accept requests.
     pub fn is_handing_over(&self) -> bool {
         match &self.proposer {
             Proposer::Leading(leading) => leading.transfer.is_some(),
@@ -192,7 +197,7 @@ impl Replica {
         }
     }
 
-    /// Returns how many slots `to` lacks, or the reason why `to` could not lead now.
+    /// Returns how many slots `to` is missing, or the reason why it cannot become leader now.
     fn could_lead(&self, to: NodeId) -> Result<u64, HandoverRefusal> {
         if to == self.settings.id {
             return Err(HandoverRefusal::LeadsAlready);
@@ -223,9 +228,9 @@ impl Replica {
         Ok(slots)
     }
 
-    /// True if all chosen entries from `first` on fit into one `Chosen` message. Then a follower
-    /// that lacks them can become the successor, even if it lacks more than `window_slots` slots.
-    /// With many small writes, every follower may be that far behind.
+    /// True if all chosen entries at or above `first` fit in one `Chosen` message. A follower that
+    /// is missing only those entries can become the successor even if it lags by more than
+    /// `window_slots` slots. With many small writes, every follower may lag that much.
     fn fits_one_message(&self, first: Slot) -> bool {
         let mut bytes_left = self.settings.limits.chunk_bytes;
         first.until(self.learner.first_unchosen).all(|slot| {
@@ -235,8 +240,8 @@ impl Replica {
         })
     }
 
-    /// Returns the best successor: the voter with the highest priority, then with the fewest
-    /// missing slots. A former leader that was slow comes last.
+    /// Returns the best successor: the voter with the highest priority, with ties broken by the
+    /// fewest missing slots. Previous leaders that resigned for being slow rank last.
     fn best_successor(&self) -> Option<NodeId> {
         let able = self.configuration.voters().filter_map(|node| {
             let lacks = self.could_lead(node).ok()?;
@@ -257,7 +262,8 @@ impl Replica {
             if required!(SuccessorHasAllSlots, has_all) {
                 self.release_ballot(transfer.to);
             } else if self.now.mono_us >= transfer.deadline_us {
-                // No `Release` was sent yet, so this leader can continue under the same ballot.
+                // No `Release` has been sent yet, so this leader can continue under the same
+                // ballot.
                 leading.transfer = None;
                 self.election.slowness.resigned_us = None;
                 self.output.notes.push(Note::HandoverGivenUp { to: transfer.to });
@@ -285,8 +291,8 @@ impl Replica {
         self.send_release(to, ballot);
     }
 
-    /// Remembers that this leader gives up `ballot`. `to` is `None` if a configuration change has
-    /// removed this leader. The first voter with the change on disk then becomes its successor.
+    /// Records that this leader releases `ballot`. `to` is `None` if a configuration change removed
+    /// this leader, in which case the first voter with the change on disk becomes the successor.
     pub(super) fn release(&mut self, ballot: Ballot, to: Option<NodeId>) -> Released {
         let sent_us = self.now.mono_us;
         let deadline_us = sent_us + self.settings.timing.phase1_us;
@@ -298,7 +304,7 @@ impl Replica {
         self.send(to, Message::Release { ballot, first_unchosen });
     }
 
-    /// Repeats the `Release`. After the time limit, this node may lead again.
+    /// Resends the `Release`. After the deadline, this node may become leader again.
     fn wait_for_successor(&mut self, released: Released) {
         let Released { ballot, to, sent_us, deadline_us } = released;
         if self.now.mono_us >= deadline_us {
@@ -316,9 +322,9 @@ impl Replica {
         }
     }
 
-    /// If a configuration change has removed this leader, transfers its leadership to `peer`, which
-    /// must have this change on disk. Does nothing if there is already a successor, or if `peer`
-    /// cannot lead now.
+    /// If a configuration change removed this leader, transfers leadership to `peer`, which must
+    /// have that change on disk. Does nothing if there is already a successor, or if `peer` cannot
+    /// become leader now.
     pub(super) fn announce_new_leader(&mut self, peer: NodeId) {
         if let Some(released @ Released { ballot, to: None, .. }) = self.released
             && self.could_lead(peer).is_ok()
@@ -330,26 +336,26 @@ impl Replica {
         }
     }
 
-    /// Returns the node that should lead next. The heartbeats name it, so that the other nodes do
-    /// not start an election in the meantime.
+    /// Returns the node that should become leader next. Heartbeats announce it, so that other nodes
+    /// do not start an election in the meantime.
     pub(super) fn successor(&self) -> Option<NodeId> {
         self.released.and_then(|released| released.to)
     }
 
-    /// Ends the leadership transfer if `ballot` is above the released ballot, because another node
-    /// is then taking over.
+    /// Ends the leadership transfer if `ballot` is above the released ballot, which means that
+    /// another node is taking over.
     pub(super) fn end_transfer_below(&mut self, ballot: Ballot) {
         self.released = self.released.filter(|released| ballot <= released.ballot);
     }
 
-    /// Handles `Release`: the leader of `ballot` transfers its leadership to this node. The message
-    /// may be late or repeated.
+    /// Handles `Release`: the leader of `ballot` transfers leadership to this node. The message may
+    /// be delayed or duplicated.
     pub(super) fn on_release(&mut self, ballot: Ballot, first_unchosen: Slot) {
-        // A slot is not missing if this node has an entry there, even if the entry is not known to
-        // be chosen. Phase 1 will show this.
+        // A slot does not count as missing if this node has an entry for it, even one that is not
+        // known to be chosen. Phase 1 will resolve it.
         let is_missing = |slot: &Slot| self.acceptor.entry(*slot).is_none();
         let slots = self.learner.first_unchosen.until(first_unchosen);
-        // Stop counting at the limit, because a removed member can send any number.
+        // Stop counting at the limit, because a removed member could send an arbitrary slot number.
         let lacks_few =
             slots.filter(is_missing).nth(self.settings.limits.window_slots as usize).is_none();
         let could_lead = self.is_voter() && self.election.health.can_accept && lacks_few;

@@ -1,4 +1,4 @@
-//! Learns which entries are chosen, and passes them to the event loop in slot order.
+//! Learns which entries are chosen, and delivers them to the event loop in slot order.
 
 use rules::rule;
 
@@ -10,8 +10,8 @@ use crate::proposer::Proposer;
 use crate::settings::{Limits, Now};
 
 impl Replica {
-    /// Stores a chosen value. If this node leads, but the value shows that a leader with a higher
-    /// ballot exists, this node first ends its own ballot (PITFALLS 111).
+    /// Records a chosen value. If this node is the leader and the value proves that a leader with a
+    /// higher ballot exists, this node ends its own ballot first (PITFALLS 111).
     pub(super) fn learn(&mut self, slot: Slot, value: Value) {
         let leading = self.proposer.leading();
         let is_outvoted = leading.is_some_and(|leading| leading.outvoted_by(slot, &value));
@@ -26,8 +26,8 @@ impl Replica {
         }
     }
 
-    /// If this node leads, tells `peer` now which slots are chosen. Otherwise the peer would learn
-    /// this only from the next Accept or heartbeat.
+    /// If this node is the leader, immediately tells `peer` which slots are chosen. The peer would
+    /// otherwise learn this only from the next Accept or heartbeat.
     pub fn report_chosen(&self, peer: NodeId, output: &mut Output) {
         let Some(leading) = self.proposer.leading() else { return };
         let message = Message::ChosenBelow { ballot: leading.ballot, below: leading.chosen_below };
@@ -38,7 +38,7 @@ impl Replica {
         }
     }
 
-    /// Processes the report of the leader of `ballot` that the slots below `below` are chosen.
+    /// Handles a report from the leader of `ballot` that all slots below `below` are chosen.
     pub(super) fn on_chosen_below(&mut self, ballot: Ballot, below: Slot) {
         let first_unchosen = self.learner.first_unchosen;
         let count = self.acceptor.mark_chosen_below(ballot, below, first_unchosen);
@@ -47,11 +47,11 @@ impl Replica {
         }
     }
 
-    /// Passes chosen entries to the event loop in slot order.
+    /// Delivers chosen entries to the event loop in slot order.
     ///
-    /// A follower passes on only a limited number of entries in each step. After a long snapshot
-    /// transfer, the event loop would otherwise handle millions of entries at once, and send no
-    /// heartbeats in this time. A leader or candidate needs all entries immediately.
+    /// A follower delivers only a limited number of entries per step. Otherwise, after a long
+    /// snapshot transfer, the event loop would process millions of entries at once and send no
+    /// heartbeats in the meantime. A leader or candidate needs all entries immediately.
     pub(super) fn deliver_chosen(&mut self) {
         let limits = match self.proposer {
             Proposer::Following => Some(self.settings.limits),
@@ -76,7 +76,7 @@ impl Replica {
                 let made_for = configuration.slot;
                 assert!(
                     made_for == slot,
-                    "a configuration made for slot {made_for} is chosen in slot {slot}"
+                    "a configuration created for slot {made_for} was chosen in slot {slot}"
                 );
                 self.adopt_configuration(configuration.clone());
             }
@@ -84,12 +84,12 @@ impl Replica {
         }
     }
 
-    /// True if more chosen entries are ready: see [`Replica::deliver_next_chunk`].
+    /// True if more chosen entries are ready for delivery. See [`Replica::deliver_next_chunk`].
     pub fn has_more_chosen(&self) -> bool {
         self.learner.has_store && self.acceptor.is_chosen(self.learner.first_unchosen)
     }
 
-    /// Delivers the next chosen entries. Call this function when the previous entries are applied.
+    /// Delivers the next chosen entries. Call this once the previous ones have been applied.
     pub fn deliver_next_chunk(&mut self, now: Now, output: &mut Output) {
         self.call(now, output, |replica| {
             if replica.has_more_chosen() {

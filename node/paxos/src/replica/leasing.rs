@@ -1,4 +1,5 @@
-//! Grants leases, counts the grants that this leader gets, and reacts to higher ballots.
+//! The replica's lease handling: grants leases, collects grants as leader, and reacts to higher
+//! ballots.
 
 use rules::{required, rule};
 
@@ -11,26 +12,26 @@ use crate::proposer::Proposer;
 use crate::settings::Now;
 
 impl Replica {
-    /// Returns the lease length and clock drift from the configuration. If the configuration has
-    /// none, returns those in this node's settings.
+    /// Returns the lease length and clock drift from the configuration, falling back to this node's
+    /// settings if the configuration has none.
     pub fn lease_terms(&self) -> LeaseTerms {
         let shared = rule!(LeaseTermsAreShared, self.configuration.lease_terms);
         shared.unwrap_or(self.settings.lease_terms)
     }
 
-    /// True if this node uses leases: it grants them to a leader, and can hold one while it leads.
+    /// True if this node uses leases: it grants them to a leader, and can hold one as leader.
     pub fn takes_part_in_leases(&self) -> bool {
         self.settings.has_leases()
     }
 
-    /// Returns the length of the leases that this node grants; 0 if it does not use leases.
+    /// Returns the length of the leases that this node grants, or 0 if it does not use leases.
     pub(super) fn grant_us(&self) -> u64 {
         if self.settings.has_leases() { self.lease_terms().lease_us } else { 0 }
     }
 
-    /// Starts to count lease grants, because this node has become leader. Other nodes may first
-    /// have to keep a grant to an earlier leader, with the lease length of the previous
-    /// configuration. Until then, this leader does not step down for missing grants.
+    /// Starts collecting lease grants after this node has become leader. Other nodes may first have
+    /// to honor a grant to an earlier leader, possibly with the previous configuration's lease
+    /// length. Until such grants expire, missing grants do not make this leader step down.
     pub(super) fn begin_lease(&mut self, ballot: Ballot) {
         let of = |former: &Configuration| former.lease_terms.unwrap_or(self.settings.lease_terms);
         let former_us = self.membership.former.as_ref().map_or(0, |former| of(former).lease_us);
@@ -39,13 +40,14 @@ impl Replica {
         self.leases.holder.begin(ballot, self.lease_terms(), patience_us, self.now.mono_us);
     }
 
-    /// Answers a working leader's heartbeat that asks for a lease grant. This acceptor must have
-    /// promised `ballot`, or promises it now.
+    /// Replies to a working leader's heartbeat that requests a lease grant. This acceptor must have
+    /// promised `ballot`, and promises it now if necessary.
     ///
-    /// The grant is sent only when the promise is durable. Otherwise a restart could forget both,
-    /// and the node could promise another ballot too early (PITFALLS 114).
+    /// The grant is sent only once the promise is durable. Otherwise a restart could lose both, and
+    /// the node could promise another ballot too early (PITFALLS 114).
     pub(super) fn grant(&mut self, from: NodeId, ballot: Ballot, sequence: u64) {
-        // This node never promises a ballot of another configuration, so it grants no lease for it.
+        // This node never promises a ballot from another configuration, so it does not grant it a
+        // lease either.
         if ballot.configuration != self.configuration.number {
             return;
         }
@@ -67,7 +69,8 @@ impl Replica {
             return;
         }
         self.leases.granter.grant(ballot, self.now.mono_us + length_us);
-        // Drop older grants to this leader. Many could wait while the disk hangs (PITFALLS 44).
+        // Drop older unsent grants to this leader, which could pile up while the disk is stalled
+        // (PITFALLS 44).
         self.journal.withheld.retain(|withheld| {
             withheld.to != from || !matches!(withheld.message, Message::Grant { .. })
         });
@@ -75,9 +78,9 @@ impl Replica {
         self.withhold(after, from, Message::Grant { ballot, sequence, length_us });
     }
 
-    /// Keeps a message of a higher ballot until this node's lease grant ends. A leader also ends
-    /// its own ballot, because its acceptor renews the grant with each heartbeat, and the message
-    /// would wait forever (PITFALLS 116).
+    /// Queues a message with a higher ballot until this node's lease grant expires. A leader also
+    /// ends its own ballot, because its acceptor renews the grant with every heartbeat and the
+    /// message would otherwise wait forever (PITFALLS 116).
     pub(super) fn queue(&mut self, from: NodeId, ballot: Ballot, message: Message) {
         self.output.notes.push(Note::Queued { ballot });
         self.leases.granter.queue(from, ballot, message, self.settings.limits);
@@ -86,8 +89,8 @@ impl Replica {
         }
     }
 
-    /// Processes the queued messages that no lease grant blocks now. If this node's own candidacy
-    /// also waited for the grant to end, starts it.
+    /// Processes the queued messages that are no longer blocked by a lease grant. Also starts this
+    /// node's own candidacy if it was waiting for the grant to expire.
     pub(super) fn take_queued(&mut self) {
         while let Some((from, message)) = self.leases.granter.take_free(self.now.mono_us) {
             self.dispatch(from, message);
@@ -107,8 +110,8 @@ impl Replica {
         rule!(CandidacyWaitsForGrant, binds)
     }
 
-    /// True if this leader asks for lease grants in its heartbeats. It does not ask if too few
-    /// nodes could grant a lease, because their grants would only delay other candidates.
+    /// True if this leader requests lease grants in its heartbeats. It does not if too few nodes
+    /// could grant a lease, because their grants would only delay other candidates.
     pub(super) fn asks_grants(&self) -> bool {
         let Some(leading) = self.proposer.leading() else { return false };
         self.grant_us() > 0
@@ -128,7 +131,7 @@ impl Replica {
         }
         let sequence =
             rule!(GrantNamesItsHeartbeat, sequence, instead_of = self.election.heartbeats.sequence);
-        // The time of this heartbeat is no longer stored, so the grant is too old to be useful.
+        // If this heartbeat's send time is no longer remembered, the grant is too old to be useful.
         let Some(sent_us) = self.election.heartbeats.sent_us(sequence) else { return };
         let sent_us = rule!(LeaseCountsFromSending, sent_us, instead_of = self.now.mono_us);
         let configuration = rule!(
@@ -144,9 +147,9 @@ impl Replica {
         }
     }
 
-    /// Handles a higher ballot of another node while this node leads. With a valid lease, no other
-    /// node can lead, so this node immediately starts a new round above that ballot. Otherwise the
-    /// election decides.
+    /// Handles preemption of this leader by another node's higher ballot. If this node holds a
+    /// valid lease, no other node can be leader, so it immediately starts a new round above that
+    /// ballot. Otherwise the election decides.
     pub(super) fn outbid(&mut self) {
         if !rule!(OutbidLeaderEndsBallot, self.leading().is_some()) {
             return;
@@ -158,10 +161,10 @@ impl Replica {
         }
     }
 
-    /// True if this leader asks for lease grants, but has had no lease for twice the lease length.
-    /// It then steps down, because it probably cannot get entries chosen either, and the few grants
-    /// that it still gets block an election. The limit is not shorter, because a node may refuse
-    /// new grants for one lease length after a restart.
+    /// True if this leader is requesting lease grants but has been without a lease for twice the
+    /// lease length. It then steps down, because it probably cannot get entries chosen either, and
+    /// the few grants that it still receives block an election. The timeout cannot be shorter,
+    /// because a node may withhold new grants for one lease length after a restart.
     pub(super) fn lacks_grants(&mut self) -> bool {
         if !self.asks_grants() {
             self.leases.holder.extend_deadlines(u64::MAX, self.now.mono_us);
@@ -171,9 +174,9 @@ impl Replica {
             && rule!(OutbidLeaderEndsBallot, self.leading().is_some())
     }
 
-    /// Returns this leader's ballot if it may use a lease for reads: its store is up to date, and
-    /// no leadership transfer is in progress. [`Replica::holds_lease`] also checks that the lease
-    /// is valid.
+    /// Returns this leader's ballot if it may use a lease for reads: its store is up to date and no
+    /// leadership transfer is in progress. [`Replica::holds_lease`] additionally checks that the
+    /// lease is valid.
     pub fn reads_under(&self) -> Option<Ballot> {
         match &self.proposer {
             Proposer::Leading(leading) => {
@@ -188,19 +191,19 @@ impl Replica {
         }
     }
 
-    /// True if this leader has a valid lease for `ballot`, so that a read from the store is
+    /// True if this leader holds a valid lease for `ballot`, so that a read from its store is
     /// linearizable.
     ///
-    /// `now` must be after the arrival of the read, because the process may have been paused
-    /// (PITFALLS 29). `ballot` must be the result of [`Replica::reads_under`] when the read began,
-    /// because the lease may have changed since then (PITFALLS 115).
+    /// `now` must be sampled after the read arrived, because the process may have been paused
+    /// (PITFALLS 29). `ballot` must be what [`Replica::reads_under`] returned when the read
+    /// started, because the lease may have changed since then (PITFALLS 115).
     pub fn holds_lease(&self, now: Now, ballot: Ballot) -> bool {
         self.reads_under() == Some(ballot)
             && self.leases.holder.takes(ballot)
             && self.leases.holder.remaining_us(now.mono_us) > 0
     }
 
-    /// Returns the remaining time of this node's lease; 0 if it has none.
+    /// Returns the time remaining on this node's lease, or 0 if it has none.
     pub fn lease_remaining_us(&self, now: Now) -> u64 {
         match self.reads_under() {
             Some(_) => self.leases.holder.remaining_us(now.mono_us),

@@ -1,11 +1,10 @@
-//! Configuration changes. The log entry with a new configuration is called the stop sign (DESIGN
-//! §3).
+//! Reconfiguration. The log entry that holds a new configuration is called a stop sign (DESIGN §3).
 //!
-//! Each ballot belongs to one configuration, and no ballot is valid in two of them. So the log
-//! stops for a moment during a change:
-//! - The leader waits until no slot is in flight, and proposes the new configuration alone.
-//! - When it is chosen, every ballot of the old configuration ends, including the leader's own.
-//! - The leader continues with a new phase 1 among the voters of the new configuration.
+//! Each ballot belongs to exactly one configuration and is not valid in any other, so the log
+//! pauses briefly during a change:
+//! - The leader waits until no slot is in flight, and then proposes only the new configuration.
+//! - Once it is chosen, every ballot of the old configuration ends, including the leader's own.
+//! - The leader continues with a new phase 1 among the new configuration's voters.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,20 +21,20 @@ use crate::proposer::{Proposer, Transfer};
 use crate::quorum::Tally;
 use crate::settings::Now;
 
-/// Maximum lag of a voter that the new quorum needs, as a multiple of `Limits::window_slots`. In a
-/// busy cluster, many slots are chosen between two heartbeats, so even a healthy voter seems to
-/// lack many slots.
+/// Maximum lag of a voter that the new quorum depends on, as a multiple of `Limits::window_slots`.
+/// In a busy cluster, many slots are chosen between two heartbeats, so even a healthy voter appears
+/// to lag by many slots.
 const BEHIND_WINDOWS_MAX: u64 = 16;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Membership {
     /// The previous configuration, if this process has seen a change.
     pub(super) former: Option<Configuration>,
-    /// The newest store version that each connected peer supports, if the peer has stated it.
+    /// The newest store version that each connected peer supports, if it has reported one.
     pub(super) store_versions: BTreeMap<NodeId, Option<u32>>,
     pub(super) removal: Removal,
     /// For each removed member, the slot of the first configuration without it that this process
-    /// has seen. Only members that were removed before the newest configuration are listed.
+    /// has seen. Lists only members that were removed before the newest configuration.
     pub(super) removed_in: BTreeMap<NodeId, Slot>,
 }
 
@@ -46,11 +45,11 @@ impl Membership {
 }
 
 impl Replica {
-    /// Starts a configuration change at the leader. It accepts no new batches until the change is
-    /// chosen. The returned id appears again in the chosen entry, or in `Output::lost` if the
+    /// Starts a configuration change on the leader, which accepts no new batches until the change
+    /// is chosen. The returned id later appears in the chosen entry, or in `Output::lost` if the
     /// change was not executed.
     ///
-    /// A change is refused if a new voter, or the new quorum, could not continue immediately.
+    /// The change is rejected if a new voter or the new quorum could not make progress immediately.
     pub fn change(
         &mut self,
         now: Now,
@@ -72,8 +71,8 @@ impl Replica {
                 return Err(ChangeRefusal::NotLeading { leader: None });
             }
             let next = match change {
-                // The change may state only one of the lease terms, and the configuration may have
-                // none. So start with the terms that are in use now.
+                // The change may specify only one of the lease terms, and the configuration may
+                // have none, so start from the terms currently in use.
                 Change::Settings(_) => {
                     let lease_terms = Some(replica.lease_terms());
                     Configuration { lease_terms, ..replica.configuration.clone() }
@@ -92,8 +91,8 @@ impl Replica {
         })
     }
 
-    /// Checks a change of the shared settings. A new lease length must fit the election timeouts of
-    /// this node. (The configuration does not contain timeouts.)
+    /// Validates a change to the cluster settings. A new lease length must be compatible with this
+    /// node's election timeouts. (Timeouts are not part of the configuration.)
     fn check_settings(&self, change: &Change, next: &Configuration) -> Result<(), ChangeRefusal> {
         let Change::Settings(settings) = change else { return Ok(()) };
         let store_version = next.store_version;
@@ -116,11 +115,11 @@ impl Replica {
             return Ok(());
         }
         let timing = &self.settings.timing;
-        // After the drift is subtracted, a lease must still be longer than the heartbeat interval.
+        // After subtracting the drift, a lease must still be longer than the heartbeat interval.
         let worth_percent = 100 - u64::from(terms.drift_percent);
         let renewed_us = ((timing.heartbeat_us + MARGIN_US) * 100).div_ceil(worth_percent);
         let least_us = renewed_us.max(2 * timing.heartbeat_us);
-        // A candidate may have to wait until the lease ends, so the lease must not be too long.
+        // A candidate may have to wait for the lease to expire, so the lease must not be too long.
         let most_us = (timing.phase1_us / 2).min(timing.silence_us);
         let lease_us = terms.lease_us;
         if self.settings.has_leases() && !(least_us..=most_us).contains(&lease_us) {
@@ -129,8 +128,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Checks that every additional voter is reachable and has caught up, and that a quorum of the
-    /// new configuration could continue immediately (PITFALLS 25).
+    /// Checks that every new voter is reachable and caught up, and that a quorum of the new
+    /// configuration could make progress immediately (PITFALLS 25).
     fn check_answerable(&self, next: &Configuration) -> Result<(), ChangeRefusal> {
         let able: BTreeSet<NodeId> = self
             .election
@@ -153,9 +152,9 @@ impl Replica {
         }
         let missing: Vec<NodeId> = next.voters().filter(|node| !able.contains(node)).collect();
         let needed = next.quorum_size();
-        // An existing voter may lack gigabytes of the log, and promises nothing in the new
-        // configuration before it has caught up. If the new quorum needs it, clients could not
-        // write for that time.
+        // An existing voter may be missing gigabytes of the log, and it makes no promises in the
+        // new configuration until it has caught up. If the new quorum depends on it, clients could
+        // not write until then.
         let able = next.voters().filter(|node| able.contains(node));
         let mut able: Vec<(u64, NodeId)> =
             able.map(|node| (self.behind_slots(node), node)).collect();
@@ -182,9 +181,9 @@ impl Replica {
         self.learner.first_unchosen.0.saturating_sub(known.0)
     }
 
-    /// True if `node` needs a snapshot before it can vote. Either it lacks slots that this node has
-    /// trimmed, or it reaches a quorum but reports that it could not start an election. In the
-    /// second case, it may have deleted its store to load a snapshot from an earlier leader.
+    /// True if `node` needs a snapshot before it can vote. Either it is missing slots that this
+    /// node has trimmed, or it can reach a quorum but reports that it could not start an election.
+    /// In the latter case, it may have dropped its store to load a snapshot from an earlier leader.
     fn waits_for_snapshot(&self, node: NodeId) -> bool {
         let Some(peer) = self.election.peers.get(&node) else { return false };
         let lacks_trimmed = peer.first_unchosen.max(Slot::FIRST) < self.first_available();
@@ -203,14 +202,14 @@ impl Replica {
         }
     }
 
-    /// Puts a newer, chosen configuration into effect. This ends every ballot of the older one. If
-    /// this node led, it continues with phase 1 in the new configuration.
+    /// Puts a newer, chosen configuration into effect, which ends every ballot of the older one. If
+    /// this node was the leader, it continues with phase 1 in the new configuration.
     pub(super) fn adopt_configuration(&mut self, configuration: Configuration) {
         if configuration.number <= self.configuration.number {
             return;
         }
-        // Record the new configuration, and that all slots up to it are chosen. After a restart,
-        // this node needs both, because it may have promised ballots of this configuration.
+        // Journal the new configuration, and the fact that all slots up to it are chosen. This node
+        // needs both after a restart, because it may have promised ballots of this configuration.
         if self.learner.first_unchosen > configuration.slot {
             self.record_chosen_below();
         }
@@ -253,8 +252,8 @@ impl Replica {
         }
     }
 
-    /// Called on the node that led until the new configuration ended its `ballot`. It continues to
-    /// lead in the new configuration, or transfers its leadership if it was removed.
+    /// Called on the node that was the leader until the new configuration ended its `ballot`. It
+    /// remains the leader in the new configuration, or transfers leadership if it was removed.
     fn continue_leadership(&mut self, ballot: Ballot) {
         if self.is_voter() {
             // `begin_candidacy` would deliver chosen entries, which the caller is already doing.
@@ -266,8 +265,8 @@ impl Replica {
         }
     }
 
-    /// Sends the new configuration to all old and new members, before the Prepares. A voter would
-    /// otherwise have to ask for it before it could answer a Prepare.
+    /// Sends the new configuration to all old and new members ahead of the Prepares. Otherwise a
+    /// voter would have to request it before it could reply to a Prepare.
     fn send_configuration(&mut self, former: &Configuration) {
         let first = self.configuration.slot;
         let Some(entry) = self.acceptor.entry(first) else { return };
@@ -280,11 +279,13 @@ impl Replica {
         }
     }
 
-    /// Returns true if `ballot` belongs to another configuration, so that its message must not be
-    /// processed:
-    /// - If it is newer, this node does not know it yet, and asks the sender for it. A promise in
-    ///   an unknown configuration could leave the cluster without a leader (PITFALLS 112).
-    /// - If it is older, this node refuses the ballot, and sends the entries that the sender lacks.
+    /// Returns true if `ballot` belongs to another configuration, in which case its message must
+    /// not be processed:
+    /// - If that configuration is newer, this node does not know it yet and requests it from the
+    ///   sender. A promise in an unknown configuration could leave the cluster without a leader
+    ///   (PITFALLS 112).
+    /// - If it is older, this node rejects the ballot and sends the entries that the sender is
+    ///   missing.
     pub(super) fn reject_other_configuration(
         &mut self,
         from: NodeId,
@@ -309,9 +310,10 @@ impl Replica {
         false
     }
 
-    /// Handles the heartbeat of a peer that still uses an older configuration. If the peer leads,
-    /// ignores its leadership and sends it the entries that it lacks. If the peer is a follower,
-    /// sends them only if this node knows no leader. Otherwise that leader will send them.
+    /// Handles a heartbeat from a peer that still uses an older configuration. If the peer claims
+    /// to be the leader, ignores that claim and sends it the entries that it is missing. If the
+    /// peer is a follower, sends them only if this node knows of no leader, because the leader
+    /// would otherwise send them.
     pub(super) fn notify_stale_leader(&mut self, from: NodeId, heartbeat: &mut Heartbeat) {
         let known = self.configuration.number;
         let is_stale = |ballot: Ballot| ballot.configuration < known;
@@ -330,17 +332,17 @@ impl Replica {
         }
     }
 
-    /// True if this node is new, and knows no configuration that contains or has removed it.
+    /// True if this node is new: no configuration that it knows includes it or has removed it.
     pub(super) fn is_joining(&self) -> bool {
         let own = self.settings.id;
         !self.configuration.contains(own) && !self.is_removed()
     }
 
-    /// True if this node processes `message`: the sender is a member or knows a newer
+    /// True if this node should process `message`: the sender is a member or knows a newer
     /// configuration, or this node does not know the members yet.
     ///
-    /// A member that this node knows to be removed cannot know a newer configuration. The key of
-    /// this member may have been stolen, so this node believes nothing that it says.
+    /// A member that is known to be removed cannot know a newer configuration. Its key may have
+    /// been stolen, so nothing that it sends is trusted.
     pub(super) fn listens_to(&self, from: NodeId, message: &Message) -> bool {
         let known = self.configuration.number;
         let is_removed = self.configuration.removed.contains(&from);
@@ -348,9 +350,9 @@ impl Replica {
         required!(RemovedMembersTakeNoPart, is_member)
             || match message {
                 // A chosen value never changes, so it does not matter who sends it. `on_chosen`
-                // ignores the values of a removed member.
+                // ignores values from removed members.
                 Message::Chosen { .. } => true,
-                // A removed leader may still transfer its leadership to this node.
+                // A removed leader may still transfer leadership to this node.
                 Message::Release { ballot, .. } => {
                     ballot.node == from && (!is_removed || *ballot <= self.ids.highest_seen)
                 }
@@ -364,8 +366,8 @@ impl Replica {
             }
     }
 
-    /// True if a configuration change is waiting or in flight on this leader. Also true on every node
-    /// until the new configuration is on its disk, because a crash would make the node forget it.
+    /// True if a configuration change is pending or in flight on this leader. Also true on any node
+    /// until the new configuration is durable there, because a crash would lose it.
     pub fn change_is_under_way(&self) -> bool {
         self.proposer.leading().is_some_and(|leading| leading.change_is_under_way())
             || !self.journal.is_synced(self.journal.configured_at)

@@ -1,4 +1,5 @@
-//! Sends messages, immediately or after a sync, and reports the leader to the event loop.
+//! Sends messages, either immediately or after an fsync, and reports leader changes to the event
+//! loop.
 
 use rules::rule;
 
@@ -8,9 +9,9 @@ use crate::message::{Envelope, Message};
 use crate::output::{Deposed, Note, Position, Record, Withheld};
 
 impl Replica {
-    /// Runs at the end of almost every call of the replica. Continues all work that no longer has
-    /// to wait, for example for a sync. If the call has produced records, adds a record about the
-    /// chosen slots. This costs little, because the other records need a sync anyway.
+    /// Runs at the end of almost every call into the replica, and resumes all work that is no
+    /// longer blocked, for example on an fsync. If the call produced records, also journals which
+    /// slots are chosen. That is cheap, because the other records need an fsync anyway.
     pub(super) fn after_step(&mut self) {
         while let Some((to, message)) = self.journal.take_sendable() {
             if to == self.settings.id {
@@ -39,8 +40,8 @@ impl Replica {
         self.output.now.push(Envelope { from: self.settings.id, to, message });
     }
 
-    /// Sends `message` when all records up to `after` are synced. A message to this node itself
-    /// always waits until the end of the step.
+    /// Sends `message` once all records up to `after` are durable. A message to this node itself
+    /// always waits at least until the end of the step.
     pub(super) fn withhold(&mut self, after: Position, to: NodeId, message: Message) {
         let is_own = to == self.settings.id;
         if !is_own && self.journal.is_synced(after) {
@@ -57,8 +58,8 @@ impl Replica {
         self.on_promise_raised(ballot);
     }
 
-    /// Handles a new promise of this node's acceptor. If this node leads or runs phase 1 under a
-    /// lower ballot, this ballot ends.
+    /// Handles a new promise by this node's acceptor. If this node is the leader or a candidate
+    /// under a lower ballot, that ballot ends.
     pub(super) fn on_promise_raised(&mut self, ballot: Ballot) {
         let is_over = self.proposer.ballot().is_some_and(|own| own < ballot);
         if rule!(HigherPromiseEndsBallot, is_over) {
@@ -94,8 +95,8 @@ impl Replica {
         }
     }
 
-    /// Remembers `ballot`, because this node's next ballot has to be above it. Ignores a ballot of
-    /// an unknown newer configuration, which is above every ballot that this node can start now.
+    /// Records `ballot`, because this node's next ballot must be higher. Ignores ballots from a
+    /// newer, unknown configuration, which outrank any ballot that this node can start now.
     pub(super) fn observe_ballot(&mut self, ballot: Ballot) {
         if ballot.configuration <= self.configuration.number {
             self.ids.highest_seen = self.ids.highest_seen.max(ballot);

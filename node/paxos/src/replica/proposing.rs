@@ -1,4 +1,4 @@
-//! Runs a ballot of this node from phase 1 through phase 2 to its end.
+//! Drives this node's ballot through its lifecycle: phase 1, phase 2, and stepping down.
 
 use rules::{required, rule};
 
@@ -20,14 +20,15 @@ impl Replica {
     }
 
     /// Starts phase 1 under a new ballot. If this node's acceptor has granted a lease to another
-    /// leader, phase 1 starts later, when that lease ends. The Prepares are sent only when this
-    /// node's own promise is on disk, so that it cannot use the same ballot again after a restart.
-    /// `release` is the ballot that another leader gave up in a transfer to this node.
+    /// leader, phase 1 is deferred until that lease expires. The Prepares are sent only once this
+    /// node's own promise is durable, so that it cannot reuse the ballot after a restart. `release`
+    /// is the ballot that the previous leader released when it transferred leadership to this node.
     pub(super) fn begin_phase1(&mut self, release: Option<Ballot>) {
         let own = self.settings.id;
         let from_slot = self.learner.first_unchosen;
-        // After a restart from an older snapshot, the store may need slots that are trimmed from
-        // the log. So catch up first. Even this node's own acceptor would answer `Behind`.
+        // After a restart from an older snapshot, the store may need slots that have been trimmed
+        // from the log. Catch up first, because even this node's own acceptor would reply with
+        // `Behind`.
         if from_slot < self.acceptor.first_kept {
             return;
         }
@@ -35,7 +36,8 @@ impl Replica {
         if !self.learner.has_store {
             return;
         }
-        // This node still lacks slots of an older configuration, so it has to catch up first.
+        // This node is still missing slots from an older configuration, so it has to catch up
+        // first.
         if from_slot <= self.configuration.slot {
             return;
         }
@@ -70,7 +72,7 @@ impl Replica {
         self.send_prepares();
     }
 
-    /// Sends a Prepare to all members that have not answered yet.
+    /// Sends a Prepare to every member that has not replied yet.
     pub(super) fn send_prepares(&mut self) {
         let Proposer::Preparing(preparing) = &self.proposer else { return };
         let (ballot, from_slot, release) =
@@ -86,11 +88,12 @@ impl Replica {
         }
     }
 
-    /// True if this candidate should wait for large promises beyond its time limit. The heartbeats
-    /// must show that a quorum has promised its ballot, and that the other nodes have no quorum
-    /// without it. With a new ballot, the same large values would only be sent again. The
-    /// highest-id strategy ignores the second condition, because no other node would try. Peers
-    /// that know more chosen slots do not count, because their promises may be very long.
+    /// True if this candidate should keep waiting for large promises after its phase 1 deadline,
+    /// because a new ballot would only cause the same large values to be resent. The heartbeats
+    /// must show that a quorum has promised its ballot, and that the other nodes cannot form a
+    /// quorum without it. The highest-id strategy ignores the second condition, because no other
+    /// node would try. Peers that know of more chosen slots do not count, because their promises
+    /// may be very large.
     pub(super) fn awaits_promises(&self) -> bool {
         let Proposer::Preparing(preparing) = &self.proposer else { return false };
         let (now_us, configuration) = (self.now.mono_us, &self.configuration);
@@ -104,7 +107,7 @@ impl Replica {
             })
     }
 
-    /// Becomes leader, because a quorum has answered in phase 1.
+    /// Becomes leader after a quorum has replied in phase 1.
     pub(super) fn become_leader(&mut self) {
         let former = std::mem::replace(&mut self.proposer, Proposer::Following);
         let Proposer::Preparing(preparing) = former else { return };
@@ -113,7 +116,7 @@ impl Replica {
         let last_own_slot = self.learner.last_own_batch().map(|(slot, _)| slot);
         let reported = [preparing.last_reported_slot(), self.acceptor.last_slot(), last_own_slot];
         let own_slot = reported.into_iter().flatten().max().map_or(first, Slot::next).max(first);
-        // Phase 2 counts the votes of the same voters as phase 1.
+        // Phase 2 counts votes from the same voters as phase 1.
         let configuration = rule!(
             BallotNeedsCurrentQuorum,
             preparing.configuration.clone(),
@@ -139,8 +142,8 @@ impl Replica {
         self.output.notes.push(Note::Elected { ballot, adopted, noops, phase1_us });
         self.report_leader();
         self.send_heartbeats();
-        // A leader that was removed is no longer a member, but waits for a heartbeat of its
-        // successor. Then it may stop.
+        // A removed leader is no longer a member, but it waits for a heartbeat from its successor
+        // before it may stop.
         if let Some(former) = preparing.release.map(|released| released.node)
             && former != self.settings.id
             && !self.configuration.contains(former)
@@ -149,8 +152,9 @@ impl Replica {
         }
     }
 
-    /// Proposes the reported entries again, no-ops in the gaps, and this leader's first own entry
-    /// in `own_slot`. Returns the number of reported entries and of gaps.
+    /// Re-proposes the reported entries, fills the gaps with no-ops, and proposes this leader's
+    /// first new entry in `own_slot`. Returns the number of reported entries and the number of
+    /// gaps.
     fn propose_reported(
         &mut self,
         preparing: &Preparing,
@@ -159,7 +163,7 @@ impl Replica {
     ) -> (u64, u64) {
         let (mut adopted, mut noops) = (0, 0);
         for slot in first.until(own_slot) {
-            // This node may already know that the value is chosen. It proposes the value again,
+            // This node may already know that the value is chosen. It re-proposes the value anyway,
             // because the slot needs a quorum under the new ballot before the leader may report it
             // as chosen.
             let known =
@@ -175,7 +179,8 @@ impl Replica {
                 Value::Configuration { configuration, .. } => configuration.number,
                 Value::Noop | Value::Batch { .. } => 0,
             };
-            // A node with a full disk must see the value, to decide whether it has space for it.
+            // A node with a full disk must receive the value itself, to decide whether it has space
+            // for it.
             let has_space =
                 |peer| self.election.peers.get(&peer).is_none_or(|peer| !peer.heartbeat.full);
             let holds = |peer: &NodeId| {
@@ -184,7 +189,7 @@ impl Replica {
             let holders: Vec<NodeId> =
                 self.others().into_iter().filter(|peer| holds(peer) && has_space(*peer)).collect();
             self.propose_held(slot, value, &holders);
-            // This leader's ballot ends when this new configuration is chosen.
+            // This leader's ballot ends once this new configuration is chosen.
             let is_new = configuration > self.configuration.number;
             if rule!(NothingAdoptedAboveConfiguration, is_new) {
                 let known = self.configuration.number;
@@ -207,12 +212,12 @@ impl Replica {
         (adopted, noops)
     }
 
-    /// Proposes `value` in `slot` (phase 2a). The Accepts are sent before this node's own sync.
+    /// Proposes `value` in `slot` (phase 2a). The Accepts are sent before this node's own fsync.
     pub(super) fn propose_value(&mut self, slot: Slot, value: Value) {
         self.propose_held(slot, value, &[]);
     }
 
-    /// Like `propose_value`, but the peers in `holders` have the value already.
+    /// Like `propose_value`, but the peers in `holders` already have the value.
     fn propose_held(&mut self, slot: Slot, value: Value, holders: &[NodeId]) {
         let leading = self.proposer.leading_mut().expect("only a leader proposes");
         leading.propose(slot, value.clone(), self.now.mono_us);
@@ -233,8 +238,8 @@ impl Replica {
     pub(super) fn end_ballot(&mut self, reason: Deposed) {
         let Some(ballot) = self.proposer.ballot() else { return };
         let led = self.leading().is_some();
-        // A configuration change that was not proposed yet is lost. Batches in flight may still be
-        // chosen under another leader.
+        // A configuration change that has not been proposed yet is lost. Batches in flight may
+        // still be chosen under another leader.
         self.output.lost.extend(rule!(
             BatchesInFlightAreNotRefused,
             self.proposer
@@ -243,7 +248,7 @@ impl Replica {
                 .map(|(id, _)| *id),
             instead_of = self.learner.last_own_batch().map(|(_, id)| id)
         ));
-        // The old state of `proposer` contains the timers of the ballot, so they end too.
+        // The ballot's timers are part of the old `proposer` state, so this cancels them too.
         rule!(TimersEndWithBallot, self.proposer = Proposer::Following);
         rule!(LeaseEndsWithBallot, self.leases.holder.end());
         self.journal.withheld.retain(|withheld| match withheld.message {
@@ -256,9 +261,9 @@ impl Replica {
         self.election.on_deposed(reason, led, self.now.mono_us);
         self.output.notes.push(Note::Deposed { ballot, led, reason });
         self.report_leader();
-        // Tell the followers that this node no longer leads. After a transfer, they should wait for
-        // the named successor. After a configuration change, this node immediately starts a new
-        // ballot.
+        // Tell the followers that this node is no longer the leader. Skip this after a transfer,
+        // when they should wait for the named successor, and after a configuration change, when
+        // this node immediately starts a new ballot.
         if led && !matches!(reason, Deposed::HandedOver | Deposed::NewConfiguration) {
             self.send_heartbeats();
         }

@@ -1,4 +1,4 @@
-//! Read-only functions for the HTTP pages, the metrics and the tests.
+//! Read-only queries for the HTTP endpoints, metrics and tests.
 
 use std::hash::{Hash, Hasher};
 
@@ -23,7 +23,7 @@ impl Replica {
         self.proposer.leading().map(|leading| leading.ballot)
     }
 
-    /// True if this node leads, and its store has all entries of earlier leaders.
+    /// True if this node is the leader and its store has all entries from earlier leaders.
     pub fn is_ready_to_serve(&self) -> bool {
         let leading = self.proposer.leading();
         leading.is_some_and(|leading| self.learner.first_unchosen > leading.own_slot)
@@ -34,7 +34,7 @@ impl Replica {
         Some(preparing.ballot)
     }
 
-    /// Returns this node if it leads, or the leader that it follows.
+    /// Returns this node if it is the leader, or otherwise the leader that it follows.
     pub fn leader(&self) -> Option<NodeId> {
         match self.leading() {
             Some(_) => Some(self.settings.id),
@@ -46,14 +46,14 @@ impl Replica {
         self.leading().or_else(|| self.election.followed().map(|(_, ballot)| ballot))
     }
 
-    /// Returns the number of unplanned elections that this node has seen since its start.
+    /// Returns the number of unplanned elections that this node has seen since it started.
     /// Leadership transfers and configuration changes do not count.
     pub fn failover_count(&self) -> u64 {
         self.failovers.count()
     }
 
-    /// Returns the known leader if it works. If this node leads, it must reach a quorum. If another
-    /// node leads, it must have sent a message recently.
+    /// Returns the known leader if it is working. If that is this node, it must be able to reach a
+    /// quorum. If it is another node, it must have been heard from recently.
     pub fn happy_with(&self, now: Now) -> Option<NodeId> {
         match self.leading() {
             Some(_) => self
@@ -64,27 +64,28 @@ impl Replica {
         }
     }
 
-    /// True if this node reaches, in both directions, a quorum of voters that can accept proposals.
+    /// True if this node is connected, in both directions, to a quorum of voters that can accept
+    /// proposals.
     pub fn reaches_quorum(&self, now: Now) -> bool {
         self.election.is_quorum_connected(now.mono_us, &self.configuration)
     }
 
-    /// True if the leader should propose only requests that free disk space. This is so if its own
-    /// disk is nearly full, or if it has no quorum without nodes whose disks are nearly full.
-    /// Requests that add data might never be chosen, and would block all later ones.
+    /// True if the leader should propose only requests that free disk space. That is the case if
+    /// its own disk is nearly full, or if it cannot form a quorum without nodes whose disks are
+    /// nearly full. Requests that add data might never be chosen, and would block all later ones.
     pub fn lacks_space(&self, now: Now) -> bool {
         self.election.health.disk_full
             || self.election.needs_full_disks(now.mono_us, &self.configuration)
     }
 
-    /// True if this node has no quorum without voters whose stores are far behind their logs. A
-    /// leader should then propose nothing, so that these stores can catch up.
+    /// True if this node cannot form a quorum without voters whose stores lag far behind their
+    /// logs. A leader should then stop proposing, so that those stores can catch up.
     pub fn needs_lagging_stores(&self, now: Now) -> bool {
         self.count_other_stores(now, true) > 0
             && 1 + self.count_other_stores(now, false) < self.configuration.quorum_size()
     }
 
-    /// True if the other voters form a quorum whose stores do not lag.
+    /// True if the other voters can form a quorum in which no store lags.
     pub fn other_stores_keep_up(&self, now: Now) -> bool {
         self.count_other_stores(now, false) >= self.configuration.quorum_size()
     }
@@ -95,9 +96,9 @@ impl Replica {
         voters.filter(|(_, peer)| peer.heartbeat.store_lags == lags).count()
     }
 
-    /// Returns the latest time that the wall clocks of a quorum have reached, and the earliest time
-    /// that the clocks of a quorum have not passed. A minority of wrong clocks can only widen this
-    /// range. `None` without a quorum.
+    /// Returns the latest time that a quorum's wall clocks have reached, and the earliest time that
+    /// a quorum's wall clocks have not passed. A minority of wrong clocks can only widen this
+    /// range. Returns `None` without a quorum.
     pub fn wall_range_ms(&self, now: Now) -> Option<(u64, u64)> {
         let others = self.election.connected(now.mono_us).map(|(node, peer)| {
             let age_us = now.mono_us.saturating_sub(peer.received_us.unwrap_or(now.mono_us));
@@ -117,20 +118,20 @@ impl Replica {
         connected.filter(|(_, peer)| peer.heartbeat.wants_reports).map(|(node, _)| node)
     }
 
-    /// Returns the lowest limit for the data that a connected node has reported.
+    /// Returns the lowest data size limit that any connected peer has reported.
     pub fn data_bytes_max_of_others(&self, now: Now) -> Option<u64> {
         let connected = self.election.connected(now.mono_us);
         connected.map(|(_, peer)| peer.heartbeat.data_bytes_max).filter(|bytes| *bytes > 0).min()
     }
 
-    /// Returns the lowest limit for a command that another member has reported. An absent member counts
-    /// too, because it applies the log when it returns.
+    /// Returns the lowest command size limit that any other member has reported. Disconnected
+    /// members count too, because they will apply the log when they return.
     pub fn command_bytes_max_of_others(&self) -> Option<u64> {
         self.election.command_limits().filter(|bytes| *bytes > 0).min()
     }
 
-    /// Returns whether the cluster needs this node for a quorum, so that it has to accept proposals
-    /// even if its disk is nearly full. `None` if there is no working leader.
+    /// Returns whether the cluster needs this node for a quorum, in which case it must accept
+    /// proposals even if its disk is nearly full. Returns `None` if there is no working leader.
     pub fn is_needed(&self, now: Now) -> Option<bool> {
         match self.leading() {
             Some(_) => Some(!self.election.others_have_space(now.mono_us, &self.configuration)),
@@ -162,13 +163,14 @@ impl Replica {
         unheld.map(|(_, value)| value).collect()
     }
 
-    /// True if this node could not apply `slot` yet, because it has no entry in a lower slot.
+    /// True if this node could not apply `slot` yet, because it is missing the entry for a lower
+    /// slot.
     pub fn lacks_below(&self, slot: Slot) -> bool {
         let first_unchosen = self.learner.first_unchosen;
         slot > first_unchosen && self.acceptor.entry(first_unchosen).is_none()
     }
 
-    /// Returns the time since the last message from the leader; 0 on the leader itself.
+    /// Returns the time since the last message from the leader, or 0 on the leader itself.
     pub fn leader_silence_us(&self, now: Now) -> u64 {
         match self.leading() {
             Some(_) => 0,
@@ -176,7 +178,8 @@ impl Replica {
         }
     }
 
-    /// True if the leader works, and heartbeats show that this node's messages reach it.
+    /// True if the leader is working, and its heartbeats show that this node's messages are
+    /// reaching it.
     pub fn is_heard_by_leader(&self, now: Now) -> bool {
         self.happy_with(now).is_some_and(|leader| {
             let mut connected = self.election.connected(now.mono_us);
@@ -184,7 +187,8 @@ impl Replica {
         })
     }
 
-    /// Returns the first unchosen slot of the followed leader, according to its last report.
+    /// Returns the first unchosen slot of the leader that this node follows, according to its last
+    /// report.
     pub fn leader_first_unchosen(&self) -> Slot {
         let leader = self.election.followed().and_then(|(node, _)| self.election.peers.get(&node));
         leader.map_or(Slot::ZERO, |leader| leader.first_unchosen)
@@ -199,34 +203,35 @@ impl Replica {
         self.learner.first_unchosen
     }
 
-    /// False while a snapshot replaces the store: from [`Replica::give_up_store`] to
-    /// [`Replica::install`].
+    /// False while the store is being replaced with a snapshot: from [`Replica::give_up_store`]
+    /// until [`Replica::install`].
     pub fn has_store(&self) -> bool {
         self.learner.has_store
     }
 
-    /// Returns the approximate size of the log from `slot` on, including evicted entries.
+    /// Returns the approximate size of the log entries at or above `slot`, including evicted ones.
     pub fn log_bytes(&self, slot: Slot) -> u64 {
         self.evicted.bytes_from(slot) + self.acceptor.memory_from(slot)
     }
 
-    /// Returns the approximate memory use of the log. It reads few entries.
+    /// Returns the approximate memory used by the log. Inspects only a few entries.
     pub fn log_memory_bytes(&self) -> u64 {
         self.acceptor.memory_from(Slot::FIRST)
     }
 
-    /// All slots below the returned one are chosen, although this node may lack their values.
+    /// Returns the slot below which all slots are known to be chosen, even if this node does not
+    /// have their values.
     pub fn known_chosen_below(&self) -> Slot {
         self.acceptor.reported_chosen_below().max(self.learner.first_unchosen)
     }
 
-    /// Returns the first slot that a peer can get from this node without a snapshot.
+    /// Returns the first slot that a peer can fetch from this node without a snapshot.
     pub fn first_available(&self) -> Slot {
         self.evicted.slots().start
     }
 
-    /// True if the store needs trimmed slots, because a snapshot or a part of the journal is lost. Only a
-    /// peer can supply them.
+    /// True if the store needs trimmed slots, because a snapshot or part of the journal was lost.
+    /// Only a peer can supply them.
     pub fn lacks_trimmed(&self) -> bool {
         self.learner.first_unchosen < self.first_available()
     }
@@ -256,7 +261,7 @@ impl Replica {
         &self.configuration
     }
 
-    /// True if this node leads and may propose a batch of `bytes` bytes now.
+    /// True if this node is the leader and may propose a batch of `bytes` bytes now.
     pub fn has_room_for(&self, bytes: usize) -> bool {
         let leading = self.proposer.leading();
         leading.is_some_and(|leading| leading.has_room_for(bytes, self.settings.limits))
@@ -276,7 +281,7 @@ impl Replica {
             PeerView {
                 node,
                 connected,
-                // The last round-trip time of a disconnected peer is outdated.
+                // A disconnected peer's last round-trip time is stale.
                 round_trip_us: peer.round_trip_us.filter(|_| connected),
                 first_unchosen: peer.first_unchosen,
                 can_accept: peer.heartbeat.can_accept,
@@ -285,10 +290,10 @@ impl Replica {
         self.others().into_iter().map(view).collect()
     }
 
-    /// For the model checker: hashes all state that decides how this replica reacts to messages,
-    /// except for state that changes with time. Two replicas with the same hash behave alike.
-    /// Clocks, random numbers, statistics and the entries that peers lack are left out. The highest
-    /// ballot that this node has seen is included only if the node `begins` more ballots.
+    /// For the model checker: hashes all state that determines how this replica reacts to messages,
+    /// except for time-dependent state. Two replicas with the same hash behave identically. Clocks,
+    /// random numbers, statistics and the entries that peers are missing are excluded. The highest
+    /// ballot seen is included only if the node will start more ballots (`begins`).
     pub fn hash_state<H: Hasher>(&self, begins: bool, hasher: &mut H) {
         self.configuration.hash(hasher);
         self.membership.former.as_ref().map(|former| former.number).hash(hasher);
@@ -302,9 +307,9 @@ impl Replica {
     }
 
     /// For the model checker: hashes the grants, leases and leadership transfers, with times
-    /// relative to `now`. `last` is the highest ballot in this run of the model checker. If a
-    /// leadership transfer may still happen (`hands_over`), the hash also contains which slots each
-    /// member has accepted.
+    /// relative to `now`. `last` is the highest ballot in this model checker run. If a leadership
+    /// transfer can still happen (`hands_over`), the hash also covers which slots each member has
+    /// accepted.
     pub fn hash_leases<H: Hasher>(
         &self,
         now: Now,
@@ -314,9 +319,9 @@ impl Replica {
     ) {
         self.leases.granter.hash_at(now.mono_us, last, hasher);
         self.leases.holder.hash_at(now.mono_us, self.election.heartbeats.sequence, hasher);
-        // The followed leader can affect later steps only if its ballot is above this node's
-        // promise, or if this node's candidacy waits. Otherwise the next heartbeat of a leader
-        // replaces it.
+        // The leader that this node follows can affect later steps only if its ballot is above this
+        // node's promise, or if this node has a pending candidacy. Otherwise the next heartbeat
+        // from a leader replaces it.
         let promised = self.acceptor.promised;
         let matters = |ballot: Ballot| ballot > promised || self.leases.granter.candidacy_waits;
         self.election.followed().filter(|(_, ballot)| matters(*ballot)).hash(hasher);
@@ -327,9 +332,9 @@ impl Replica {
         }
     }
 
-    /// For the model checker: hashes all state that changes with time. [`Replica::hash_leases`]
-    /// ignores some of this state. A test runs with both hashes to show that the ignored state does
-    /// not matter.
+    /// For the model checker: hashes all time-dependent state, some of which
+    /// [`Replica::hash_leases`] ignores. A test runs with both hashes to show that the ignored
+    /// state does not matter.
     pub fn hash_leases_in_full<H: Hasher>(&self, now: Now, hasher: &mut H) {
         (now.mono_us, &self.leases.granter, &self.leases.holder, self.released).hash(hasher);
         self.election.hash_in_full(hasher);

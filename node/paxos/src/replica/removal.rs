@@ -8,17 +8,17 @@ use crate::message::Message;
 use crate::output::Note;
 use crate::quorum::Tally;
 
-/// The removal of this node. A removed node keeps running until a quorum of the new voters has the
-/// configuration change on disk.
+/// Tracks this node's own removal. A removed node keeps running until a quorum of the new voters
+/// has the configuration change on disk.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Removal {
-    /// When this node last asked the members about the change.
+    /// When this node last queried the members about the change.
     pub(super) announced_us: u64,
     /// The voters that have the change on disk.
     pub(super) known_to: Tally,
-    /// All slots below this one are chosen, according to the answers of the members.
+    /// All slots below this one are chosen, according to the members' replies.
     pub(super) chosen_below: Slot,
-    /// True if the event loop knows that this node may stop.
+    /// True once the event loop has been told that this node may stop.
     pub(super) is_reported: bool,
 }
 
@@ -28,8 +28,9 @@ impl Replica {
         self.configuration.removed.contains(&self.settings.id)
     }
 
-    /// If this node is removed, asks all members how much of the log they have on disk. Learners,
-    /// and voters that have answered before, may know of a chosen slot above the change by now.
+    /// If this node has been removed, asks all members how much of the log they have on disk. This
+    /// includes learners and voters that have already replied, because by now they may know of a
+    /// chosen slot above the change.
     pub(super) fn announce_removal(&mut self) {
         let since_us = self.since_us(self.membership.removal.announced_us);
         if !self.waits_for_removal() || since_us < self.settings.timing.resend_us {
@@ -40,7 +41,7 @@ impl Replica {
             return;
         }
         for member in self.others() {
-            // Without values, this message only asks for the answer `Learned`.
+            // A `Chosen` message without values only solicits a `Learned` reply.
             let first = self.configuration.slot.next();
             self.send(member, Message::Chosen { first, values: Vec::new() });
         }
@@ -65,13 +66,15 @@ impl Replica {
         self.is_removed() && !self.membership.removal.is_reported
     }
 
-    /// If a quorum of the new voters has the configuration on disk, and no leadership transfer is
-    /// under way, tells the event loop that this removed node may stop, and returns true.
+    /// Tells the event loop that this removed node may stop, provided that a quorum of the new
+    /// voters has the configuration on disk and no leadership transfer is in progress. Returns true
+    /// if it did.
     fn report_removal(&mut self) -> bool {
         let number = self.configuration.number;
         let removal = &mut self.membership.removal;
-        // A quorum of the new voters has accepted a chosen slot above the change. Each of them had
-        // synced the change before. They may never answer, because they may be removed by now.
+        // If a slot above the change is chosen, a quorum of the new voters accepted it, and each of
+        // them had made the change durable first. They may never reply, because they may have been
+        // removed since.
         let is_later_slot_chosen = removal.chosen_below > self.configuration.slot.next();
         let is_known = removal.known_to.reached(&self.configuration)
             || rule!(LaterSlotConfirmsRemoval, is_later_slot_chosen);
@@ -84,13 +87,13 @@ impl Replica {
         true
     }
 
-    /// Returns the last slot that a removed member may read: that of its removal.
+    /// Returns the last slot that a removed member may read: the slot of its removal.
     pub(super) fn removal_slot(&self, member: NodeId) -> Slot {
         self.membership.removed_in.get(&member).copied().unwrap_or(self.configuration.slot)
     }
 
-    /// Handles a message from a removed member. It has no effect on votes and elections (PITFALLS
-    /// 24). The answer contains the entries from which the removed node learns of its removal.
+    /// Handles a message from a removed member. It has no effect on votes or elections (PITFALLS
+    /// 24). The reply contains the entries that the removed node needs to learn of its removal.
     pub(super) fn on_former_member(&mut self, from: NodeId, message: &Message) {
         let first_unchosen = match message {
             Message::Heartbeat(heartbeat) => heartbeat.first_unchosen,

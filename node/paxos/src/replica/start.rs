@@ -1,4 +1,4 @@
-//! Starts a replica from the records of its journal.
+//! Replica startup: restores the state from the journal's records.
 
 use std::collections::BTreeMap;
 
@@ -22,17 +22,17 @@ use crate::proposer::Proposer;
 use crate::read_index::ReadIndex;
 use crate::settings::{Now, Settings};
 
-/// The newest undamaged snapshot and the journal's records, as found on disk.
+/// The state found on disk: the newest intact snapshot and the journal's records.
 #[derive(Clone, Debug)]
 pub struct OnDisk {
     /// The snapshot covers every slot below this one. `Slot::FIRST` if there is none.
     pub snapshot_below: Slot,
     pub records: Vec<Record>,
-    /// The slots whose entries are left out of `records`. If the snapshot does not cover them, the
-    /// store gets them through [`Replica::own_journal_read`].
+    /// The slots whose entries are omitted from `records`. If the snapshot does not cover them, the
+    /// store loads them through [`Replica::own_journal_read`].
     pub evicted: Evicted,
-    /// The longest lease that an earlier process on this disk may have granted; 0 if it granted
-    /// none. The replica uses the current lease length if it is longer.
+    /// The longest lease that an earlier process on this disk may have granted, or 0 if none. The
+    /// replica uses the current lease length instead if that is longer.
     pub granted_us: u64,
 }
 
@@ -96,14 +96,14 @@ impl Replayed {
     fn into_acceptor(self, snapshot_below: Slot, evicted_below: Slot) -> Acceptor {
         // Some peers may still need entries that the snapshot covers. Keep such an entry only if
         // its value is known to be chosen. Otherwise a different value may have been chosen, and
-        // the journal may have lost the record of it.
+        // the journal may have lost its record.
         let mut known_from = snapshot_below;
         while known_from > self.trimmed_below && self.is_chosen(known_from.previous()) {
             known_from = known_from.previous();
         }
-        // If the newest snapshot is damaged, an older one may end below the first slot in the
-        // journal. The slots in between are not empty, but this node lacks their entries. So they
-        // count as trimmed.
+        // If the newest snapshot is corrupt, an older one may end below the journal's first slot.
+        // The slots in between are not empty, but this node no longer has their entries, so treat
+        // them as trimmed.
         let first_kept = self.trimmed_below.max(known_from).max(evicted_below);
         let mut entries = self.entries;
         let mut entries = entries.split_off(&snapshot_below.min(first_kept));
@@ -113,8 +113,9 @@ impl Replayed {
 }
 
 impl Replica {
-    /// Restores a replica as a follower, with its promise and its accepted entries. `configuration`
-    /// comes from the snapshot or from `paxos-node format`. A newer one in the records replaces it.
+    /// Restores a replica as a follower, with its promise and accepted entries. `configuration`
+    /// comes from the snapshot or from `paxos-node format`. A newer configuration in the records
+    /// takes precedence.
     pub fn start(
         settings: Settings,
         configuration: Configuration,
@@ -174,8 +175,8 @@ impl Replica {
             now,
             output: std::mem::take(output),
         };
-        // This configuration is only in the snapshot. Write it to the journal too, because the
-        // snapshot may be damaged at a later restart.
+        // This configuration exists only in the snapshot. Write it to the journal too, in case the
+        // snapshot is corrupt at a later restart.
         if !is_recorded {
             let record = Record::Configuration(replica.configuration.clone());
             replica.record(record);

@@ -1,4 +1,4 @@
-//! Work that depends on time: elections, heartbeats, and repeated messages.
+//! Timer-driven work: elections, heartbeats and retransmissions.
 
 use rules::rule;
 
@@ -11,9 +11,9 @@ use crate::proposer::Proposer;
 use crate::settings::{ElectionStrategy, Now};
 
 impl Replica {
-    /// If this process was paused, extends its timeouts by the length of the pause. Otherwise this
-    /// node would take the pause for silence of the other nodes. Leases and grants are not
-    /// extended, because they must end at the agreed time.
+    /// If this process was paused, extends its timeouts by the length of the pause, so that the
+    /// pause is not mistaken for silence from the other nodes. Leases and grants are not extended,
+    /// because they must expire at the agreed time.
     pub(super) fn detect_pause(&mut self) {
         let pause_us = self.election.detect_pause(self.now.mono_us);
         if pause_us == 0 {
@@ -30,9 +30,8 @@ impl Replica {
         }
     }
 
-    /// Returns when to call [`Replica::tick`] next if no message arrives before. While this node
-    /// leads or follows without problems, this is the time of the next heartbeat. Otherwise it is
-    /// now.
+    /// Returns when to call [`Replica::tick`] next, unless a message arrives first. In steady
+    /// state, this is the time of the next heartbeat. Otherwise it is now.
     pub fn next_due_us(&self, now: Now) -> u64 {
         match self.is_undisturbed(now) {
             true => self.election.next_due_us(now.mono_us),
@@ -40,7 +39,8 @@ impl Replica {
         }
     }
 
-    /// True if this node leads or follows without problems, and no timeout of the election runs.
+    /// True in steady state: this node is a healthy leader or follows one, and no election timer is
+    /// running.
     pub(super) fn is_undisturbed(&self, now: Now) -> bool {
         let has_leader = match &self.proposer {
             Proposer::Following => self.election.happy_with(now.mono_us).is_some(),
@@ -56,7 +56,7 @@ impl Replica {
             && !self.leases.granter.keeps_waiting()
     }
 
-    /// Asks the election what this node should do now, and does it.
+    /// Runs the election logic and carries out its decision.
     pub(super) fn run_election(&mut self) {
         let proposer_state = match &self.proposer {
             Proposer::Following => ProposerState::Following,
@@ -87,17 +87,17 @@ impl Replica {
         self.report_leader();
     }
 
-    /// True if this node has to catch up before it can lead: it has no store, or many chosen
-    /// entries are not applied yet. The heartbeats report this, so that no other node waits for
+    /// True if this node must catch up before it can become leader: it has no store, or many chosen
+    /// entries have not been applied yet. Heartbeats report this, so that no other node waits for
     /// this one.
     ///
-    /// With the highest-id strategy, all nodes wait for the highest id. So the result is also true
-    /// if a peer is far ahead or has trimmed entries that this node lacks. In phase 1, such a peer
-    /// would only answer with `Behind` or with a very large promise.
+    /// With the highest-id strategy, all nodes wait for the highest id, so this is also true if a
+    /// peer is far ahead or has trimmed entries that this node is missing. In phase 1, such a peer
+    /// would only reply with `Behind` or with a very large promise.
     fn has_to_learn_first(&self) -> bool {
         let first_unchosen = self.learner.first_unchosen;
-        // Even a healthy node may lack twice the maximum number of slots in flight: those in flight
-        // now, and those that were chosen since the leader's last report.
+        // Even a healthy node may lag by twice the maximum number of slots in flight: those in
+        // flight now, plus those chosen since the leader's last report.
         let far = Slot(first_unchosen.0 + 2 * self.settings.limits.window_slots);
         let is_ahead = |(_, peer): (NodeId, &Peer)| {
             peer.heartbeat.first_unchosen > far || peer.first_kept > first_unchosen
@@ -112,7 +112,7 @@ impl Replica {
                 )
     }
 
-    /// Repeats unanswered messages, and ends phase 1 and read rounds that take too long.
+    /// Resends messages that have no reply yet, and times out phase 1 and read rounds.
     pub(super) fn resend_unanswered(&mut self) {
         let (now_us, resend_us) = (self.now.mono_us, self.settings.timing.resend_us);
         let others = self.others();
@@ -121,8 +121,8 @@ impl Replica {
             Proposer::Following => {}
             Proposer::Preparing(preparing) => {
                 if awaits_promises {
-                    // Extend the time limit of phase 1 beyond now, so that a short gap in the
-                    // heartbeats does not end it.
+                    // Push the phase 1 deadline into the future, so that a short gap in the
+                    // heartbeats does not end the candidacy.
                     let until_us = now_us + self.settings.timing.silence_us;
                     preparing.deadline_us = preparing.deadline_us.max(until_us);
                 }
@@ -144,9 +144,9 @@ impl Replica {
         }
     }
 
-    /// True if the phase 1 of this node may soon last longer than its peers wait after their
-    /// promise. The heartbeats then ask the peers to wait longer. False if this candidate reaches
-    /// no quorum, because it cannot win.
+    /// True if this node's phase 1 may soon outlast the time that its peers wait after making a
+    /// promise. Its heartbeats then ask them to wait longer. False if this candidate cannot reach a
+    /// quorum, because it cannot win anyway.
     fn is_long_candidacy(&self) -> bool {
         let Proposer::Preparing(preparing) = &self.proposer else { return false };
         self.since_us(preparing.started_us) >= self.settings.timing.phase1_us / 2
@@ -162,7 +162,7 @@ impl Replica {
             let message = self.heartbeat(peer, sequence);
             self.send(peer, message);
         }
-        // This leader's own acceptor grants a lease too.
+        // The leader's own acceptor grants a lease too.
         if let Some(ballot) = self.leading().filter(|_| self.asks_grants()) {
             let own = self.settings.id;
             rule!(LeaderGrantsItself, self.grant(own, ballot, sequence));
@@ -205,8 +205,8 @@ impl Replica {
             promised: self.acceptor.promised,
             leading,
             happy_with,
-            // After a restart from an older snapshot, the journal may lack slots after that
-            // snapshot. This node cannot accept proposals until it has caught up.
+            // After a restart from an older snapshot, the journal may be missing slots that follow
+            // that snapshot. This node cannot accept proposals until it has caught up.
             can_accept: self.election.health.can_accept
                 && first_unchosen >= self.acceptor.first_kept
                 && first_unchosen > self.configuration.slot,

@@ -1,6 +1,6 @@
-//! Creates all random numbers of a simulated run (splitmix64). They depend only on the seed, not on
-//! the machine or on the version of a library. So a seed in a commit message still repeats the same
-//! run years later.
+//! The source of all randomness in a simulated run (SplitMix64). The numbers depend only on the
+//! seed, not on the machine or a library version, so a seed quoted in a commit message still
+//! reproduces the same run years later.
 
 #[derive(Clone, Debug)]
 pub struct Chance {
@@ -30,17 +30,17 @@ impl Chance {
         if end == 0 { 0 } else { self.next() % end }
     }
 
-    /// Returns a number from `low` to `high`, both included.
+    /// Returns a number from `low` to `high`, inclusive.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high - low + 1)
     }
 
-    /// Returns true once in `n` times on average.
+    /// Returns true with probability 1/`n`.
     pub fn one_in(&mut self, n: u64) -> bool {
         self.below(n) == 0
     }
 
-    /// Returns true `ppm` times in a million on average.
+    /// Returns true with a probability of `ppm` parts per million.
     pub fn ppm(&mut self, ppm: u64) -> bool {
         self.below(1_000_000) < ppm
     }

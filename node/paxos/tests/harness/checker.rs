@@ -1,28 +1,28 @@
-//! Safety checks of the protocol, which run after every step of a simulated cluster.
+//! The protocol's safety checks, which run after every step of a simulated cluster.
 //!
-//! The checker never asks a replica for its state. It records what each disk holds, both written
-//! and durable. From the durable votes alone it knows which value is chosen, even if no node knows
-//! that yet. It compares every message and every action of a replica with these records. So it
-//! finds a broken rule at the step that breaks it, and not only when two stores differ.
+//! The checker never queries a replica for its state. It records what each disk holds, both written
+//! and durable. The durable votes alone determine which value is chosen, even if no node knows it
+//! yet. The checker compares every message and action of a replica with these records, so it
+//! detects a violation at the step that causes it, long before two stores diverge.
 //!
-//! The checker tests these rules after every step:
-//! - A ballot has only one value in a slot. A slot has only one chosen value.
-//! - A journal accepts nothing below its own promise. A promise never decreases, not even by a
-//!   restart.
-//! - A node sends a Promise, an Accepted or a Learned only when its content is durable. It sends a
-//!   Prepare or an Accept only when its own ballot is durable. A Promise reports every durable
+//! These invariants are checked after every step:
+//! - A ballot proposes at most one value per slot. At most one value is chosen per slot.
+//! - An acceptor accepts nothing below its own promise. A promise never decreases, not even across
+//!   a restart.
+//! - A node sends a Promise, an Accepted or a Learned only once its content is durable. It sends a
+//!   Prepare or an Accept only once its own ballot is durable. A Promise reports every durable
 //!   entry.
 //! - A node reports or applies an entry as chosen only if it is chosen. It applies all chosen
-//!   entries in order, each once.
-//! - Only one process begins a ballot, and it is elected at most once. A leader sends nothing more
-//!   under its ballot when its own acceptor has promised a higher one.
+//!   entries in order, exactly once.
+//! - A ballot is started by only one process, and is elected at most once. A leader sends nothing
+//!   more under its ballot once its own acceptor has promised a higher one.
 //! - A batch is proposed in only one slot. An acknowledged batch is chosen. A batch that was
 //!   reported as not executed is never chosen.
-//! - Votes under a ballot count only in slots for which the ballot's configuration is in effect. A
+//! - Votes under a ballot count only in slots where the ballot's configuration is in effect. A
 //!   configuration is proposed only if all lower slots are chosen, and its ballot proposes nothing
 //!   above it. A node promises a ballot only if the ballot's configuration is on its disk. A
-//!   removed node stops only when a quorum can work without it.
-//! - A read includes everything that was acknowledged, or seen by another read, before it began.
+//!   removed node stops only once a quorum can work without it.
+//! - A read reflects everything that was acknowledged, or seen by another read, before it started.
 
 mod sent;
 
@@ -59,8 +59,8 @@ struct Facts {
     promised_before: Ballot,
     applied_below: Slot,
     /// The checker has verified that all entries below this slot are chosen and durable on this
-    /// node. When the node syncs a new record for a lower slot, this field is set back to that
-    /// slot, because the entry must be checked again.
+    /// node. When the node syncs a new record for a lower slot, the field is reset to that slot so
+    /// that the entry is checked again.
     learned_below: Slot,
 }
 
@@ -76,21 +76,21 @@ pub struct Checker {
     /// but their votes do not count.
     votes: BTreeMap<(Slot, Ballot), BTreeSet<NodeId>>,
     chosen: BTreeMap<Slot, Value>,
-    /// For each slot, the hash of the store after this slot. The first node that applied the slot
-    /// set it.
+    /// For each slot, the hash of the store after applying it, as reported by the first node to
+    /// apply it.
     hashes: BTreeMap<Slot, u64>,
     facts: BTreeMap<NodeId, Facts>,
-    /// For each ballot, the incarnation number of the process that began it.
+    /// For each ballot, the incarnation number of the process that started it.
     begun: BTreeMap<Ballot, u64>,
     elected: BTreeSet<Ballot>,
-    /// For each ballot, the highest `chosen_below` that its leader has sent. The leader reports
-    /// with it that all entries below this slot are chosen, and the checker has verified that.
+    /// For each ballot, the highest `chosen_below` that its leader has sent. It claims that all
+    /// entries below this slot are chosen, which the checker has verified.
     hinted: BTreeMap<Ballot, Slot>,
     acknowledged: BTreeMap<BatchId, Slot>,
     lost: BTreeSet<BatchId>,
-    /// The result of a read that begins now must include all entries up to this slot.
+    /// A read that starts now must reflect all entries up to this slot.
     read_floor: Slot,
-    /// The newest store version that each node's program supports.
+    /// The newest store version that each node's binary supports.
     store_versions: BTreeMap<NodeId, u32>,
     pub violation: Option<String>,
 }
@@ -166,10 +166,10 @@ impl Checker {
     }
 
     fn facts(&mut self, node: NodeId) -> &mut Facts {
-        self.facts.get_mut(&node).expect("the checker knows every node from the start")
+        self.facts.get_mut(&node).expect("all nodes are registered at construction")
     }
 
-    /// Call this when `node` has passed these records to its journal as one group.
+    /// Call this when `node` has appended these records to its journal as one group.
     pub fn written(&mut self, node: NodeId, records: &[Record]) {
         for record in records {
             match record {
@@ -184,7 +184,7 @@ impl Checker {
                     if known != Some(configuration) {
                         let number = configuration.number;
                         self.fail(format!(
-                            "{node} knows a configuration {number} that is not chosen"
+                            "{node} wrote configuration {number}, which is not chosen"
                         ));
                     }
                 }
@@ -192,7 +192,8 @@ impl Checker {
                     let snapshot_below = self.facts(node).snapshot_below;
                     if *below > snapshot_below {
                         self.fail(format!(
-                            "{node} trims below {below}, its snapshot covers only the slots below {snapshot_below}"
+                            "{node} trimmed below slot {below}, but its snapshot only covers slots \
+                             below {snapshot_below}"
                         ));
                     }
                 }
@@ -204,7 +205,7 @@ impl Checker {
     fn written_promise(&mut self, node: NodeId, ballot: Ballot) {
         let promised = self.facts(node).written.promised;
         if ballot < promised {
-            self.fail(format!("{node} writes promise {ballot}, it had promised {promised}"));
+            self.fail(format!("{node} wrote promise {ballot} after promising {promised}"));
         }
     }
 
@@ -214,25 +215,27 @@ impl Checker {
         let held = book.entries.get(&slot).cloned();
         if ballot < promised {
             self.fail(format!(
-                "{node} accepts slot {slot} under {ballot}, it had promised {promised}"
+                "{node} accepted slot {slot} under {ballot} after promising {promised}"
             ));
         }
         if let Some((Accepted::Chosen, former)) = held
             && former != *value
         {
-            self.fail(format!("{node} accepts another value over the chosen one in slot {slot}"));
+            self.fail(format!(
+                "{node} overwrote the chosen value in slot {slot} with a different one"
+            ));
         }
         self.carries(slot, ballot, value);
     }
 
-    /// Checks that a ballot has only one value in a slot, and that a batch is proposed in only one
-    /// slot.
+    /// Checks that a ballot proposes only one value per slot, and that a batch is proposed in only
+    /// one slot.
     fn carries(&mut self, slot: Slot, ballot: Ballot, value: &Value) {
         if let Some(former) = self.proposed.get(&(slot, ballot)) {
             if former != value {
                 let (former, value) = (describe::value(former), describe::value(value));
                 self.fail(format!(
-                    "slot {slot} under {ballot} carries two values: {former} and {value}"
+                    "slot {slot} has two values under {ballot}: {former} and {value}"
                 ));
             }
             return;
@@ -243,7 +246,9 @@ impl Checker {
             let first = *self.slot_of.entry(id).or_insert(slot);
             if first != slot {
                 let value = describe::value(value);
-                self.fail(format!("batch {value} is proposed in slot {first} and in slot {slot}"));
+                self.fail(format!(
+                    "batch {value} was proposed in both slot {first} and slot {slot}"
+                ));
             }
         }
         if self.hinted.get(&ballot).is_some_and(|hinted| slot < *hinted) {
@@ -254,11 +259,11 @@ impl Checker {
     fn told_chosen(&mut self, node: NodeId, slot: Slot, value: &Value) {
         let text = match self.chosen.get(&slot) {
             Some(chosen) if chosen == value => return,
-            Some(chosen) => format!("while {} is chosen", describe::value(chosen)),
-            None => "while nothing is chosen there".to_owned(),
+            Some(chosen) => format!("but {} is chosen", describe::value(chosen)),
+            None => "but nothing is chosen there".to_owned(),
         };
         let value = describe::value(value);
-        self.fail(format!("{node} regards {value} as chosen in slot {slot}, {text}"));
+        self.fail(format!("{node} considers {value} chosen in slot {slot}, {text}"));
     }
 
     fn written_range(&mut self, node: NodeId, from: Slot, below: Slot) {
@@ -269,7 +274,8 @@ impl Checker {
         });
         if let Some(slot) = wrong {
             self.fail(format!(
-                "{node} writes that all from {from} below {below} is chosen, its journal does not hold the chosen value of slot {slot}"
+                "{node} marked the slots from {from} up to {below} as chosen, but its journal does \
+                 not hold the chosen value of slot {slot}"
             ));
         }
     }
@@ -296,14 +302,16 @@ impl Checker {
             && self.is_quorum(slot, ballot)
         {
             let (chosen, value) = (describe::value(chosen), describe::value(value));
-            self.fail(format!("slot {slot}: {chosen} was chosen, now {value} is, under {ballot}"));
+            self.fail(format!("slot {slot}: {chosen} was chosen, and then {value} under {ballot}"));
         }
         if !self.chosen.contains_key(&slot) || !self.is_quorum(slot, ballot) {
             return;
         }
         if value.batch_id().is_some_and(|id| self.lost.contains(&id)) {
             let value = describe::value(value);
-            self.fail(format!("batch {value} was reported lost and is chosen now, in slot {slot}"));
+            self.fail(format!(
+                "batch {value} was reported lost, but was then chosen in slot {slot}"
+            ));
         }
     }
 
@@ -315,7 +323,7 @@ impl Checker {
             .iter()
             .rev()
             .find(is_earlier)
-            .expect("number 0 is in effect from the start")
+            .expect("configuration 0 is in effect initially")
     }
 
     /// Returns true if a quorum of voters has written the entry of `slot` under `ballot` to disk.
@@ -351,7 +359,7 @@ impl Checker {
         }
     }
 
-    /// Call this when `node` starts a program that supports store versions up to `newest`.
+    /// Call this when `node` starts a binary that supports store versions up to `newest`.
     pub fn can_do(&mut self, node: NodeId, newest: u32) {
         self.store_versions.insert(node, newest);
     }
@@ -373,7 +381,7 @@ impl Checker {
         }
     }
 
-    /// Checks that a lease grant has the length that is set in the configuration of its ballot.
+    /// Checks that a lease grant has the length set by its ballot's configuration.
     fn check_length(&mut self, from: NodeId, ballot: Ballot, length_us: u64) {
         let configuration = self.configurations.get(ballot.configuration as usize);
         let terms = configuration.and_then(|configuration| configuration.lease_terms);
@@ -381,7 +389,8 @@ impl Checker {
             && terms.lease_us != length_us
         {
             self.fail(format!(
-                "{from} grants {ballot} for {length_us} µs, its configuration says {}",
+                "{from} granted {ballot} a lease of {length_us} µs, but its configuration \
+                 specifies {}",
                 terms.lease_us
             ));
         }
@@ -393,7 +402,7 @@ impl Checker {
         let stop = self.stops.get(&ballot).copied();
         if let Some(stop) = stop.filter(|stop| slot > *stop) {
             self.fail(format!(
-                "{ballot} proposes in slot {slot}, above its new configuration in slot {stop}"
+                "{ballot} proposed in slot {slot}, above its new configuration in slot {stop}"
             ));
         }
         if matches!(value, Value::Configuration { .. }) {
@@ -401,7 +410,8 @@ impl Checker {
             let last = self.last_chosen();
             if slot > last.next() {
                 self.fail(format!(
-                    "{ballot} proposes a configuration in slot {slot}, chosen is all up to {last}"
+                    "{ballot} proposed a configuration in slot {slot}, but slots are only chosen \
+                     up to {last}"
                 ));
             }
         }
@@ -409,7 +419,7 @@ impl Checker {
 
     /// Returns the newest chosen configuration.
     pub fn configuration(&self) -> &Configuration {
-        self.configurations.last().expect("number 0 is there from the start")
+        self.configurations.last().expect("configuration 0 always exists")
     }
 
     /// Call this when `node` reports that configuration `number` has removed it, and that it may
@@ -417,17 +427,17 @@ impl Checker {
     pub fn removed(&mut self, node: NodeId, number: u32) {
         let Some(configuration) = self.configurations.get(number as usize) else {
             return self.fail(format!(
-                "{node} stops because of configuration {number}, which is not chosen"
+                "{node} stopped because of configuration {number}, which is not chosen"
             ));
         };
         if self.configurations.last().is_some_and(|newest| newest.contains(node)) {
-            return self.fail(format!("{node} stops as removed, but it is a member"));
+            return self.fail(format!("{node} stopped as if removed, but it is still a member"));
         }
         let knows = |voter: &NodeId| self.facts[voter].configuration() >= number;
         let known = configuration.voters().filter(knows).count();
         if configuration.contains(node) || known < configuration.quorum_size() {
             self.fail(format!(
-                "{node} stops, but only {known} voters have configuration {number} on disk"
+                "{node} stopped, but only {known} voters have configuration {number} on disk"
             ));
         }
     }
@@ -447,8 +457,8 @@ impl Checker {
         facts.snapshot_below = facts.snapshot_below.max(below);
     }
 
-    /// Call this when the newest snapshot of `node` has become unreadable. The older snapshot,
-    /// which the node uses now, covers all slots below `below`.
+    /// Call this when the newest snapshot of `node` has become unreadable. The node falls back to
+    /// its older snapshot, which covers all slots below `below`.
     pub fn snapshot_spoiled(&mut self, node: NodeId, below: Slot, configuration: u32) {
         let facts = self.facts(node);
         facts.snapshot_below = below;
@@ -465,20 +475,20 @@ impl Checker {
     pub fn applied(&mut self, node: NodeId, slot: Slot, value: &Value, hash: u64) {
         let expected = self.facts(node).applied_below;
         if slot != expected {
-            self.fail(format!("{node} applies slot {slot}, the next in order is {expected}"));
+            self.fail(format!("{node} applied slot {slot}, expected slot {expected}"));
         }
         self.facts(node).applied_below = slot.next();
         self.told_chosen(node, slot, value);
         let first = *self.hashes.entry(slot).or_insert(hash);
         if first != hash {
-            self.fail(format!("the store of {node} differs from other stores after slot {slot}"));
+            self.fail(format!("the store of {node} diverged from the others after slot {slot}"));
         }
     }
 
     /// Call this when a client has received the reply to its batch.
     pub fn acknowledged(&mut self, id: BatchId, slot: Slot) {
         if self.acknowledged.insert(id, slot).is_some() {
-            self.fail(format!("slot {slot}: a batch is acknowledged twice"));
+            self.fail(format!("slot {slot}: a batch was acknowledged twice"));
         }
         self.read_floor = self.read_floor.max(slot);
     }
@@ -490,22 +500,25 @@ impl Checker {
             return; // A change that was never proposed.
         };
         if self.chosen.get(&slot).is_none_or(|chosen| chosen.batch_id() == Some(id)) {
-            self.fail(format!("a batch is reported lost, but slot {slot} has no other value"));
+            self.fail(format!(
+                "a batch was reported lost, but no other value is chosen in slot {slot}"
+            ));
         }
     }
 
-    /// Returns the last slot that a read must include if it begins now.
+    /// Returns the last slot that a read starting now must reflect.
     pub fn read_begins(&self) -> Slot {
         self.read_floor
     }
 
     /// Call this when a read is served. `floor` is the last slot that was acknowledged when the
-    /// read began, `slot` is the slot for which the read had to wait, and `seen` is the last slot
+    /// read started, `slot` is the slot for which the read had to wait, and `seen` is the last slot
     /// in its result.
     pub fn read_served(&mut self, node: NodeId, floor: Slot, slot: Slot, seen: Slot) {
         if slot < floor {
             self.fail(format!(
-                "{node} serves a read at slot {slot}, slot {floor} was acknowledged before it"
+                "{node} served a read at slot {slot}, but slot {floor} was acknowledged before the \
+                 read started"
             ));
         }
         self.read_floor = self.read_floor.max(seen);
@@ -517,7 +530,7 @@ impl Checker {
         if applied_below <= self.read_floor {
             let floor = self.read_floor;
             self.fail(format!(
-                "{node} holds a lease and has not applied slot {floor}, which was acknowledged"
+                "{node} holds a lease but has not applied slot {floor}, which was acknowledged"
             ));
         }
     }
@@ -526,7 +539,7 @@ impl Checker {
         if let Note::Elected { ballot, .. } = note
             && !self.elected.insert(*ballot)
         {
-            self.fail(format!("{node} is elected twice under {ballot}"));
+            self.fail(format!("{node} was elected twice under {ballot}"));
         }
     }
 }
@@ -549,8 +562,8 @@ impl Book {
             Record::Chosen { slot, value } => {
                 self.entries.insert(*slot, (Accepted::Chosen, value.clone()));
             }
-            // Keep trimmed entries in `entries`. So the checker notices a Promise that leaves them
-            // out.
+            // Keep trimmed entries in `entries`, so that the checker detects a Promise that omits
+            // them.
             Record::ChosenRange { .. } | Record::TrimmedBelow(_) => {}
             Record::Configuration(configuration) => {
                 self.configuration = self.configuration.max(configuration.number);

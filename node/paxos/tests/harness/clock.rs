@@ -3,13 +3,13 @@
 
 use paxos::Now;
 
-/// Value of `speed_ppm` for a clock with the correct speed, in parts per million.
+/// The `speed_ppm` of an accurate clock, in parts per million.
 pub const TRUE_SPEED_PPM: u64 = 1_000_000;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     pub offset_us: u64,
-    /// Speed in parts per million. DESIGN §3 allows a drift of 20 % between any two clocks.
+    /// Speed in parts per million. DESIGN §3 allows a drift of 20% between any two clocks.
     pub speed_ppm: u64,
     pub wall_offset_ms: i64,
 }

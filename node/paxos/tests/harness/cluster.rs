@@ -1,10 +1,9 @@
-//! A simulated cluster. The replicas are real, but the network, the disks and the clocks are
-//! simulated.
+//! A simulated cluster: real replicas with a simulated network, disks and clocks.
 //!
-//! Nothing happens here by itself. A driver (a script, or the simulator with its seed) decides
-//! which message arrives, which node ticks, which disk has synced, and which node loses power.
-//! After each call of a replica, the cluster does the work of the event loop: append, send, apply,
-//! reply. The [`Checker`] checks every step.
+//! Nothing happens automatically. A driver (a script, or the seeded simulator) decides which
+//! message arrives, which node ticks, which disk finishes an fsync, and which node loses power.
+//! After each replica call, the cluster does the event loop's work: append, send, apply, reply. The
+//! [`Checker`] verifies every step.
 
 mod reading;
 mod running;
@@ -30,21 +29,23 @@ pub use self::reading::Look;
 
 pub type HandoverAnswer = Result<NodeId, HandoverRefusal>;
 
-/// The running process of a node. A crash loses everything in it.
+/// A node's running process. All of this state is lost in a crash.
 #[derive(Debug)]
 pub struct Process {
     pub replica: Replica,
     pub incarnation: u64,
     pub store: Store,
-    /// The batches of this process whose clients wait for a reply. Each batch has the ballot under
+    /// This process's batches whose clients are waiting for a reply, each with the ballot under
     /// which it was proposed.
     pub pending: BTreeMap<BatchId, Ballot>,
-    /// Reads whose clients wait for a reply, each with the last slot that the result must include.
+    /// Reads whose clients are waiting for a reply, each with the last slot that the result must
+    /// include.
     pub reads: BTreeMap<ReadId, Slot>,
-    /// Confirmed reads that are not served yet, each with the slot that the store must apply first.
+    /// Confirmed reads that have not been served yet, each with the slot that the store must apply
+    /// first.
     ready: Vec<(ReadId, Slot)>,
-    /// A checkpoint: the replica's current state, stored as records. If the replica's next records
-    /// begin a new journal segment, the checkpoint is written before them.
+    /// The replica's current state, expressed as records. If the replica's next records start a new
+    /// journal segment, this checkpoint is written before them.
     checkpoint: Vec<Record>,
 }
 
@@ -54,11 +55,11 @@ pub struct Node {
     pub disk: Disk,
     pub process: Option<Process>,
     pub settings: Settings,
-    /// Maximum number of record groups in a journal segment. After that, a new segment begins.
+    /// Maximum number of record groups per journal segment.
     pub segment_groups: usize,
     /// The longest lease that a process on this disk may have granted, in microseconds.
     pub longest_lease_us: u64,
-    /// Whether the node was removed from the cluster. A removed node never starts again.
+    /// Whether the node was removed from the cluster. A removed node never restarts.
     pub has_tombstone: bool,
 }
 
@@ -89,7 +90,7 @@ pub struct Cluster {
     pub checker: Checker,
     pub coverage: Coverage,
     pub trace: Trace,
-    /// Sent messages. The test takes them from here, and decides when they arrive.
+    /// Sent messages. The test takes them from here and decides when they arrive.
     pub outbox: Vec<Envelope>,
     /// Snapshot transfers to start, as (sender, receiver).
     pub snapshots_wanted: Vec<(NodeId, NodeId)>,
@@ -98,18 +99,18 @@ pub struct Cluster {
     /// Number of processes started so far. Each new process gets this number as its incarnation.
     incarnations: u64,
     reads: u64,
-    /// Whether a test may make a snapshot unreadable although the journal cannot replace it.
-    /// The node then has to get the missing entries from other nodes. This must be false if members
-    /// are removed, because the nodes with these entries may be gone.
+    /// Whether a test may corrupt a snapshot even though the journal cannot make up for it, forcing
+    /// the node to fetch the missing entries from its peers. Must be false if members are removed,
+    /// because the nodes that hold those entries may be gone.
     pub may_tear: bool,
-    /// Nodes that lack log entries: only the older snapshot is readable, and the journal lacks
-    /// slots above it.
+    /// Nodes with a gap in their log: only the older snapshot is readable, and the journal is
+    /// missing slots above it.
     torn: BTreeSet<NodeId>,
 }
 
 impl Cluster {
-    /// Creates a cluster. `spares` is the number of additional nodes that run but are not members
-    /// yet. They know the first configuration.
+    /// Creates a cluster. `spares` is the number of additional nodes that are running but are not
+    /// members yet. They know the initial configuration.
     pub fn new(
         (voters, learners, spares): (u32, u32, u32),
         settings: impl Fn(NodeId) -> Settings,
@@ -159,7 +160,7 @@ impl Cluster {
     }
 
     pub fn node(&mut self, id: NodeId) -> &mut Node {
-        self.nodes.get_mut(&id).expect("the driver names nodes of this cluster only")
+        self.nodes.get_mut(&id).expect("the node belongs to this cluster")
     }
 
     pub fn is_up(&self, id: NodeId) -> bool {
@@ -174,7 +175,7 @@ impl Cluster {
         self.process(id).map(|process| &process.replica)
     }
 
-    /// Returns all nodes that think they lead, each with its ballot.
+    /// Returns all nodes that consider themselves leader, each with its ballot.
     pub fn leaders(&self) -> Vec<(NodeId, Ballot)> {
         let leading = |id: &NodeId| Some((*id, self.replica(*id)?.leading()?));
         self.nodes.keys().filter_map(leading).collect()
@@ -186,7 +187,7 @@ impl Cluster {
 
     // ---- processes --------------------------------------------------------------------------
 
-    /// Starts the process of a node, which loads its state from the node's disk.
+    /// Starts a node's process, which loads its state from disk.
     pub fn start(&mut self, id: NodeId) {
         assert!(!self.is_up(id), "{id} is already running");
         if self.foul != Some(Foul::ReuseIncarnation) || self.incarnations < self.nodes.len() as u64
@@ -248,9 +249,9 @@ impl Cluster {
             reads: BTreeMap::new(),
             ready: Vec::new(),
         });
-        // A node that knows a configuration must also know all chosen entries up to the slot of
-        // this configuration. Otherwise the node could never lead: it would have to fill the
-        // missing slots, but a ballot of the new configuration is not valid there.
+        // A node that knows a configuration must also know all chosen entries up to that
+        // configuration's slot. Otherwise it could never lead: it would have to fill the missing
+        // slots, where ballots of the new configuration are not valid.
         if lacks_slots && !self.torn.contains(&id) {
             self.checker
                 .fail(format!("{id} knows configuration {number}, but not all slots below it"));
@@ -261,8 +262,8 @@ impl Cluster {
         self.introduce(id);
     }
 
-    /// Simulates a power failure of a node. Of the unsynced record groups in the journal, the first
-    /// `survivors` are kept, and the others are lost.
+    /// Simulates a power failure on a node. The first `survivors` unsynced record groups in its
+    /// journal are kept, and the rest are lost.
     pub fn crash(&mut self, id: NodeId, survivors: usize) {
         let node = self.node(id);
         let Some(process) = node.process.take() else { return };
@@ -290,9 +291,9 @@ impl Cluster {
         });
     }
 
-    /// Makes the newest snapshot of a stopped node unreadable. The journal may lack slots above
-    /// the older snapshot. Then the node must get the missing entries from other nodes. Only one
-    /// node may be in this state, because otherwise chosen entries could be lost.
+    /// Makes the newest snapshot of a stopped node unreadable. If the journal is missing slots
+    /// above the older snapshot, the node must fetch them from its peers. Only one node may be in
+    /// that state, because chosen entries could otherwise be lost.
     pub fn spoil_newest_snapshot(&mut self, id: NodeId) {
         let may_tear = id == NodeId(1) && self.nodes.len() > 1 && self.may_tear;
         let node = self.node(id);
@@ -314,7 +315,7 @@ impl Cluster {
             .line(|| format!("{id}'s newest snapshot is spoiled, the one below {below} is left"));
     }
 
-    /// A new process and the running processes tell each other which store versions they support.
+    /// Exchanges supported store versions between a new process and the running ones.
     fn introduce(&mut self, id: NodeId) {
         let newest = self.nodes[&id].settings.store_version_newest;
         self.checker.can_do(id, newest);
@@ -328,9 +329,9 @@ impl Cluster {
         }
     }
 
-    // ---- events of a process ------------------------------------------------------------------
+    // ---- process events ---------------------------------------------------------------------
 
-    /// Runs one call of the replica, then does the work of the event loop for it.
+    /// Makes one replica call, then processes its output as the event loop would.
     fn call<T>(
         &mut self,
         id: NodeId,
@@ -422,7 +423,7 @@ impl Cluster {
             Ok(batch) => {
                 let ballot = process.replica.leading().unwrap_or_default();
                 if process.pending.insert(batch, ballot).is_some() {
-                    self.checker.fail(format!("{id} uses the id of a batch twice"));
+                    self.checker.fail(format!("{id} used the same batch id twice"));
                 }
             }
             Err(Refusal::WindowFull) => self.coverage.count(Rare::WindowFull),
@@ -458,7 +459,7 @@ impl Cluster {
         Some(answer)
     }
 
-    /// Simulates an operator who tells node `id` to ask `peer` for newer log entries.
+    /// Simulates an operator telling node `id` to fetch newer log entries from `peer`.
     pub fn ask(&mut self, id: NodeId, peer: NodeId) {
         self.trace.line(|| format!("{id} is told to ask {peer} for entries"));
         self.call(id, |replica, _, output| replica.ask(peer, output));
@@ -468,7 +469,7 @@ impl Cluster {
         self.nodes[&id].has_tombstone
     }
 
-    /// Stops a node for ever, because the configuration `number` has removed it.
+    /// Stops a node permanently, because configuration `number` removed it.
     pub fn write_tombstone(&mut self, id: NodeId, number: u32) {
         self.checker.removed(id, number);
         let node = self.node(id);
@@ -488,7 +489,7 @@ impl Cluster {
 
     // ---- disks ------------------------------------------------------------------------------
 
-    /// Ends a journal sync that covers all record groups with an index below `end`.
+    /// Completes a journal fsync that covers all record groups with an index below `end`.
     pub fn sync(&mut self, id: NodeId, end: usize) {
         let node = self.node(id);
         if node.process.is_none() {
@@ -517,7 +518,7 @@ impl Cluster {
         })
     }
 
-    /// Keeps a synced snapshot of the node's own store, and trims the log below the previous
+    /// Stores a synced snapshot of the node's own store, and trims the log below the previous
     /// snapshot.
     pub fn snapshot_synced(&mut self, id: NodeId, snapshot: Snapshot) {
         let below = snapshot.below;
@@ -541,8 +542,8 @@ impl Cluster {
         self.call(id, |replica, _, output| replica.trim(first_kept, output));
     }
 
-    /// Drops the store before a peer's snapshot is loaded, because there is no memory for two
-    /// stores.
+    /// Drops the store before a peer's snapshot is loaded, because there is not enough memory for
+    /// two stores.
     pub fn give_up_store(&mut self, id: NodeId) {
         self.call(id, Replica::give_up_store);
     }
@@ -552,7 +553,7 @@ impl Cluster {
         let Some(process) = self.node(id).process.as_mut() else { return };
         let below = snapshot.below;
         if below <= process.store.applied_below {
-            // Report an old snapshot too, because the replica must ignore late and repeated
+            // Report an old snapshot too, because the replica must ignore late and duplicate
             // snapshots (PITFALLS 69).
             self.coverage.count(Rare::SnapshotIgnored);
         } else {

@@ -1,5 +1,5 @@
-//! Describes messages, journal records and notes (events of a replica) in one line each, for the
-//! output of the test scripts.
+//! Formats messages, journal records and notes (replica events) as single lines for the output of
+//! the test scripts.
 
 use paxos::{Accepted, Configuration, Deposed, Message, Note, PromisedEntry, Record, Value};
 
@@ -7,7 +7,7 @@ pub fn value(value: &Value) -> String {
     match value {
         Value::Noop => "no-op".to_owned(),
         Value::Batch { payload, .. } => {
-            // Scripts pad large values with megabytes of blanks. Show only the text before the
+            // Scripts pad large values with megabytes of spaces. Show only the text before the
             // padding.
             let padding = payload.windows(2).position(|pair| pair == b"  ");
             let text = &payload[..padding.unwrap_or(payload.len())];

@@ -1,11 +1,11 @@
-//! The simulated disk of a node: its snapshots, and its journal as a list of record groups.
+//! A node's simulated disk: its snapshots, and its journal as a list of record groups.
 //!
 //! The simulated journal guarantees only what the real journal guarantees (DESIGN §4). The records
-//! that a replica returns from one call form a group. A sync covers every group that was appended
-//! before the sync began. A power failure keeps all synced groups, and any number of the unsynced
-//! ones, in order. A segment begins with a checkpoint. The oldest segments are recycled when none
-//! of their entries is needed. So a promise can disappear with its segment, as in the real journal
-//! (PITFALLS 101).
+//! that a replica returns from one call form a group. An fsync covers every group that was appended
+//! before it started. A power failure keeps all synced groups and any prefix of the unsynced ones.
+//! Each segment starts with a checkpoint. The oldest segments are recycled once none of their
+//! entries is needed, so a promise can disappear with its segment, as in the real journal (PITFALLS
+//! 101).
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
@@ -66,7 +66,7 @@ impl Disk {
         Position(self.appended)
     }
 
-    /// Returns the index that the next record group will get. A sync that begins now covers all
+    /// Returns the index that the next record group will get. An fsync that starts now covers all
     /// groups below this index.
     pub fn end(&self) -> usize {
         self.first_group + self.groups.len()
@@ -80,9 +80,9 @@ impl Disk {
         self.end() - self.segments.back().copied().unwrap_or(self.first_group)
     }
 
-    /// Ends a sync that covers the record groups with an index below `end`. Returns the records
-    /// that became durable now. Also returns the position up to which the journal is durable, or
-    /// `None` if no covered group has a position.
+    /// Completes an fsync that covers the record groups with an index below `end`. Returns the
+    /// newly durable records, and the position up to which the journal is durable, or `None` if no
+    /// covered group has a position.
     pub fn sync(&mut self, end: usize) -> (Vec<Record>, Option<Position>) {
         let mut records = Vec::new();
         for number in self.synced_end..end.min(self.end()) {
@@ -132,8 +132,9 @@ impl Disk {
         self.groups.iter().flat_map(|group| group.records.iter().cloned()).collect()
     }
 
-    /// Returns true if the journal alone knows that these slots are chosen. It does not know this if
-    /// it is trimmed there, or if a power failure came between their snapshot and their record.
+    /// Returns true if the journal alone shows that these slots are chosen. It does not if they
+    /// were trimmed, or if the power failed after their snapshot was written but before their
+    /// record was.
     pub fn journal_has_chosen(&self, slots: Range<Slot>) -> bool {
         let mut unmarked = BTreeSet::from_iter(slots.start.until(slots.end));
         for record in self.groups.iter().flat_map(|group| &group.records) {
@@ -158,8 +159,8 @@ impl Disk {
         trimmed.max().unwrap_or(Slot::FIRST)
     }
 
-    /// Adds a synced snapshot. Also keeps the snapshot before it, in case the new one is
-    /// unreadable, and deletes all older ones.
+    /// Adds a synced snapshot. Keeps the previous snapshot in case the new one becomes unreadable,
+    /// and deletes all older ones.
     pub fn keep_snapshot(&mut self, snapshot: Snapshot) {
         if self.snapshots.last().is_none_or(|newest| newest.below < snapshot.below) {
             self.snapshots.push(snapshot);

@@ -1,8 +1,8 @@
-//! The test harness of the protocol. The golden scripts, the seeded simulator and the mutants all
-//! use the same [`Cluster`] with real `Replica`s and the same [`Checker`].
+//! The protocol's test harness. The golden scripts, the seeded simulator and the mutation tests all
+//! share the same [`Cluster`] of real `Replica`s and the same [`Checker`].
 
-#![allow(dead_code, unused_imports, reason = "each test target uses its own part of the harness")]
-#![allow(unreachable_pub, reason = "a module of test targets, not of a library")]
+#![allow(dead_code, unused_imports, reason = "each test target uses only part of the harness")]
+#![allow(unreachable_pub, reason = "this module is part of a test target, not a library")]
 
 pub mod chance;
 pub mod checker;

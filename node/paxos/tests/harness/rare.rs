@@ -1,11 +1,11 @@
-//! Counters of rare events, for both simulators. If a simulator never produces a missing slot or a
-//! lost batch, it proves nothing about them (PITFALLS 53). So the standard run fails if one of its
-//! events never happened.
+//! Rare-event counters, shared by both simulators. A simulator that never produces a missing slot
+//! or a lost batch proves nothing about those cases (PITFALLS 53), so the standard run fails if any
+//! listed event never occurs.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
-/// A list of the rare events that one simulator must produce. The macro `rare!` implements it.
+/// The set of rare events that a simulator must produce. Implemented by the `rare!` macro.
 pub trait Event: Copy + Ord + Debug + Send + 'static {
     const ALL: &[Self];
 

@@ -1,13 +1,13 @@
-//! The shortest schedules (sequences of events) that break the protocol if one of its rules is
-//! missing. An exhaustive search found them before the protocol was implemented. A script for each
-//! schedule shows that it does no harm if all rules are kept. The tests in `mutants.rs` break the
-//! rule and play the same steps again.
+//! The shortest schedules (sequences of events) that violate the protocol if one of its rules is
+//! missing. They were found by exhaustive search before the protocol was implemented. Each schedule
+//! has a script that shows it is safe with all rules in place. The tests in `mutants.rs` break the
+//! rule and replay the same steps.
 
 /// A schedule is a fixed sequence of events in a cluster: which messages arrive or are lost, which
-/// nodes crash or start an election, and how much time passes. Each item of the list has three
-/// parts: the name of the schedule, the name of its script in `tests/scripts`, and the mutants with
-/// which the schedule does harm. A mutant is a broken rule of the replica, or a mistake in the code
-/// around the replica (`Foul`). A schedule without mutants is only played with all rules.
+/// nodes crash or start an election, and how much time passes. Each item holds the schedule's name,
+/// the name of its script in `tests/scripts`, and the mutants under which it causes a violation. A
+/// mutant is a broken replica rule, or a bug injected into the code around the replica (`Foul`). A
+/// schedule without mutants is only run with all rules in place.
 pub const SCHEDULES: [(&str, &str, &[&str]); 36] = [
     (
         "w1",

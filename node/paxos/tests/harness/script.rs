@@ -1,64 +1,64 @@
-//! Scripts: readable scenarios of a cluster, with the cluster's output recorded under each step.
+//! Scripts: human-readable cluster scenarios, with the cluster's output recorded below each step.
 //!
-//! A script is a list of blocks. A block has commands, a line `---`, the output, and an empty line.
-//! Nothing happens without a command. Messages wait in the network until a command delivers or
-//! drops them, and time passes only in `run` and `pass`.
+//! A script is a list of blocks. Each block consists of commands, a `---` line, the output, and a
+//! blank line. Nothing happens without a command: messages stay in the network until a command
+//! delivers or drops them, and time advances only in `run` and `pass`.
 //!
 //! ```text
 //! cluster nodes=3 learners=1 spares=1 strategy=highest-id window=4 chunk=1 disk=manual leader=1
-//!   lease=100 speeds=890000,1110000     leases of 100 ms; speed of the nodes' clocks in ppm
-//!   plain=2,3                           nodes that take no part in leases
-//!   stays=1                             nodes that keep their leadership when they are slow
-//!   highest-id=2,3                      only these nodes use the strategy highest-id
-//!   files=100,50,50 can=1,1,2           lease length in each node's file; store version it supports
+//!   lease=100 speeds=890000,1110000     100 ms leases; each node's clock speed in ppm
+//!   plain=2,3                           nodes that do not participate in leases
+//!   stays=1                             nodes that remain leader even when they are slow
+//!   highest-id=2,3                      only these nodes use the highest-id strategy
+//!   files=100,50,50 can=1,1,2           each node's configured lease length; its newest store version
 //!   priority=2:5                        priority of n2; the other nodes have 0
-//!   timing=wan delay=100 slow=3:150     longer timeouts; delay of messages in `run`, in ms; additional
-//!                                       delay of messages from and to n3, in ms
-//!   line=12500                          bytes per ms on each link for large messages, which are sent
-//!                                       one after the other
-//! campaign 2               n2 begins phase 1
+//!   timing=wan delay=100 slow=3:150     longer timeouts; message delay in `run`, in ms; extra delay
+//!                                       for messages to and from n3, in ms
+//!   line=12500                          bandwidth of each link in bytes per ms; applies to large
+//!                                       messages, which are sent one at a time
+//! campaign 2               n2 starts phase 1
 //! propose 1 x              a client writes x at n1
 //! propose 1 x bytes=9000   a client writes x, padded to this many bytes
 //! read 1                   a client reads at n1
 //! change 1 add 4 name=a for=2 | promote 4 | remove 4 | replace 1 4 | voters 3,4    at leader n1
 //! change 1 settings lease=60 drift=25 store=2
 //! deliver accept from=1 to=2,3      deliver the matching messages, in order
-//! deliver accepted twice            deliver each matching message two times
-//! drop accepted to=1                lose the matching messages
-//! deliver accept to=2 slot=4        match only Accepts and Accepteds of that slot
-//! settle                   deliver and sync until nothing is left to do
-//! sync 2                   (disk=manual) sync everything that n2 has written
+//! deliver accepted twice            deliver each matching message twice
+//! drop accepted to=1                drop the matching messages that are in flight
+//! deliver accept to=2 slot=4        match only Accept and Accepted messages for that slot
+//! settle                   deliver and fsync until nothing is left to do
+//! sync 2                   (disk=manual) fsync everything that n2 has written
 //! cut 1-2 1>3 | isolate 3 | heal    cut links in both directions or in one
-//! lose accepted to=1       lose the matching messages whenever they are sent, until `heal`
+//! lose accepted to=1       drop the matching messages whenever they are sent, until `heal`
 //! lose snapshot            no snapshot arrives, as if it were very large or the link very slow
-//! slow 1 25                messages from and to n1 take 25 ms longer, until `heal`
-//! lossy 1 20               20 % of them are lost, and hold up their link until TCP repeats them
-//! starve 1 98              n1 gets no processor for 98 of each 100 ms
-//! work 1 900 5000          in each ms, n1 uses 900 µs of processor time and sends 5000 bytes
+//! slow 1 25                messages to and from n1 take 25 ms longer, until `heal`
+//! lossy 1 20               20% of them are lost, and block their link until TCP retransmits them
+//! starve 1 98              n1 gets no CPU for 98 of every 100 ms
+//! work 1 900 5000          every ms, n1 uses 900 µs of CPU time and sends 5000 bytes
 //! crash 1 keep=0 | start 1          keep: number of unsynced groups that survive
-//! start 1 can=2                     start a program that supports store version 2
-//! snapshot 1 | spoil 1     n1 writes a snapshot and trims | its newest snapshot is unreadable
+//! start 1 can=2                     start a binary that supports store version 2
+//! snapshot 1 | spoil 1     n1 writes a snapshot and trims | its newest snapshot is corrupted
 //! make_room 1              n1 drops its store before it loads a peer's snapshot
-//! grey 2 | able 2          n2 cannot accept | can accept again
+//! grey 2 | able 2          n2 cannot accept entries (a gray failure) | can accept them again
 //! pause 1 | resume 1 | disconnect 2 1
-//! tell 3 1                 n1 asks n3 for the entries that it lacks
-//! forge 3 1                an attacker with the key of n3 tells n1 that an invented write is chosen
-//! ask 1 4                  an operator tells n1 to ask n4, which need not be a member
-//! run 300ms                time passes: ticks, messages (1 ms), syncs; only events are shown
-//! pass 30ms | tick 1       only the clocks advance | n1 handles a tick
-//! look 1 | check 1         the two steps of a read under a lease: read the store, check the lease
+//! tell 3 1                 n1 asks n3 for the entries that it is missing
+//! forge 3 1                an attacker with n3's key tells n1 that a forged write is chosen
+//! ask 1 4                  an operator tells n1 to catch up from n4, which need not be a member
+//! run 300ms                advance time with ticks, messages (1 ms) and fsyncs; show only events
+//! pass 30ms | tick 1       advance only the clocks | n1 handles a tick
+//! look 1 | check 1         the two steps of a leased read: read the store, check the lease
 //! follow 3                 a client reads at a follower, which asks the leader
-//! transfer 1 2             n1 transfers its leadership to n2 (without n2: to the best node)
-//! status                   promises, entries and chosen slots of each node
+//! transfer 1 2             n1 transfers leadership to n2 (if omitted: to the best node)
+//! status                   show each node's promise, entries and chosen slots
 //! expect leader 3          report a violation unless n3 is the only leader
-//! expect follower 1        ... unless another node than n1 is the only leader
+//! expect follower 1        ... unless there is exactly one leader, and it is not n1
 //! expect nobody            ... unless there is no leader
-//! expect ballots 2         ... unless at most 2 ballots were begun so far
+//! expect ballots 2         ... unless at most 2 ballots have been started so far
 //! expect done 4            ... unless 4 batches are acknowledged and none is lost
 //! expect runs 1            ... unless n1 is running, because it is still needed
 //! expect removed 1         ... unless n1 has stopped, because it was removed
-//! expect waiting 1 2       ... unless at most 2 batches of n1 wait for a reply
-//! expect failovers 2 1     ... unless n2 has counted 1 unplanned election since its start
+//! expect waiting 1 2       ... unless at most 2 of n1's batches are waiting for a reply
+//! expect failovers 2 1     ... unless n2 has counted 1 unplanned election since it started
 //! expect level             ... unless all members have applied all chosen entries
 //! ```
 
@@ -81,10 +81,10 @@ use pattern::Pattern;
 
 const MS: u64 = 1_000;
 /// Maximum size of a small message. Larger messages use a separate connection, which sends them one
-/// after the other, as in the real node.
+/// at a time, as in the real node.
 const SMALL_BYTES_MAX: usize = 64 << 10;
 
-/// The timeouts of the preset `wan`, for connections with long delays.
+/// The timeouts of the `wan` preset, for high-latency networks.
 const WAN: Timing = Timing {
     heartbeat_us: 100 * MS,
     silence_us: 1_000 * MS,
@@ -128,8 +128,8 @@ pub fn parse(text: &str) -> Vec<Block> {
     blocks
 }
 
-/// Runs the blocks in order and returns them with their new output. If a safety rule is violated,
-/// the script ends, and the violation is returned too.
+/// Runs the blocks in order and returns them with their new output. Stops at the first safety
+/// violation, and returns that too.
 pub fn play(blocks: &[Block], foul: Option<Foul>) -> (Vec<Block>, Option<String>) {
     let mut stage = Stage::new(foul);
     let mut played = Vec::new();
@@ -170,19 +170,19 @@ pub fn write(blocks: &[Block]) -> String {
 
 struct Stage {
     cluster: Option<Cluster>,
-    /// Messages in flight, in sending order, each with its sending time in microseconds.
+    /// Messages in flight, in the order sent, each with its send time in microseconds.
     network: Vec<(u64, Envelope)>,
     cut: BTreeSet<(NodeId, NodeId)>,
-    /// Messages that the network loses until `heal`.
+    /// Messages that the network drops until `heal`.
     lost: Vec<Pattern>,
     paused: BTreeSet<NodeId>,
     syncs_by_itself: bool,
-    /// Delay of a message in `run`, in microseconds.
+    /// Message delay in `run`, in microseconds.
     delay_us: u64,
-    /// Additional delay of messages from and to some nodes, in microseconds.
+    /// Extra delay for messages to and from certain nodes, in microseconds.
     slow_us: BTreeMap<NodeId, u64>,
     loss_percent: BTreeMap<NodeId, u64>,
-    /// Time until which each link waits for the repetition of a lost packet.
+    /// The time until which each link is blocked by the retransmission of a lost packet.
     held_until_us: BTreeMap<(NodeId, NodeId), u64>,
     chance: Chance,
     starved_percent: BTreeMap<NodeId, u64>,
@@ -191,7 +191,7 @@ struct Stage {
     line_bytes_per_ms: Option<u64>,
     /// Time until which each link is busy with large messages.
     busy_until_us: BTreeMap<(NodeId, NodeId), u64>,
-    /// Reads under a lease whose leader has read its store, but has not checked its lease yet.
+    /// Leased reads for which the leader has read its store but has not yet checked its lease.
     looks: Vec<Look>,
     foul: Option<Foul>,
 }
@@ -220,7 +220,7 @@ impl Stage {
     }
 
     fn cluster(&mut self) -> &mut Cluster {
-        self.cluster.as_mut().expect("a script begins with the command `cluster`")
+        self.cluster.as_mut().expect("a script must start with the `cluster` command")
     }
 
     fn take_lines(&mut self) -> Vec<String> {
@@ -235,7 +235,7 @@ impl Stage {
     }
 
     fn command(&mut self, words: &[&str]) {
-        let node = |at: usize| NodeId(words[at].parse().expect("a node's number"));
+        let node = |at: usize| NodeId(words[at].parse().expect("a node id"));
         match words[0] {
             "cluster" => self.begin(words),
             "campaign" => {
@@ -243,7 +243,7 @@ impl Stage {
                 self.cluster().take_over(id);
             }
             "propose" => match words.last().and_then(|word| word.strip_prefix("bytes=")) {
-                // Pad with blanks, because blanks at the end are not shown in the output.
+                // Pad with spaces, because trailing spaces are not shown in the output.
                 Some(bytes) => {
                     let text = words[2..words.len() - 1].join(" ");
                     let blanks = number(bytes, "") as usize - text.len();
@@ -309,8 +309,8 @@ impl Stage {
             "able" => self.cluster().set_can_accept(node(1), true),
             "pause" => drop(self.paused.insert(node(1))),
             "resume" => drop(self.paused.remove(&node(1))),
-            // `tell 3 1`: n1 asks n3 for the chosen entries that n1 lacks. A real node does this
-            // when it has learned no new entries for some time.
+            // `tell 3 1`: n1 asks n3 for the chosen entries that n1 is missing. A real node does
+            // this when it has learned no new entries for some time.
             "tell" => {
                 let first_unchosen =
                     self.cluster().replica(node(2)).expect("a running node").first_unchosen();
@@ -367,7 +367,7 @@ impl Stage {
             }
             "status" => self.status(),
             "expect" => self.expect(&words[1..]),
-            other => panic!("no such command: {other}"),
+            other => panic!("unknown command: {other}"),
         }
         self.pick_up();
     }
@@ -478,7 +478,7 @@ impl Stage {
                     store_version: rule("store=").map(|version| version as u32),
                 })
             }
-            other => panic!("no such change: {other}"),
+            other => panic!("unknown change: {other}"),
         };
         match self.cluster().change(id, &change) {
             Some(Ok(_)) => {}

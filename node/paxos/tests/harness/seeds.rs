@@ -1,11 +1,11 @@
-//! Shared code of both simulators. It runs many seeds on all cores and shows the progress. For a
-//! failed seed, it searches for the shortest run that fails in the same way.
+//! Seed runner shared by both simulators. It runs many seeds on all cores and reports progress.
+//! When a seed fails, it searches for the smallest run that fails in the same way.
 //!
-//! A run is shortened by leaving things out ([`Less`]): kinds of faults, traits of the simulated
-//! world (loss, drift, …), single faults, and clients. The printed command repeats the shortened
-//! run.
+//! A run is shrunk by omitting parts of it ([`Less`]): kinds of faults, features of the simulated
+//! environment (loss, drift, …), individual faults, and clients. The printed command reproduces the
+//! shrunk run.
 
-#![allow(clippy::print_stderr, reason = "shows the progress on the terminal")]
+#![allow(clippy::print_stderr, reason = "reports progress on the terminal")]
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -19,25 +19,24 @@ use super::rare::{Counters, Event};
 
 /// Stop after this many failed seeds.
 const FAILED_MAX: usize = 5;
-/// Maximum number of runs to shorten one seed.
+/// Maximum number of runs spent shrinking one seed.
 const SHRINK_RUNS_MAX: u32 = 500;
 const LINE_EVERY: Duration = Duration::from_secs(10);
 const REDRAW_EVERY: Duration = Duration::from_millis(200);
 
-/// Returns the number in this environment variable, if there is one. Panics on other text, because
-/// the test would otherwise pass with the wrong seeds.
+/// Returns the number in this environment variable, if it is set. Panics if it is not a number,
+/// because the test would otherwise pass with the wrong seeds.
 pub fn number(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok().filter(|text| !text.is_empty())?;
     Some(text.parse().unwrap_or_else(|_| panic!("the variable {name} is not a number: {text}")))
 }
 
-/// The parts of a seed's run that are left out to make it shorter.
+/// The parts of a seed's run that are omitted to shrink it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Less {
-    /// Names of the kinds of faults, and of the properties of the run (such as `loss`), that are
-    /// left out.
+    /// Names of the omitted fault kinds and run features (such as `loss`).
     pub without: BTreeSet<String>,
-    /// If set, only the faults with these numbers happen.
+    /// If set, only the faults with these numbers are injected.
     pub faults: Option<BTreeSet<u64>>,
     pub clients: Option<u32>,
 }
@@ -71,7 +70,7 @@ impl Less {
         self.without.contains(name)
     }
 
-    /// Returns true if this fault takes place, and false if it is left out of the shortened run.
+    /// Returns true if this fault is injected, and false if it is omitted from the shrunk run.
     pub fn lets_strike(&self, number: u64, kind: &str) -> bool {
         !self.leaves_out(kind) && self.faults.as_ref().is_none_or(|kept| kept.contains(&number))
     }
@@ -94,7 +93,7 @@ impl fmt::Display for Less {
     }
 }
 
-/// A fault that happened.
+/// A fault that was injected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Strike {
     pub number: u64,
@@ -114,11 +113,11 @@ pub struct Life<C> {
     pub acknowledged: u64,
     pub virtual_us: u64,
     pub calm_us: u64,
-    /// The last lines of the trace, if the caller asked for them.
+    /// The last lines of the trace, if the caller requested them.
     pub trace: Vec<String>,
 }
 
-/// The results of many seeds together.
+/// The combined results of many seeds.
 #[derive(Default)]
 struct Total<C> {
     coverage: C,
@@ -131,8 +130,8 @@ struct Total<C> {
     wall: Duration,
 }
 
-/// Runs a simulation, and returns the message of a panic if there is one. A node panics when it
-/// detects a broken invariant.
+/// Runs a simulation and returns its panic message, if any. A node panics when it detects a
+/// violated invariant.
 pub fn panic_of(live: impl FnOnce()) -> Option<String> {
     let payload = catch_unwind(AssertUnwindSafe(live)).err()?;
     let text = payload.downcast_ref::<String>().cloned();
@@ -140,21 +139,21 @@ pub fn panic_of(live: impl FnOnce()) -> Option<String> {
     Some(format!("a node panicked: {}", text.unwrap_or_default()))
 }
 
-/// A simulator. There are two: for the protocol alone, and for complete nodes.
+/// A simulator. There are two: one for the protocol alone, and one for full nodes.
 pub struct Simulator<R: 'static> {
     pub name: &'static str,
     pub package: &'static str,
     pub traits: &'static [&'static str],
     /// Runs a seed. The last argument is the number of trace lines to keep; `None` means no trace.
     pub run: fn(u64, &Less, Option<usize>) -> Life<Counters<R>>,
-    /// Rare events that do not have to happen in this simulator.
+    /// Rare events that this simulator is not required to produce.
     pub too_rare: &'static [R],
 }
 
 impl<R: Event + Sync> Simulator<R> {
     /// Runs many seeds. The environment variable `SEEDS` sets their number (default: `quick`), and
-    /// `FROM` the first seed (default: 0). In a run of `full` seeds or more, each rare event must
-    /// happen at least once.
+    /// `FROM` the first seed (default: 0). With `full` seeds or more, each rare event must occur at
+    /// least once.
     pub fn check_seeds(&self, quick: u64, full: u64) {
         let count = number("SEEDS").unwrap_or(quick);
         let from = number("FROM").unwrap_or(0);
@@ -209,11 +208,11 @@ fn run_all<R: Event>(
     let began = Instant::now();
     let work = || {
         while let Some(&seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed) as usize) {
-            if total.lock().expect("no panics inside").failed.len() >= FAILED_MAX {
+            if total.lock().expect("the lock is not poisoned").failed.len() >= FAILED_MAX {
                 return;
             }
             let life = run(seed);
-            let mut total = total.lock().expect("no panics inside");
+            let mut total = total.lock().expect("the lock is not poisoned");
             total.coverage.merge(&life.coverage);
             total.lives += 1;
             total.steps += life.steps;
@@ -234,7 +233,7 @@ fn run_all<R: Event>(
         }
     });
     progress.end();
-    let mut total = total.into_inner().expect("no panics inside");
+    let mut total = total.into_inner().expect("the lock is not poisoned");
     total.wall = began.elapsed();
     total
 }
@@ -245,8 +244,8 @@ impl<C> Total<C> {
         let virtual_hours = self.virtual_us as f64 / 3.6e9;
         format!(
             "{} seeds, {} failed: {} steps, {} acknowledged, {virtual_hours:.2} virtual hours in \
-             {wall_seconds:.0} s ({:.1} wall minutes): {:.4} virtual hours a second, {:.1} seeds a \
-             second; longest recovery {} ms (seed {})",
+             {wall_seconds:.0} s ({:.1} wall minutes): {:.4} virtual hours per second, {:.1} seeds \
+             per second; longest recovery {} ms (seed {})",
             self.lives,
             self.failed.len(),
             self.steps,
@@ -260,8 +259,8 @@ impl<C> Total<C> {
     }
 }
 
-/// Progress output: one line that changes in place on a terminal, or a new line every 10 s
-/// elsewhere.
+/// Progress output: a single line that is redrawn on a terminal, or otherwise a new line every 10
+/// s.
 struct Progress {
     name: String,
     seeds: u64,
@@ -283,7 +282,7 @@ impl Progress {
     }
 
     fn done(&self, lives: u64, failed: usize) {
-        let mut last = self.last_line.lock().expect("no panics inside");
+        let mut last = self.last_line.lock().expect("the lock is not poisoned");
         let every = if self.is_terminal { REDRAW_EVERY } else { LINE_EVERY };
         if last.elapsed() >= every {
             *last = Instant::now();
@@ -302,15 +301,15 @@ impl Progress {
         eprint!("{}", self.clear());
     }
 
-    /// Returns the control characters that clear the current line of a terminal, or an empty text
-    /// if there is no terminal.
+    /// Returns the escape sequence that clears the current terminal line, or an empty string if
+    /// stderr is not a terminal.
     fn clear(&self) -> &'static str {
         if self.is_terminal { "\r\x1b[K" } else { "" }
     }
 }
 
-/// Shortens a failed run as long as the same check still fails. Leaves out kinds of faults, then
-/// `traits` (properties such as message loss), then single faults, then clients.
+/// Shrinks a failed run for as long as the same check keeps failing. Omits kinds of faults, then
+/// `traits` (features such as message loss), then individual faults, then clients.
 pub fn shrink<C>(traits: &[&str], run: impl Fn(&Less) -> Life<C>) -> Option<(Less, Life<C>)> {
     let life = run(&Less::default());
     let wanted = check(life.violation.as_ref()?);
@@ -332,8 +331,8 @@ pub fn shrink<C>(traits: &[&str], run: impl Fn(&Less) -> Life<C>) -> Option<(Les
             break;
         }
     }
-    // If the run is limited to a list of single faults, it is unnecessary to exclude whole kinds of
-    // faults too. Remove these exclusions, so that the printed command is shorter.
+    // Once the run is limited to a list of individual faults, excluding entire kinds of faults is
+    // redundant. Drop those exclusions to shorten the printed command.
     if shrink.less.faults.is_some() {
         let without = shrink.less.without.iter().filter(|name| traits.contains(&name.as_str()));
         let without = without.cloned().collect();
@@ -346,7 +345,7 @@ pub fn shrink<C>(traits: &[&str], run: impl Fn(&Less) -> Life<C>) -> Option<(Les
 struct Shrink<C, R> {
     run: R,
     wanted: String,
-    /// The parts that are left out in the shortest failed run so far.
+    /// The parts omitted from the smallest failing run so far.
     less: Less,
     best: Life<C>,
     runs: u32,
@@ -369,8 +368,8 @@ impl<C, R: Fn(&Less) -> Life<C>> Shrink<C, R> {
         true
     }
 
-    /// Tries to leave out each group of `chunk` consecutive faults. Returns true if the run still
-    /// fails without at least one of these groups.
+    /// Tries omitting each group of `chunk` consecutive faults. Returns true if at least one group
+    /// could be omitted.
     fn thin(&mut self, chunk: usize) -> bool {
         let before = self.best.strikes.len();
         let mut at = 0;
@@ -388,14 +387,14 @@ impl<C, R: Fn(&Less) -> Life<C>> Shrink<C, R> {
     }
 }
 
-/// Returns the beginning of the violation's text, without digits. It is the same for all violations
-/// that one check reports.
+/// Returns the start of a violation message without digits. This identifies the check, because it
+/// is the same for all violations that the check reports.
 pub fn check(violation: &str) -> String {
     let head = violation.split(':').next().unwrap_or(violation);
     head.chars().filter(|c| !c.is_ascii_digit()).take(60).collect()
 }
 
-/// Describes the shortened run and the command that repeats it.
+/// Describes the shrunk run and the command that reproduces it.
 pub fn describe<C>(package: &str, seed: u64, less: &Less, life: &Life<C>) -> String {
     let violation = life.violation.as_deref().unwrap_or_default();
     let mut text = format!("seed {seed}: {}\n", violation.chars().take(1_000).collect::<String>());

@@ -1,10 +1,11 @@
-//! Runs a cluster with one seed: clients work, faults of all kinds happen, then the faults end.
+//! Simulates a cluster for one seed: clients send requests while faults of all kinds are injected,
+//! and then the faults stop.
 //!
-//! Each seed first draws its own settings (swarm testing): number of nodes, election strategy,
-//! kinds of faults and how often they happen. A run without partitions reaches states that
-//! partitions would prevent, and vice versa. After the last fault the cluster must recover within a
-//! limited time: it has one leader, it makes progress, all members have the same log, and every
-//! client has its answer.
+//! Each seed first draws its own settings (swarm testing): the number of nodes, the election
+//! strategy, and the kinds and frequency of faults. A run without partitions reaches states that
+//! partitions would prevent, and vice versa. After the last fault, the cluster must recover within
+//! a time limit: it has a single leader, it makes progress, all members have the same log, and
+//! every client has received its reply.
 
 mod calm;
 mod changes;
@@ -27,21 +28,21 @@ use super::disk::Snapshot;
 use super::foul::Foul;
 use super::seeds::{Less, Life, Strike, panic_of};
 
-/// Clock speeds in ppm. The slowest clock is 20 % slower than the fastest one, which is the drift
+/// Clock speeds in ppm. The slowest clock is 20% slower than the fastest one, which is the drift
 /// bound.
 const SPEEDS_PPM: [u64; 3] = [890_000, TRUE_SPEED_PPM, 1_110_000];
 const MS: u64 = 1_000;
 const SECOND: u64 = 1_000_000;
 const TICK_US: u64 = 5 * MS;
-/// Time limit for the recovery after the last fault.
+/// Time limit for recovery after the last fault.
 const CALM_US_MAX: u64 = 15 * SECOND;
-/// How long the recovered cluster is watched. No other node may replace its leader in this time.
+/// How long the recovered cluster is observed. Its leader must not be replaced during this time.
 const WATCH_US: u64 = 600 * MS;
 
 #[derive(Debug)]
 enum Event {
     Deliver(Envelope),
-    /// A process handles a tick. Ticks of an earlier process of the node are ignored.
+    /// A process handles a tick. Ticks scheduled for an earlier process on the node are ignored.
     Tick {
         node: NodeId,
         incarnation: u64,
@@ -68,8 +69,8 @@ enum Event {
     },
     Propose,
     Read,
-    /// Second step of a read under a lease: the leader has already read its store, and now checks
-    /// that it still holds the lease.
+    /// Second step of a leased read: the leader has already read its store, and now checks that it
+    /// still holds the lease.
     Check(Look),
     Fault,
     Change,
@@ -124,9 +125,9 @@ struct Simulation {
     /// all nodes tick at short intervals.
     sleeps: bool,
     less: Less,
-    /// Number of faults chosen at random so far, including those that are left out.
+    /// Number of faults drawn so far, including omitted ones.
     faults_drawn: u64,
-    /// The faults that happened.
+    /// The faults that were injected.
     strikes: Vec<Strike>,
     cluster: Cluster,
     queue: BTreeMap<(u64, u64), Event>,
@@ -138,7 +139,7 @@ struct Simulation {
     paused_until: BTreeMap<NodeId, u64>,
     /// Paused nodes that also lose their incoming messages, each with the start of the pause.
     suspended: BTreeMap<NodeId, u64>,
-    /// For each disk with a running sync, the time at which the sync began.
+    /// For each disk with an fsync in progress, the time at which it started.
     syncing_since_us: BTreeMap<NodeId, u64>,
     hung: BTreeSet<NodeId>,
     calm: bool,
@@ -404,8 +405,8 @@ impl Simulation {
         self.after(delay_us, Event::SyncEnds { node, incarnation, end });
     }
 
-    /// If a disk sync takes 500 ms or longer, tells the node that it cannot accept entries. After
-    /// the sync, tells it that it can accept them again.
+    /// Tells the node that it cannot accept entries once an fsync has taken 500 ms, and that it can
+    /// again when the fsync completes.
     fn watch_disk(&mut self, node: NodeId) {
         let hangs = self
             .syncing_since_us
@@ -511,7 +512,7 @@ impl Simulation {
 
 impl Event {
     /// Returns the node that handles this event, or `None` if no single node does. If this node is
-    /// paused, the event has to wait.
+    /// paused, the event is deferred.
     fn needs_awake(&self) -> Option<NodeId> {
         match self {
             Event::Deliver(envelope) => Some(envelope.to),

@@ -1,4 +1,4 @@
-//! The limits of each model.
+//! The bounds of each model.
 
 use std::collections::BTreeSet;
 
@@ -10,19 +10,19 @@ use super::world::Action;
 #[derive(Clone, Debug)]
 pub struct Bounds {
     pub name: &'static str,
-    /// Events that happen before the search begins. They lead to situations that the search could
-    /// not reach by itself, because it would have to try too many events.
+    /// Fixed events that run before the search starts. They set up states that are too many events
+    /// deep for the search to reach.
     pub opening: &'static [Action],
     pub voters: &'static [u32],
     pub learners: &'static [u32],
-    /// Nodes that may start elections. A leader that continues to lead after a configuration change
-    /// also gets a new ballot, but does not have to be in this list.
+    /// Nodes that may start elections. A leader that stays in office after a configuration change
+    /// also starts a new ballot, but need not be listed here.
     pub proposers: &'static [u32],
-    /// The nodes that begin the ballots, in this order. If the list is empty, any of the
-    /// `proposers` may begin the next ballot.
+    /// The nodes that start the ballots, in order. If empty, any of the `proposers` may start the
+    /// next ballot.
     pub order: &'static [u32],
-    /// Maximum number of elections. If a leader continues to lead after a configuration change, it
-    /// also gets a new ballot, but this is not an election.
+    /// Maximum number of elections. The new ballot that a leader starts after a configuration
+    /// change does not count as one.
     pub ballots: u8,
     /// Maximum number of client batches.
     pub batches: u8,
@@ -38,28 +38,27 @@ pub struct Bounds {
     pub hints: bool,
     /// Maximum number of quorum reads.
     pub reads: u8,
-    /// The voters of the next configurations, in this order.
+    /// The voters of each subsequent configuration, in order.
     pub changes: &'static [&'static [u32]],
     pub leases: Option<Leases>,
-    /// Whether the search ignores state that has no effect. `false` is only used to check the
-    /// result of the reduced search. A model with `false` needs a limit for every kind of event.
+    /// Whether the search ignores state that has no effect. Set to `false` only to validate the
+    /// reduced search; such a model needs a bound for every kind of event.
     pub reduced: bool,
 }
 
-/// The value of a limit for events that may happen any number of times.
+/// The bound for events that may happen any number of times.
 pub const ENDLESS: u8 = u8::MAX;
 
-/// Limits of a model with leases. Leases depend on time. In a model, time passes in steps, and each
-/// step moves the clocks of all nodes forward.
+/// Bounds for a model with leases. Leases depend on time, which a model advances in discrete steps.
+/// Each step moves all nodes' clocks forward.
 #[derive(Clone, Debug)]
 pub struct Leases {
     /// Length of a lease in steps.
     pub steps: u64,
-    /// Speed of the clocks of n1, n2 and so on. The correct speed is 10, which is also the speed of
-    /// clocks that are not listed.
+    /// Clock speeds of n1, n2 and so on. An accurate clock has speed 10, which is also the default
+    /// for unlisted nodes.
     pub rates: &'static [u64],
-    /// Number of newest heartbeats of each ballot that can still arrive. All older heartbeats are
-    /// lost.
+    /// How many of each ballot's most recent heartbeats can still arrive. All older ones are lost.
     pub heartbeats: u64,
     /// Maximum number of heartbeats, in addition to the first heartbeat of each ballot.
     pub beats: u8,
@@ -115,7 +114,7 @@ impl Bounds {
         (self.voters.len() + self.learners.len()) as u32
     }
 
-    /// Returns a description of the limits.
+    /// Returns a description of the bounds.
     pub fn words(&self) -> String {
         let ids = |ids: &[u32]| {
             let ids: Vec<String> = ids.iter().map(u32::to_string).collect();
@@ -126,8 +125,8 @@ impl Bounds {
             words.push(format!("learners {}", ids(self.learners)));
         }
         words.push(match self.order {
-            [] => format!("{} ballots begun by any of {}", self.ballots, ids(self.proposers)),
-            order => format!("{} ballots, begun in this order by {order:?}", self.ballots),
+            [] => format!("{} ballots started by any of {}", self.ballots, ids(self.proposers)),
+            order => format!("{} ballots, started in this order by {order:?}", self.ballots),
         });
         if self.batches > 0 {
             words.push(format!("{} batches up to slot {}", self.batches, self.last_slot));
@@ -150,11 +149,11 @@ impl Bounds {
         if let Some(leases) = &self.leases {
             words.push(format!("leases of {} steps", leases.steps));
             words.push(match (leases.beats, leases.passes) {
-                (ENDLESS, ENDLESS) => "no limit for heartbeats and time".to_owned(),
-                (beats, passes) => format!("{beats} heartbeats besides the first, {passes} steps"),
+                (ENDLESS, ENDLESS) => "unlimited heartbeats and time".to_owned(),
+                (beats, passes) => format!("{beats} heartbeats after the first, {passes} steps"),
             });
             if !leases.rates.is_empty() {
-                words.push(format!("clock speeds {:?} (10 is correct)", leases.rates));
+                words.push(format!("clock speeds {:?} (10 is accurate)", leases.rates));
             }
             if leases.releases > 0 {
                 words.push(format!("{} leadership transfers to any node", leases.releases));
@@ -171,7 +170,7 @@ impl Bounds {
         if !self.opening.is_empty() {
             words.push(format!("the first {} events are fixed", self.opening.len()));
         }
-        words.push("messages may be lost, late, repeated, or in any order".to_owned());
+        words.push("messages may be lost, delayed, duplicated or reordered".to_owned());
         words.join("; ")
     }
 }
@@ -247,8 +246,8 @@ pub(super) const SMALL_GROUP: Bounds = Bounds {
     learning: true,
     ..NOTHING
 };
-/// Replaces two of three voters. The old leader makes the change and continues to lead. Then a new
-/// voter begins a ballot.
+/// Replaces two of three voters. The old leader makes the change and remains leader, and then a new
+/// voter starts a ballot.
 pub(super) const REPLACE: Bounds = Bounds {
     name: "membership: {1,2,3} to {1,4,5}",
     learners: &[4, 5],
@@ -257,12 +256,15 @@ pub(super) const REPLACE: Bounds = Bounds {
     learning: true,
     ..NOTHING
 };
-/// Replaces the voters 2 and 3 by 4 and 5. Node 1 begins the first ballot and makes the change.
-/// Node 2, which the change removes, begins the second ballot.
-pub(super) const REPLACE_TAKEN_OVER: Bounds =
-    Bounds { name: "membership: {1,2,3} to {1,4,5}, two of the old", order: &[1, 2], ..REPLACE };
-/// Two configuration changes, one after the other. The same leader makes both, and continues to
-/// lead after each of them.
+/// Replaces voters 2 and 3 with 4 and 5. Node 1 starts the first ballot and makes the change. Node
+/// 2, which the change removes, starts the second ballot.
+pub(super) const REPLACE_TAKEN_OVER: Bounds = Bounds {
+    name: "membership: {1,2,3} to {1,4,5}, two old voters propose",
+    order: &[1, 2],
+    ..REPLACE
+};
+/// Two consecutive configuration changes. The same leader makes both, and remains leader after
+/// each.
 pub(super) const TWO_CHANGES: Bounds = Bounds {
     name: "membership: {1,2,3} to {1,2,4} to {1,4}",
     learners: &[4],
@@ -294,16 +296,16 @@ pub(super) const LEASE_TWO_STEPS: Bounds =
 pub(super) const LEASE_RESTART: Bounds =
     Bounds { name: "leases: a power failure", crashes: 1, leases: Some(NO_DRIFT), ..NOTHING };
 pub(super) const LEASE_HANDOVER: Bounds = Bounds {
-    name: "leases: a handover",
+    name: "leases: a leadership transfer",
     leases: Some(Leases { releases: 1, ..NO_DRIFT }),
     ..NOTHING
 };
-/// The leader transfers its leadership and then leads again, while its Release message is still in
-/// flight.
+/// The leader transfers leadership and then becomes leader again while its Release message is still
+/// in flight.
 pub(super) const LEASE_HANDOVER_LATE: Bounds =
     Bounds { name: "leases: a late Release", order: &[1, 1, 2], ballots: 3, ..LEASE_HANDOVER };
 pub(super) const LEASE_HANDOVER_RESTART: Bounds = Bounds {
-    name: "leases: a handover and a power failure",
+    name: "leases: a leadership transfer and a power failure",
     order: &[1, 2],
     crashes: 1,
     ..LEASE_HANDOVER
@@ -313,9 +315,9 @@ pub(super) const LEASE_DRIFT: Bounds = Bounds {
     leases: Some(Leases { rates: &[8], ..NO_DRIFT }),
     ..NOTHING
 };
-/// The leader's clock is as slow as the drift limit of 20 % allows: it advances by 16 ms while the
-/// clocks of the other nodes advance by 20 ms. So the leader must use a lease of 20 ms for only 15
-/// ms of its own clock: 20 % less for the drift, and 1 ms less as a margin.
+/// The leader's clock is as slow as the 20% drift bound allows: it advances 16 ms while the other
+/// clocks advance 20 ms. The leader may therefore rely on a 20 ms lease for only 15 ms by its own
+/// clock: 20% less for drift, and 1 ms less as a margin.
 pub(super) const LEASE_DRIFT_TWO_STEPS: Bounds = Bounds {
     name: "leases: drift at the bound, two steps",
     leases: Some(Leases { steps: 2, rates: &[8], ..NO_DRIFT }),
@@ -329,7 +331,7 @@ pub(super) const LEASE_LATE: Bounds = Bounds {
 /// A leader reads its store, loses its lease, and gets a new one under another ballot. Only then
 /// does it check the lease for its read.
 pub(super) const LEASE_TORN: Bounds = Bounds {
-    name: "leases: a read apart from its check",
+    name: "leases: a read with a delayed lease check",
     order: &[1, 2, 1],
     ballots: 3,
     leases: Some(Leases { torn_reads: true, ..NO_DRIFT }),
@@ -356,8 +358,8 @@ pub(super) const LEASE_SHRINK: Bounds = Bounds {
     ..NOTHING
 };
 
-/// Models that are small enough for the full search, which ignores no state. A test compares its
-/// result with that of the normal search.
+/// Models small enough for the full search, which ignores no state. A test compares its result with
+/// that of the reduced search.
 pub const COMPARED: &[Bounds] = &[
     Bounds {
         name: "compared: one ballot",
@@ -373,7 +375,7 @@ pub const COMPARED: &[Bounds] = &[
         ..NOTHING
     },
     Bounds {
-        name: "compared: a handover",
+        name: "compared: a leadership transfer",
         voters: &[1, 2],
         order: &[1, 2],
         leases: Some(Leases { beats: 0, passes: 1, releases: 1, ..NO_DRIFT }),

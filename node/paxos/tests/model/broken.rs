@@ -1,8 +1,8 @@
-//! Selects the model that shows the harm of a broken rule. With some broken rules, a search of the
-//! normal models would take too long. These rules have models of their own with tighter limits:
-//! fixed first steps, a fixed order of the ballots, or fewer kinds of events.
+//! Maps each broken rule to a model that exposes the resulting violation. For some rules, searching
+//! the regular models would take too long, so they have dedicated models with tighter bounds: fixed
+//! first steps, a fixed ballot order, or fewer kinds of events.
 
-#![allow(dead_code, unused_imports, reason = "only the test `mutants` uses this module")]
+#![allow(dead_code, unused_imports, reason = "only the `mutants` test uses this module")]
 
 use paxos::Rule;
 
@@ -23,14 +23,14 @@ const LEADER_GOES_ON: Bounds = Bounds {
     ..SMALL_GROUP
 };
 const CANDIDATE_GOES_ON: Bounds = Bounds {
-    name: "membership: {1,2,3} to {1,2}, the third begins",
+    name: "membership: {1,2,3} to {1,2}, n3 starts a ballot",
     order: &[1, 3],
     batches: 0,
     ..SHRINK
 };
 /// Schedule `h1` of `harness/schedules.rs`: n1 is the only voter of the first configuration. The
 /// next configurations have more voters. If the vote of n1 alone were still enough, a new leader
-/// could miss entries that the two other nodes have accepted.
+/// could miss entries that the other two nodes have accepted.
 const OLD_QUORUM: Bounds = Bounds {
     name: "membership: {1} to {1,2,3} to {2,3}",
     voters: &[1],
@@ -52,12 +52,12 @@ const CHANGE_OVERTAKEN: Bounds = Bounds {
     changes: &[&[2, 3]],
     ..NOTHING
 };
-/// Schedule `a` of `harness/schedules.rs`: a leader loses its newest entries by a power failure,
+/// Schedule `a` of `harness/schedules.rs`: a leader loses its newest entries in a power failure,
 /// and then proposes a configuration in one of these slots. Its old Accepts are still in flight and
-/// must not count. The first steps are given, because the whole schedule has 24 steps, too many for
+/// must not count. The first steps are fixed, because the whole schedule has 24 steps, too many for
 /// the search.
 const OLD_ACCEPT: Bounds = Bounds {
-    name: "membership: {3} to {1,2,3}, old Accepts under way",
+    name: "membership: {3} to {1,2,3}, old Accepts in flight",
     opening: &[
         Action::TakeOver(2),
         Action::Hang(2),
@@ -85,13 +85,13 @@ const ORDERED: Bounds = Bounds { name: "leases: two ballots", order: &[1, 2], ..
 const ORDERED_RESTART: Bounds =
     Bounds { name: "leases: a power failure", order: &[1, 2], ..LEASE_RESTART };
 const ORDERED_HANDOVER: Bounds =
-    Bounds { name: "leases: a handover", order: &[1, 2], ..LEASE_HANDOVER };
+    Bounds { name: "leases: a leadership transfer", order: &[1, 2], ..LEASE_HANDOVER };
 const ORDERED_DRIFT: Bounds =
     Bounds { name: "leases: drift at the bound", order: &[1, 2], ..LEASE_DRIFT };
 const ORDERED_LATE: Bounds = Bounds { name: "leases: late grants", order: &[1, 2], ..LEASE_LATE };
 
 /// The rules for configuration changes, which DESIGN §3 calls the stop sign. Random tests rarely
-/// find the harm if one of them is broken, so each rule has a model.
+/// find a violation when one of them is broken, so each rule has a model.
 pub const STOP_SIGN: [Rule; 9] = [
     Rule::ConfigurationOutranksRound,
     Rule::SlotsAreChosenInOrder,
@@ -104,7 +104,7 @@ pub const STOP_SIGN: [Rule; 9] = [
     Rule::NoPromiseInUnknownConfiguration,
 ];
 
-/// Returns the model that shows the harm when this rule is broken, or `None` if there is no such
+/// Returns the model that finds a violation when this rule is broken, or `None` if there is no such
 /// model.
 pub fn model_for(rule: Rule) -> Option<&'static Bounds> {
     let bounds = match rule {
@@ -138,8 +138,8 @@ pub fn model_for(rule: Rule) -> Option<&'static Bounds> {
     Some(bounds)
 }
 
-/// Returns all models that [`model_for`] can return, each once. If no rule is broken, a search in
-/// them must find no violation.
+/// Returns all models that [`model_for`] can return, without duplicates. With no rule broken, none
+/// of them may find a violation.
 pub fn models() -> Vec<&'static Bounds> {
     let mut models: Vec<&Bounds> = Rule::ALL.into_iter().filter_map(model_for).collect();
     models.sort_by_key(|bounds| bounds.name);

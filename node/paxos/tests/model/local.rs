@@ -1,5 +1,5 @@
-//! The states of single nodes in a model, and the effects of calls on them. The replica's code runs
-//! only once for each combination of state and call. After that, the stored result is used.
+//! The states of individual nodes in a model, and the effects of calls on them. The replica code
+//! runs only once for each pair of state and call; the result is memoized.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasherDefault, Hash};
@@ -17,9 +17,9 @@ use super::print::{Print, Printed, Quick};
 
 /// Length of a time step.
 const STEP_US: u64 = 10_000;
-/// Time at which a model begins.
+/// Time at which a model starts.
 const START_US: u64 = 1_000_000;
-/// A time that no search reaches, because it is longer than all simulated time.
+/// A duration longer than any simulated time, so that no search reaches it.
 const NEVER_US: u64 = 1 << 40;
 
 /// A call on one node.
@@ -33,7 +33,7 @@ pub enum Call {
     Propose(u8),
     /// Propose the configuration change with this number.
     Change(u8),
-    /// Begin the quorum read with this number.
+    /// Start the quorum read with this number.
     Read(u8),
     /// The node's disk stops syncing.
     Hang,
@@ -44,37 +44,36 @@ pub enum Call {
     /// One time step passes.
     Pass,
     HandOver(u32),
-    /// No more power failures will happen, so the search ignores the content of the node's disk.
+    /// No more power failures will happen, so the search ignores the contents of the node's disk.
     ForgetDisk,
-    /// The search tells the node that no higher ballot than this one will begin.
+    /// Tells the node that no ballot higher than this one will start.
     Last(Ballot),
 }
 
 /// The effect of a call.
 #[derive(Debug, Default)]
 pub struct Step {
-    /// The state of the node after the call, as a number: `Lab` numbers all node states.
+    /// The node's state after the call, as an index into `Lab`'s node states.
     pub node: u32,
-    /// The messages that the node sent during the call, as numbers: `Network` numbers all messages.
+    /// The messages that the node sent during the call, as indices into `Network`.
     pub sent: Vec<u16>,
-    /// Slots that the node declared chosen, each with its value. `Lab` numbers all values.
+    /// Slots that the node declared chosen, each with an index into `Lab`'s values.
     pub declared: Vec<(Slot, u16)>,
     /// Quorum reads that can be served now, each with the slot that must be applied first.
     pub served: Vec<(u8, Slot)>,
-    /// Number of elections that the node started. If a leader continues to lead after a
-    /// configuration change, it also gets a new ballot, but this is not an election.
+    /// Number of elections that the node started. The new ballot that a leader starts after a
+    /// configuration change does not count as one.
     pub begun: u8,
-    /// Slots for which the leader has just counted a quorum of votes. Each slot has the number of
-    /// the configuration to which the leader's ballot belongs.
+    /// Slots for which the leader has just counted a quorum of votes, each with the configuration
+    /// number of the leader's ballot.
     pub tallied: Vec<(Slot, u32)>,
-    /// Whether the node sent a heartbeat that asks for a lease. The search numbers the heartbeats
-    /// of a leader backwards: the newest one has number 1. So if this field is true, the search
-    /// adds 1 to the numbers of the leader's older heartbeats.
+    /// Whether the node sent a heartbeat that requests a lease. The search numbers a leader's
+    /// heartbeats backward, starting with 1 for the newest. If this field is true, it increments
+    /// the numbers of the leader's older heartbeats.
     pub beats: bool,
 }
 
-/// Properties of a node's state that the search needs very often. They are computed once for each
-/// state.
+/// Frequently needed properties of a node's state, computed once per state.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct View {
     pub promised: Ballot,
@@ -85,12 +84,12 @@ pub struct View {
     pub is_voter: bool,
     pub hung: bool,
     pub unsynced: u8,
-    /// The ballot whose lease may confirm a read that begins now.
+    /// The ballot whose lease may confirm a read that starts now.
     pub reads_under: Option<Ballot>,
     /// The ballot under which the node holds a lease now.
     pub leased: Option<Ballot>,
-    /// Whether the node has already sent a heartbeat at the current time. Then the search does not
-    /// let it send another one.
+    /// Whether the node has already sent a heartbeat at the current time, in which case the search
+    /// does not let it send another.
     pub beaten: bool,
 }
 
@@ -150,11 +149,11 @@ impl Disk {
 #[derive(Clone, Debug)]
 struct Node {
     replica: Replica,
-    /// `None` if the node will not restart again, so that the content of its disk has no effect.
+    /// `None` if the node will never restart, so that the contents of its disk no longer matter.
     disk: Option<Disk>,
     unsynced: Vec<Record>,
     hung: bool,
-    /// If set, no ballot above this one will begin.
+    /// If set, no ballot above this one will start.
     last: Option<Ballot>,
     incarnation: u64,
     written: u64,
@@ -166,7 +165,8 @@ struct Node {
     view: View,
 }
 
-/// Everything that the search has found: node states, messages, values, and the effects of calls.
+/// Interns everything that the search has found: node states, messages, values, and the effects of
+/// calls.
 #[derive(Debug)]
 pub struct Lab {
     pub bounds: Bounds,
@@ -207,12 +207,12 @@ impl Lab {
         &self.values[usize::from(number)]
     }
 
-    /// Returns how many of the newest heartbeats of a ballot may be in flight.
+    /// Returns how many of a ballot's most recent heartbeats may be in flight.
     pub fn oldest(&self) -> u64 {
         self.bounds.leases.as_ref().map_or(1, |leases| leases.heartbeats)
     }
 
-    /// Returns the number of the state in which this node starts for the first time.
+    /// Returns the index of this node's initial state.
     pub fn fresh(&mut self, id: NodeId) -> u32 {
         let disk = (self.bounds.crashes > 0).then(Disk::default);
         let node = self.start(id, disk, 1, START_US);
@@ -237,7 +237,7 @@ impl Lab {
     fn run(&mut self, number: u32, call: Call) -> Option<Result<Step, String>> {
         let node = self.nodes[number as usize].clone();
         let promised = node.view.promised;
-        // The replica panics if one of its invariants is broken.
+        // The replica panics if one of its invariants is violated.
         let stepped = catch_unwind(AssertUnwindSafe(|| self.step(node, call)));
         let (node, step) = match stepped {
             Err(_) => return Some(Err("the replica panicked".to_owned())),
@@ -245,7 +245,9 @@ impl Lab {
         };
         let went_back = !matches!(call, Call::Crash(_)) && node.replica.promised() < promised;
         let mut step = match step {
-            Ok(_) if went_back => return Some(Err(format!("promise went back from {promised}"))),
+            Ok(_) if went_back => {
+                return Some(Err(format!("the promise decreased from {promised}")));
+            }
             Ok(step) => step,
             Err(violation) => return Some(Err(violation)),
         };
@@ -263,9 +265,9 @@ impl Lab {
                     Message::Grant { sequence, .. } => {
                         *sequence = (node.sequence + 1).checked_sub(*sequence)?;
                     }
-                    // The node has promised a higher ballot, so it would refuse this heartbeat. But
-                    // its disk hangs. When the node restarts, it may have forgotten the promise.
-                    // Only then can the heartbeat have an effect, so deliver it after the restart.
+                    // The node has promised a higher ballot, so it would reject this heartbeat. But
+                    // its disk is hung, so it may forget the promise when it restarts. Only then
+                    // can the heartbeat have an effect, so deliver it after the restart.
                     Message::Heartbeat(Heartbeat { leading, asks_grant: true, .. })
                         if node.hung && leading.unwrap_or_default() < node.view.promised =>
                     {
@@ -275,8 +277,8 @@ impl Lab {
                 }
                 let led = node.replica.leading().is_some();
                 node.replica.step(now, envelope, &mut output);
-                // The node would only queue this message until a lease ends. Do not deliver it now,
-                // because the search also delivers it after the end of the lease.
+                // The node would only queue this message until a lease expires. Skip it for now,
+                // because the search also delivers it after the lease has expired.
                 if !led && output.notes.iter().any(|note| matches!(note, Note::Queued { .. })) {
                     return None;
                 }
@@ -328,10 +330,9 @@ impl Lab {
         Some((node, step))
     }
 
-    /// Handles the output of one call of the replica, as the event loop of a real node does.
-    /// Messages that need no sync are sent first. Then the records are synced, and the messages
-    /// that had to wait for this sync are sent. If the disk hangs, the records stay unsynced, and
-    /// these messages are not sent.
+    /// Handles the output of one replica call, as a real node's event loop does. Messages that need
+    /// no fsync are sent first. Then the records are synced, and the messages that depend on them
+    /// are sent. If the disk is hung, the records stay unsynced and those messages are withheld.
     fn settle(&mut self, node: &mut Node, mut output: Output) -> Result<Step, String> {
         let mut step = Step::default();
         let mut goes_on = false;
@@ -386,7 +387,9 @@ impl Lab {
                 let known = node.replica.configuration().number;
                 if ballot.configuration > known {
                     let id = node.replica.id();
-                    return Err(format!("{id} promises {ballot}, but knows configuration {known}"));
+                    return Err(format!(
+                        "{id} promised {ballot}, but only knows configuration {known}"
+                    ));
                 }
             }
             Message::Heartbeat(heartbeat) => {
@@ -408,7 +411,7 @@ impl Lab {
     }
 
     /// Sends a heartbeat that contains the leader's current `chosen_below`. The real leader may
-    /// send a heartbeat at any time, so this is a possible behaviour.
+    /// send a heartbeat at any time, so this is valid behavior.
     fn send_chosen_below(&mut self, node: &Node, step: &mut Step) -> Result<(), String> {
         if !self.bounds.hints || node.replica.leading().is_none() {
             return Ok(());
@@ -442,7 +445,7 @@ impl Lab {
         let mut settings = Settings::new(id, u64::from(id.0) << 8 | incarnation, 0);
         settings.lease_terms.lease_us =
             self.bounds.leases.as_ref().map_or(0, |leases| leases.steps * STEP_US);
-        // The search decides when something happens, so all timeouts are switched off.
+        // The search decides when things happen, so disable all timeouts.
         settings.timing.heartbeat_us = 0;
         settings.timing.silence_us = NEVER_US;
         settings.timing.silence_jitter_us = 0;
@@ -456,7 +459,7 @@ impl Lab {
         let now = paxos::Now { mono_us: now_us, wall_ms: 1 };
         let mut output = Output::default();
         let mut replica = Replica::start(settings, configuration, on_disk, now, &mut output);
-        // Simulate a heartbeat from each peer, because a node refuses a configuration change if it
+        // Simulate a heartbeat from each peer, because a node rejects a configuration change if it
         // has not heard from its peers.
         let mut sequence = 0;
         for peer in (1..=self.bounds.nodes()).map(NodeId).filter(|peer| *peer != id) {
@@ -525,7 +528,7 @@ impl Lab {
             self.values.push(value);
             self.values.len() - 1
         });
-        u16::try_from(at).expect("a model chooses fewer different values")
+        u16::try_from(at).expect("a model has too many distinct values")
     }
 }
 

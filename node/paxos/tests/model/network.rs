@@ -1,14 +1,13 @@
 //! The messages of a model, reduced to the fields that matter.
 //!
-//! Each different message has a number. Fields that have no effect in a model are set to a fixed
-//! value, so that equivalent messages are equal. Some kinds of messages are left out, because the
+//! Each distinct message has a number. Fields that have no effect in a model are set to a fixed
+//! value, so that equivalent messages are equal. Some kinds of messages are omitted, because the
 //! search covers their effect in another way:
-//! - `Nack` and `Behind` end a ballot and report a higher one. If all further messages of a ballot
-//!   are lost, the effect is the same as its end. The higher ballot is also known from its own
-//!   Prepare.
+//! - `Nack` and `Behind` end a ballot and report a higher one. Losing all further messages of a
+//!   ballot has the same effect as ending it. The higher ballot is also known from its own Prepare.
 //! - `Chosen`, `Learned` and `CatchUp` report chosen entries. In the search, any node may learn any
 //!   chosen entry at any time (`Action::Learn`), which covers more cases.
-//! - The `chosen_below` of an Accept is sent afterwards in a separate heartbeat, because the
+//! - The `chosen_below` of an Accept is sent afterward in a separate heartbeat, because the
 //!   acceptor handles it after the entry. A leader may send a heartbeat at any time.
 
 use std::collections::HashMap;
@@ -30,7 +29,7 @@ impl Network {
         let envelopes = &mut self.envelopes;
         *self.numbers.entry(envelope).or_insert_with_key(|envelope| {
             envelopes.push(envelope.clone());
-            u16::try_from(envelopes.len() - 1).expect("a model sends fewer different messages")
+            u16::try_from(envelopes.len() - 1).expect("a model has too many distinct messages")
         })
     }
 
@@ -38,9 +37,10 @@ impl Network {
         &self.envelopes[usize::from(number)]
     }
 
-    /// Heartbeats and grants contain a sequence number that counts backwards from the newest
-    /// heartbeat. When the leader sends another heartbeat, this function returns the number of the
-    /// message with the adapted sequence number, or `None` if the message is too old to arrive.
+    /// Ages a message by one heartbeat. Heartbeats and grants carry a sequence number that counts
+    /// backward from the newest heartbeat, so it changes whenever the leader sends another one.
+    /// Returns the number of the updated message, or `None` if the message is now too old to
+    /// arrive.
     pub fn aged(&mut self, number: u16, oldest: u64) -> Option<u16> {
         if let Some(aged) = self.aged.get(&number) {
             return *aged;
@@ -58,10 +58,9 @@ impl Network {
     }
 }
 
-/// Returns the message without the fields that have no effect, or `None` if the message has no
-/// effect at all. Heartbeats and grants are numbered backwards: the newest heartbeat of a leader
-/// gets number 1. `newest` is the sequence number that the leader itself has given to its newest
-/// heartbeat.
+/// Returns the message with its irrelevant fields normalized, or `None` if the message has no
+/// effect at all. Heartbeats and grants are numbered backward: a leader's newest heartbeat gets
+/// number 1. `newest` is the real sequence number of that heartbeat.
 pub fn canonical(mut envelope: Envelope, newest: u64, leases: bool) -> Option<Envelope> {
     let from = envelope.from;
     match &mut envelope.message {
@@ -86,8 +85,8 @@ pub fn canonical(mut envelope: Envelope, newest: u64, leases: bool) -> Option<En
             }
         }
         Message::Release { first_unchosen, .. } => *first_unchosen = Slot::ZERO,
-        // Keep the sequence number of a grant. The node has copied it from the heartbeat, where it
-        // was already counted backwards from the newest heartbeat.
+        // Keep a grant's sequence number. The node copied it from the heartbeat, where it was
+        // already counted backward.
         Message::Grant { .. } => {}
         Message::Prepare { .. } | Message::Confirm { .. } | Message::Confirmed { .. } => {}
         Message::Nack { .. }
@@ -106,15 +105,15 @@ pub fn canonical(mut envelope: Envelope, newest: u64, leases: bool) -> Option<En
 }
 
 /// Returns the heartbeat of a healthy node that has a working leader. A node that receives only
-/// such heartbeats does not start an election by itself. So only the search decides when an
-/// election starts.
+/// such heartbeats never starts an election on its own, so only the search decides when an election
+/// starts.
 pub fn content(node: NodeId) -> Heartbeat {
     Heartbeat {
         happy_with: Some(node),
         can_accept: true,
         quorum_connected: true,
-        // In the models, no slots are trimmed. So a leader may transfer its leadership to this node
-        // even if the node lacks entries, because it can still get all of them.
+        // The models never trim slots, so a leader may transfer leadership to this node even if it
+        // is missing entries: it can still fetch all of them.
         first_unchosen: Slot::FIRST,
         ..Heartbeat::default()
     }

@@ -1,4 +1,5 @@
-//! A 128-bit hash for visited states. It consists of two 64-bit lanes with folded multiplication.
+//! A 128-bit fingerprint for visited states, computed in two 64-bit lanes with folded
+//! multiplication.
 
 use std::hash::{BuildHasherDefault, Hash, Hasher};
 
@@ -75,7 +76,7 @@ pub struct Printed(u64);
 
 impl Hasher for Printed {
     fn write(&mut self, _: &[u8]) {
-        unreachable!("only prints are hashed so");
+        unreachable!("only fingerprints are hashed with this hasher");
     }
 
     fn write_u128(&mut self, print: u128) {

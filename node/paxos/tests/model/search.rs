@@ -16,15 +16,15 @@ pub struct Report {
     pub transitions: usize,
     pub depth: usize,
     pub exhausted: bool,
-    /// Number of different states of single nodes.
+    /// Number of distinct states of individual nodes.
     pub nodes: usize,
-    /// Number of calls for which the replica's code was run.
+    /// Number of calls for which the replica code was actually run.
     pub calls: usize,
     /// Number of states with two leaders at the same time.
     pub two_leaders: usize,
     /// Number of states in which a leader holds a lease.
     pub leased: usize,
-    /// The highest number of chosen slots that any state had.
+    /// The highest number of chosen slots in any state.
     pub declared_max: usize,
     pub violation: Option<String>,
     pub wall: Duration,
@@ -35,7 +35,7 @@ impl fmt::Display for Report {
         write!(
             f,
             "{} states, {} transitions, depth {}, {}; two leaders in {}, a lease in {}, up to {} \
-             slots declared; {} states of single nodes, {} calls; {:.1} s",
+             slots declared; {} node states, {} calls; {:.1} s",
             self.states,
             self.transitions,
             self.depth,
@@ -65,8 +65,8 @@ pub fn explore(bounds: &Bounds, states_max: usize, mut show: impl FnMut(&World, 
     let mut trail: Vec<(u32, Action)> = vec![(0, Action::Pass)];
     let mut first = World::new(&mut lab);
     for action in bounds.opening {
-        let next = first.step(*action, &mut lab).expect("an opening is possible");
-        first = next.expect("an opening violates nothing");
+        let next = first.step(*action, &mut lab).expect("each prelude action is possible");
+        first = next.expect("the prelude causes no violation");
     }
     seen.insert(Print::of(&first));
     let mut frontier: VecDeque<World> = [first].into();

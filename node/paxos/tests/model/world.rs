@@ -1,5 +1,5 @@
-//! One state of the search: the state of every node, the messages that may still have an effect,
-//! and all entries that any node has declared chosen.
+//! One state of the search: every node's state, the messages that may still have an effect, and all
+//! entries that any node has declared chosen.
 
 use paxos::{Ballot, Envelope, Message, NodeId, Slot, Value};
 
@@ -12,11 +12,11 @@ const SLOTS_MAX: usize = 10;
 const READS_MAX: usize = 3;
 /// Marks a slot in which no entry is declared chosen.
 const OPEN: u16 = u16::MAX;
-/// An unused value. In `floors`, it means that the read is not running; in `hung`, that no disk
-/// hangs.
+/// Sentinel value. In `floors`, it means that the read is not in progress; in `hung`, that no disk
+/// is hung.
 const IDLE: u8 = u8::MAX;
 
-/// An event that may happen next. A `u8` for a node is its index, beginning at 0.
+/// An event that may happen next. Nodes are identified by their zero-based index, as a `u8`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     Deliver(u16),
@@ -40,11 +40,11 @@ pub struct World {
     nodes: [u32; NODES_MAX],
     sent: Vec<u16>,
     declared: [u16; SLOTS_MAX],
-    /// For each running quorum read: the last slot that its result must include.
+    /// For each quorum read in progress, the last slot that its result must include.
     floors: [u8; READS_MAX],
     /// A node that has read its store for a client, and will check its lease later: the index of
-    /// the node, and the ballot under which it read. Recorded only if the store lacked a chosen
-    /// entry, because only then can the read be wrong.
+    /// the node, and the ballot under which it read. Recorded only if the store was missing a
+    /// chosen entry, because only then can the read be stale.
     peeked: Option<(u8, Ballot)>,
     ballots: u8,
     batches: u8,
@@ -171,7 +171,7 @@ impl World {
         }
     }
 
-    /// Performs one action. Returns `None` if the action is not possible or exceeds a limit.
+    /// Performs one action. Returns `None` if the action is not possible or exceeds a bound.
     pub fn step(&self, action: Action, lab: &mut Lab) -> Option<Result<World, String>> {
         let mut world = self.clone();
         let outcome = match action {
@@ -200,9 +200,8 @@ impl World {
             Action::Hang(at) => {
                 world.hung = at;
                 let hangs = world.call(usize::from(at), Call::Hang, lab);
-                // The power failure of this node is the last one in this model. The other nodes
-                // will never read their disks again, so the content of their disks no longer
-                // matters.
+                // This is the model's last power failure. The other nodes will never read their
+                // disks again, so their disk contents no longer matter.
                 if self.crashes + 1 == lab.bounds.crashes {
                     world.forget_disks(Some(usize::from(at)), lab)?;
                 }
@@ -243,9 +242,9 @@ impl World {
         if world.ballots > lab.bounds.ballots {
             return None;
         }
-        // After the last ballot has begun, some state has no effect, and the search can ignore it.
-        // This does not work with configuration changes, because leaders then also begin ballots
-        // that are not counted.
+        // Once the last ballot has started, some state no longer has an effect and can be ignored.
+        // This does not apply with configuration changes, because leaders then start additional,
+        // uncounted ballots.
         let is_last = world.ballots == lab.bounds.ballots && self.ballots < world.ballots;
         if is_last && lab.bounds.changes.is_empty() && lab.bounds.reduced {
             world.close(lab)?;
@@ -269,7 +268,7 @@ impl World {
         (self.nodes != before).then_some(Ok(()))
     }
 
-    /// Tells all nodes that no other ballot will begin. From then on, the exact numbers of their
+    /// Tells all nodes that no other ballot will start. From then on, the exact numbers of their
     /// earlier ballots no longer matter.
     fn close(&mut self, lab: &mut Lab) -> Option<()> {
         let promised = self.places(lab).map(|at| lab.view(self.nodes[at]).promised);
@@ -302,7 +301,7 @@ impl World {
             let floor = std::mem::replace(&mut self.floors[usize::from(*read)], IDLE);
             if floor != IDLE && slot.0 < u64::from(floor) {
                 return Some(Err(format!(
-                    "a read is served at slot {slot}, although it must include slot {floor}"
+                    "a read was served at slot {slot}, but it must include slot {floor}"
                 )));
             }
         }
@@ -337,7 +336,7 @@ impl World {
         below.filter(is_stop).count() as u32
     }
 
-    /// Makes the earlier heartbeats of a leader, and the grants for them, one heartbeat older.
+    /// Ages a leader's earlier heartbeats, and the grants for them, by one heartbeat.
     fn age(&mut self, at: usize, lab: &mut Lab) {
         let (own, oldest) = (NodeId(at as u32 + 1), lab.oldest());
         let mut sent = Vec::with_capacity(self.sent.len());
@@ -388,7 +387,7 @@ impl World {
         };
         let below = self.declared.iter().take(slot.0 as usize - 1);
         if stops(value) && below.into_iter().any(|value| *value == OPEN) {
-            return Err(format!("{ballot} proposes a configuration in {slot}, above an open slot"));
+            return Err(format!("{ballot} proposed a configuration in {slot}, above an open slot"));
         }
         for other in &self.sent {
             let Message::Accept { ballot: under, slot: held, value: other, .. } =
@@ -400,11 +399,13 @@ impl World {
                 continue;
             }
             if held == slot && other != value {
-                return Err(format!("{ballot} proposes {other:?} and {value:?} in slot {slot}"));
+                return Err(format!(
+                    "{ballot} proposed both {other:?} and {value:?} in slot {slot}"
+                ));
             }
             if held < slot && stops(other) {
                 return Err(format!(
-                    "{ballot} proposes in slot {slot}, above its new configuration in {held}"
+                    "{ballot} proposed in slot {slot}, above its new configuration in {held}"
                 ));
             }
         }
@@ -412,7 +413,7 @@ impl World {
     }
 
     /// Checks that at most one node holds a lease, and that this node knows all chosen entries.
-    /// Also checks that the lease does not confirm an earlier read that lacked a chosen entry.
+    /// Also checks that the lease does not confirm an earlier read that missed a chosen entry.
     fn check_leases(&self, lab: &Lab) -> Result<(), String> {
         if lab.bounds.leases.is_none() {
             return Ok(());
@@ -424,23 +425,25 @@ impl World {
             let Some(ballot) = view.leased else { continue };
             if view.first_unchosen <= last {
                 let id = at + 1;
-                return Err(format!("n{id} holds a lease of {ballot}, but lacks slot {last}"));
+                return Err(format!(
+                    "n{id} holds a lease under {ballot}, but is missing slot {last}"
+                ));
             }
             if let Some(other) = holder.replace(ballot) {
-                return Err(format!("two leases at the same time: of {other} and {ballot}"));
+                return Err(format!("two leases at the same time: under {other} and {ballot}"));
             }
             if let Some((place, under)) = self.peeked
                 && usize::from(place) == at
                 && under == ballot
             {
-                return Err(format!("n{} returns old data for a read under {under}", at + 1));
+                return Err(format!("n{} returned stale data for a read under {under}", at + 1));
             }
         }
         Ok(())
     }
 
-    /// Removes messages that can no longer have an effect. So two states become equal if they
-    /// differ only in such messages.
+    /// Removes messages that can no longer have an effect, so that states that differ only in such
+    /// messages compare equal.
     fn forget_dead(&mut self, lab: &mut Lab) {
         let mut sent = std::mem::take(&mut self.sent);
         let held = sent.clone();
@@ -456,7 +459,7 @@ impl World {
         match message {
             // A Prepare has no effect if the acceptor has promised a higher ballot, or if the
             // candidate has stopped preparing. One exception: a Prepare that names a released
-            // ballot can cancel a grant even if it is refused.
+            // ballot can cancel a grant even if it is rejected.
             Message::Prepare { ballot, release, .. } => {
                 let (promised, hung) = (receiver.promised, receiver.hung);
                 let is_over = sender.preparing != Some(*ballot);
@@ -468,7 +471,7 @@ impl World {
                 receiver.preparing != Some(*ballot) || self.does_nothing(number, sent, lab)
             }
             // An Accept has no effect if the acceptor has promised a higher ballot or already holds
-            // the entry. But if the disk hangs, a power failure may still lose that entry.
+            // the entry. But if the disk is hung, a power failure may still lose that entry.
             Message::Accept { ballot, .. } => {
                 let (promised, hung) = (receiver.promised, receiver.hung);
                 promised > *ballot
@@ -480,7 +483,7 @@ impl World {
             Message::Confirm { ballot, .. } => {
                 receiver.promised > *ballot || sender.leading != Some(*ballot)
             }
-            // A heartbeat that asks for a grant has no effect if the node has promised a higher
+            // A heartbeat that requests a grant has no effect if the node has promised a higher
             // ballot. Any other heartbeat only reports that the entries below `chosen_below` are
             // chosen. It has no effect if the node already knows this, or if its delivery changes
             // nothing.
@@ -502,7 +505,7 @@ impl World {
         }
     }
 
-    /// Returns whether the delivery of this message would change nothing and cause no new message.
+    /// Returns whether delivering this message would change nothing and produce no new message.
     fn does_nothing(&self, number: u16, sent: &[u16], lab: &mut Lab) -> bool {
         let to = lab.network.get(number).to.0 as usize - 1;
         match lab.call(self.nodes[to], Call::Deliver(number)) {
@@ -524,19 +527,19 @@ pub fn describe(action: Action, lab: &Lab) -> String {
             let Envelope { from, to, message } = lab.network.get(number);
             format!("{from} -> {to} {message:?}")
         }
-        Action::Learn(at, slot) => format!("{} is told what is chosen in slot {slot}", name(at)),
-        Action::TakeOver(at) => format!("{} begins a ballot", name(at)),
+        Action::Learn(at, slot) => format!("{} learns what is chosen in slot {slot}", name(at)),
+        Action::TakeOver(at) => format!("{} starts a ballot", name(at)),
         Action::Propose(at) => format!("{} proposes a batch", name(at)),
         Action::Change(at) => format!("{} proposes a new configuration", name(at)),
-        Action::Read(at) => format!("a quorum read begins at {}", name(at)),
+        Action::Read(at) => format!("a quorum read starts at {}", name(at)),
         Action::Hang(at) => format!("the disk of {} stops syncing", name(at)),
         Action::Crash(at, kept) => {
             format!("{} restarts with {kept} of its unsynced records", name(at))
         }
         Action::Beat(at) => format!("{} sends heartbeats", name(at)),
-        Action::Pass => "a step of time passes".to_owned(),
+        Action::Pass => "time advances by one step".to_owned(),
         Action::HandOver(at, to) => {
-            format!("{} transfers its leadership to {}", name(at), name(to))
+            format!("{} transfers leadership to {}", name(at), name(to))
         }
         Action::Peek(at) => format!("{} reads its store", name(at)),
     }

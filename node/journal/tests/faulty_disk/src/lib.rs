@@ -1,11 +1,11 @@
-//! A simulated disk in memory that fails on request, for tests of all crates that write to disk.
-//! Its behaviour is deterministic.
+//! A deterministic in-memory disk with fault injection, for the tests of every crate that writes to
+//! disk.
 //!
-//! For each block of a file, the disk keeps the content that a reader sees (the page cache) and all
-//! versions that can survive a power cut: the content at the last sync, and one version for each
-//! later write to the block. A crash chooses one version for each block independently. So a later
-//! write can survive although an earlier write to another block is lost. A torn block is a mixture
-//! of two versions. A crash chooses the versions of file names and file lengths in the same way.
+//! For each block of a file, the disk keeps the content that readers see (the page cache) and every
+//! version that could survive a power failure: the content at the last fsync, and one version for
+//! each later write to the block. A crash picks a version for each block independently, so a later
+//! write can survive even though an earlier write to another block is lost. A torn block is a mix
+//! of two versions. Versions of file names and file lengths are picked in the same way.
 //!
 //! ```
 //! use faulty_disk::FaultyDisk;
@@ -35,42 +35,42 @@ pub struct FaultyDisk {
     state: Arc<Mutex<State>>,
 }
 
-/// A change that is not synced yet. A crash may keep the change or lose it.
+/// A change that has not been fsynced yet. A crash may keep it or lose it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unsynced {
-    /// Writes to one block of a file. The block was written `versions` times since the last sync of
-    /// the file.
+    /// Writes to one block of a file. The block was written `versions` times since the file's last
+    /// fsync.
     Block { file: String, block: u64, bytes: usize, versions: usize },
-    /// Changes of the length of a file. The length was changed `versions` times since the last sync
-    /// of the file.
+    /// Changes to the length of a file. The length changed `versions` times since the file's last
+    /// fsync.
     Length { file: String, versions: usize },
     /// A file name that was created, changed or removed.
     Name { change: String },
 }
 
-/// The version of an [`Unsynced`] change that is on disk after a crash. Version 0 is the state at
-/// the last sync; version n is the state after the n-th write since then. For a change of a file
-/// name, 0 means lost and 1 means kept.
+/// Which version of an [`Unsynced`] change is on disk after a crash. Version 0 is the state at the
+/// last fsync; version n is the state after the nth write since then. For a file name change, 0
+/// means lost and 1 means kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kept {
-    /// The state after this number of writes.
+    /// The state after this many writes.
     Version(usize),
     /// A torn block: the bytes before offset `at` come from version `head`, the others from version
     /// `tail`.
     Torn { head: usize, at: usize, tail: usize },
 }
 
-/// The effect of a failed sync on the unsynced data.
+/// What a failed fsync does to the unsynced data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailedSync {
-    /// The data stays in the cache, and a later sync can still write it.
+    /// The data stays in the cache, and a later fsync can still write it.
     KeepsDirty,
-    /// Readers still see the data, but it is never written to the disk, even if a later sync
+    /// Readers still see the data, but it is never written to the disk, even if a later fsync
     /// succeeds (as on ext4).
     DropsDirty,
 }
 
-/// The error of Linux for a bad sector.
+/// The errno that Linux returns for a bad sector.
 const EIO: i32 = 5;
 const SECTOR_BYTES: u64 = 4096;
 
@@ -99,13 +99,14 @@ impl FaultyDisk {
 
     // -- Crashes
 
-    /// Simulates a crash of the process, not of the machine: no data is lost, and none becomes
-    /// durable. File handles that were opened before the crash return errors afterwards.
+    /// Simulates a process crash, as opposed to a machine crash: no data is lost, and none becomes
+    /// durable. File handles opened before the crash return errors afterward.
     pub fn kill(&self) {
         self.state().restart();
     }
 
-    /// Simulates a power cut. For each unsynced change, `choose` decides which version survives.
+    /// Simulates a power failure. For each unsynced change, `choose` decides which version
+    /// survives.
     pub fn crash_with(&self, choose: &mut dyn FnMut(&Unsynced) -> Kept) {
         let state = &mut *self.state();
         state.restart();
@@ -121,8 +122,7 @@ impl FaultyDisk {
             .collect();
         state.names = state.durable_names.clone();
         for (index, inode) in state.inodes.iter_mut().enumerate() {
-            // A file that lost its name in the crash can no longer be opened. So its content is
-            // dropped.
+            // A file that lost its name in the crash can no longer be opened, so drop its content.
             match names.get(&index) {
                 Some(name) => {
                     inode.land(choose, name);
@@ -141,16 +141,16 @@ impl FaultyDisk {
         self.crash_with(&mut |unsynced| Kept::Version(unsynced.versions()));
     }
 
-    /// Simulates a power cut after which random parts of the unsynced changes are on disk. The seed
-    /// also selects one of several patterns, for example that nearly all changes are lost.
+    /// Simulates a power failure in which a random subset of the unsynced changes reaches the disk.
+    /// The seed also selects one of several patterns, such as losing nearly all changes.
     pub fn crash(&self, seed: u64) {
         let mut random = Random(seed);
         let manner = random.below(8);
         self.crash_with(&mut |unsynced| unsynced.pick(manner, &mut random));
     }
 
-    /// Returns all changes that a crash may lose. They are in the order in which
-    /// [`FaultyDisk::crash_with`] passes them to its argument `choose`.
+    /// Returns all changes that a crash may lose, in the order in which [`FaultyDisk::crash_with`]
+    /// passes them to `choose`.
     pub fn unsynced(&self) -> Vec<Unsynced> {
         let mut all = Vec::new();
         self.fork().crash_with(&mut |unsynced| {
@@ -160,16 +160,16 @@ impl FaultyDisk {
         all
     }
 
-    // -- Faults to inject
+    // -- Fault injection
 
-    /// Allows `count` more changes (writes, syncs, changes of names). After that, every change
-    /// fails without any effect, until the next [`FaultyDisk::kill`] or crash.
+    /// Allows `count` more changes (writes, fsyncs, name changes). After that, every change fails
+    /// without any effect, until the next [`FaultyDisk::kill`] or crash.
     pub fn stop_after(&self, count: u64) {
         self.state().changes_left = Some(count);
     }
 
-    /// Lets the next `count` syncs (of data or directory) succeed, and makes the sync after them
-    /// fail.
+    /// Lets the next `count` fsyncs (of a file or the directory) succeed, and fails the one after
+    /// them.
     pub fn fail_sync_after(&self, count: u64, manner: FailedSync) {
         self.state().fail_sync = Some((count, manner));
     }
@@ -180,8 +180,8 @@ impl FaultyDisk {
         self.state().capacity = bytes;
     }
 
-    /// Makes `free_bytes` return this number, even if it is wrong. This simulates another program
-    /// that fills the disk after the journal has called `free_bytes` and before the journal writes.
+    /// Makes `free_bytes` return this value, even if it is wrong. This simulates another process
+    /// filling the disk between the journal's call to `free_bytes` and its write.
     pub fn claim_free(&self, bytes: Option<u64>) {
         self.state().claimed_free = bytes;
     }
@@ -212,7 +212,7 @@ impl FaultyDisk {
     /// Removes a file, in the cache and on disk.
     pub fn lose(&self, name: &str) {
         let state = &mut *self.state();
-        let lost = state.inode_of(name).expect("the test names an existing file");
+        let lost = state.inode_of(name).expect("the file must exist");
         state.names.remove(name);
         state.durable_names.retain(|_, inode| *inode != lost);
         state.name_changes.retain(|change| change.inode != lost);
@@ -228,11 +228,11 @@ impl FaultyDisk {
         state.inodes.push(inode);
     }
 
-    /// Makes the sector of this byte bad. As on Linux, all reads of it fail, and so do writes of a part
-    /// of it. A write of the whole sector replaces it.
+    /// Marks the sector that contains this byte as bad. As on Linux, reads and partial writes of
+    /// the sector fail, but overwriting the entire sector repairs it.
     pub fn fail_reads_at(&self, name: &str, offset: u64) {
         let mut state = self.state();
-        let inode = state.inode_of(name).expect("the test names an existing file");
+        let inode = state.inode_of(name).expect("the file must exist");
         state.unreadable.insert((inode, offset / SECTOR_BYTES));
     }
 
@@ -241,7 +241,7 @@ impl FaultyDisk {
     /// Returns the content that a reader of the file sees.
     pub fn contents(&self, name: &str) -> Vec<u8> {
         let state = self.state();
-        let inode = state.inode_of(name).expect("the test names an existing file");
+        let inode = state.inode_of(name).expect("the file must exist");
         state.inodes[inode].cached.clone()
     }
 
@@ -255,22 +255,25 @@ impl FaultyDisk {
 
     fn rot(&self, name: &str, change: impl Fn(&mut Vec<u8>)) {
         let mut state = self.state();
-        let inode = state.inode_of(name).expect("the test names an existing file");
+        let inode = state.inode_of(name).expect("the file must exist");
         let inode = &mut state.inodes[inode];
-        assert!(inode.blocks.is_empty(), "only synced data can rot, but {name} has changes");
+        assert!(
+            inode.blocks.is_empty(),
+            "only synced data can be corrupted, but {name} has unsynced changes"
+        );
         change(&mut inode.cached);
         change(&mut inode.durable);
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no panic while the disk is locked")
+        self.state.lock().expect("the lock is not poisoned")
     }
 }
 
 /// Counters since the disk was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Number of writes, syncs and changes of file names.
+    /// Number of writes, fsyncs and file name changes.
     pub changes: u64,
     pub data_syncs: u64,
     pub directory_syncs: u64,
@@ -299,8 +302,8 @@ impl Unsynced {
             (3, _) => mostly(random.below(8) == 0),
             (4 | 5, _) | (_, Unsynced::Length { .. } | Unsynced::Name { .. }) => Kept::Version(any),
             (_, Unsynced::Block { bytes, .. }) => {
-                // Tear the block between two sectors of 512 bytes, or at any byte. Real disks do
-                // not tear a sector, so a tear at any byte is a harder test.
+                // Tear the block either at a 512-byte sector boundary or at any byte. Real disks do
+                // not tear within a sector, so the latter is the stricter test.
                 let unit = if manner == 6 { 512 } else { 1 };
                 let at = random.below(*bytes as u64 / unit + 1) * unit;
                 Kept::Torn { head: any, at: at as usize, tail: other }
@@ -401,10 +404,12 @@ struct FaultyFile {
 
 impl FaultyFile {
     fn state(&self) -> io::Result<MutexGuard<'_, State>> {
-        let state = self.state.lock().expect("no panic while the disk is locked");
+        let state = self.state.lock().expect("the lock is not poisoned");
         match state.generation == self.generation {
             true => Ok(state),
-            false => Err(io::Error::other("simulated crash: the process of this file has ended")),
+            false => Err(io::Error::other(
+                "simulated crash: the process that opened this file has exited",
+            )),
         }
     }
 }
@@ -464,7 +469,8 @@ impl DiskFile for FaultyFile {
         Ok(())
     }
 
-    /// Changes only the length. If the disk is full, the file keeps the space that was left, as on ext4.
+    /// Changes only the length. If the disk is too full, the file still takes the remaining space,
+    /// as on ext4.
     fn allocate(&self, bytes: u64) -> io::Result<()> {
         let mut state = self.state()?;
         state.change()?;

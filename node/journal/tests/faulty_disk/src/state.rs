@@ -1,6 +1,6 @@
-//! The state of a [`FaultyDisk`](super::FaultyDisk): the content that readers see (the cache), and
-//! the content that survives a power cut. A sync or a simulated crash copies changes from the cache
-//! to the surviving content.
+//! The state of a [`FaultyDisk`](super::FaultyDisk): the cached content that readers see, and the
+//! durable content that survives a power failure. An fsync or a simulated crash copies changes from
+//! the cache to the durable content.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -10,8 +10,8 @@ use super::{Counts, FailedSync, Kept, Unsynced};
 #[derive(Clone, Debug, Default)]
 pub(super) struct State {
     pub(super) block_bytes: usize,
-    /// All files ever created. The entry of a removed file stays here, so that open handles of this
-    /// file still work.
+    /// All files ever created. Removed files stay in the list, so that their open handles keep
+    /// working.
     pub(super) inodes: Vec<Inode>,
     pub(super) names: BTreeMap<String, usize>,
     pub(super) durable_names: BTreeMap<String, usize>,
@@ -26,7 +26,7 @@ pub(super) struct State {
     pub(super) claimed_free: Option<u64>,
     pub(super) write_allowance: Option<u64>,
     pub(super) owner: Option<journal::Owner>,
-    /// The inode and the number of each bad sector.
+    /// The inode and sector number of each bad sector.
     pub(super) unreadable: BTreeSet<(usize, u64)>,
     pub(super) counts: Counts,
 }
@@ -36,7 +36,7 @@ pub(super) struct Inode {
     pub(super) block_bytes: usize,
     pub(super) cached: Vec<u8>,
     pub(super) durable: Vec<u8>,
-    /// For each block written since the last sync: its content after each write.
+    /// For each block written since the last fsync: its content after each write.
     pub(super) blocks: BTreeMap<usize, Vec<Vec<u8>>>,
     pub(super) lengths: Vec<usize>,
 }
@@ -56,7 +56,7 @@ impl State {
         self.names.get(name).copied().ok_or_else(missing)
     }
 
-    /// Called before each change of the disk. Returns an error if the test allows no more changes.
+    /// Called before each change to the disk. Returns an error if the test allows no more changes.
     pub(super) fn change(&mut self) -> io::Result<()> {
         if self.changes_left == Some(0) {
             return Err(io::Error::other("simulated fault: the disk accepts no more changes"));
@@ -75,7 +75,7 @@ impl State {
         self.names.values().map(|inode| self.inodes[*inode].cached.len() as u64).sum()
     }
 
-    /// Counts a sync. Returns an error if the test has chosen this sync to fail.
+    /// Counts an fsync. Returns an error if this is the fsync that the test wants to fail.
     pub(super) fn next_sync(&mut self) -> Result<(), FailedSync> {
         let Some((left, manner)) = self.fail_sync else { return Ok(()) };
         self.fail_sync = left.checked_sub(1).map(|left| (left, manner));
@@ -126,9 +126,9 @@ impl Inode {
         }
     }
 
-    /// Makes the unsynced changes of this file durable, for a sync or a crash. If a block or the
-    /// file length has changed several times, `choose` selects the version that becomes durable:
-    /// see [`Kept`].
+    /// Makes this file's unsynced changes durable, on an fsync or a crash. If a block or the file
+    /// length changed several times, `choose` selects the version that becomes durable: see
+    /// [`Kept`].
     pub(super) fn land(&mut self, choose: &mut dyn FnMut(&Unsynced) -> Kept, name: &str) {
         let block_bytes = self.block_bytes;
         let lengths = std::mem::take(&mut self.lengths);
@@ -151,9 +151,8 @@ impl Inode {
                 continue;
             }
             let now = &mut self.durable[start..end];
-            // Each of `versions` is the content of the block after one write. It is shorter than
-            // the block if the file ended inside the block. Then the rest of the block does not
-            // change.
+            // Each of `versions` is the content of the block after one write. If the file ended
+            // inside the block, the version is shorter and the rest of the block is left unchanged.
             let put = |version: usize, now: &mut [u8]| {
                 if let Some(version) = version.checked_sub(1).map(|index| &versions[index]) {
                     let count = version.len().min(now.len());
@@ -177,8 +176,8 @@ impl Inode {
 impl NameChange {
     pub(super) fn apply(self, names: &mut BTreeMap<String, usize>) {
         if let Some(from) = self.from {
-            // If the crash has lost an earlier renaming, `from` may be the name of a different
-            // file. That file must not be renamed or removed.
+            // If the crash lost an earlier rename, `from` may now name a different file, which must
+            // not be renamed or removed.
             if names.get(&from) != Some(&self.inode) {
                 return;
             }
@@ -188,7 +187,7 @@ impl NameChange {
     }
 }
 
-/// The SplitMix64 generator (Steele, Lea and Flood, 2014). It is good enough to choose faults.
+/// The SplitMix64 generator (Steele, Lea and Flood, 2014). It is good enough for fault injection.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Random(pub(super) u64);
 

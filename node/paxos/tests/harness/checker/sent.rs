@@ -1,4 +1,4 @@
-//! Compares the messages that a node sends with the content of its disk.
+//! Checks the messages that a node sends against the contents of its disk.
 
 use std::collections::BTreeMap;
 
@@ -41,14 +41,17 @@ impl Checker {
                 self.check_length(from, *ballot, *length_us);
                 let durable = self.facts(from).durable.promised;
                 if durable < *ballot {
-                    self.fail(format!("{from} grants {ballot}; its disk promises only {durable}"));
+                    self.fail(format!(
+                        "{from} granted a lease to {ballot}, but its durable promise is only \
+                         {durable}"
+                    ));
                 }
             }
             Message::Confirmed { ballot, .. } => {
                 let promised = self.facts(from).durable.promised;
                 if promised < *ballot {
                     self.fail(format!(
-                        "{from} confirms {ballot}; its disk promises only {promised}"
+                        "{from} confirmed {ballot}, but its durable promise is only {promised}"
                     ));
                 }
             }
@@ -59,26 +62,26 @@ impl Checker {
     fn own_ballot(&mut self, from: NodeId, ballot: Ballot, kind: &str) {
         let durable = self.facts(from).durable.promised;
         if ballot.node != from {
-            self.fail(format!("{from} sends {kind} of {ballot}, the ballot of another node"));
+            self.fail(format!("{from} sent {kind} under {ballot}, which belongs to another node"));
         }
         if durable < ballot {
-            self.fail(format!("{from} sends {kind} of {ballot}; its disk promises only {durable}"));
-        }
-    }
-
-    /// Checks that the leader had not promised a higher ballot before this replica call began. Such
-    /// a promise ends the leadership, so the leader must send nothing more under its ballot.
-    fn check_reign(&mut self, from: NodeId, ballot: Ballot, kind: &str) {
-        let promised = self.facts(from).promised_before;
-        if ballot < promised {
             self.fail(format!(
-                "{from} sends {kind} of {ballot}, but it had promised {promised} before"
+                "{from} sent {kind} under {ballot}, but its durable promise is only {durable}"
             ));
         }
     }
 
-    /// Call this function when all records of a replica call are written and all its messages are
-    /// sent. It stores the node's promise, to check the messages of the next call.
+    /// Checks that the leader had not promised a higher ballot before this replica call started.
+    /// Such a promise deposes the leader, which must then send nothing more under its ballot.
+    fn check_reign(&mut self, from: NodeId, ballot: Ballot, kind: &str) {
+        let promised = self.facts(from).promised_before;
+        if ballot < promised {
+            self.fail(format!("{from} sent {kind} under {ballot} after promising {promised}"));
+        }
+    }
+
+    /// Call this once all records of a replica call are written and all its messages are sent. It
+    /// saves the node's promise for checking the messages of the next call.
     pub fn call_is_over(&mut self, node: NodeId) {
         let facts = self.facts(node);
         facts.promised_before = facts.written.promised;
@@ -87,7 +90,7 @@ impl Checker {
     fn begun(&mut self, ballot: Ballot, incarnation: u64) {
         let first = *self.begun.entry(ballot).or_insert(incarnation);
         if first != incarnation {
-            self.fail(format!("ballot {ballot} is used again after a restart"));
+            self.fail(format!("ballot {ballot} was reused after a restart"));
         }
     }
 
@@ -102,20 +105,22 @@ impl Checker {
         let facts = self.facts(from);
         let durable = facts.durable.promised;
         if durable < ballot {
-            self.fail(format!("{from} promises {ballot}; its disk promises only {durable}"));
+            self.fail(format!(
+                "{from} promised {ballot}, but its durable promise is only {durable}"
+            ));
             return;
         }
         if ballot < facts.spoken {
             let spoken = facts.spoken;
-            self.fail(format!(
-                "{from} promises {ballot}, although it has already promised {spoken}"
-            ));
+            self.fail(format!("{from} promised {ballot} after promising {spoken}"));
             return;
         }
         facts.spoken = ballot;
         let known = facts.configuration();
         if ballot.configuration > known {
-            self.fail(format!("{from} promises {ballot}; its disk knows configuration {known}"));
+            self.fail(format!(
+                "{from} promised {ballot}, but only has configuration {known} on disk"
+            ));
             return;
         }
         let facts = self.facts(from);
@@ -124,15 +129,15 @@ impl Checker {
         let listed: BTreeMap<Slot, Accepted> = listed.by_ref().collect();
         let hidden =
             facts.durable.entries.range(from_slot..to_slot).find(|(slot, (accepted, _))| {
-                // The Promise may leave out an entry that was accepted under the promised ballot or
-                // a higher one, because the node accepted this entry after it gave the promise.
+                // The Promise may omit an entry accepted under the promised ballot or a higher one,
+                // because the node accepted it after making the promise.
                 matches!(accepted, Accepted::Under(under) if *under < ballot)
                     && listed.get(slot).is_none_or(|said| said < accepted)
             });
         let hidden = hidden.map(|(slot, _)| *slot);
         if let Some(slot) = hidden {
             self.fail(format!(
-                "{from} promises {ballot}, but does not report its entry in slot {slot}"
+                "{from} promised {ballot}, but did not report its entry in slot {slot}"
             ));
         }
     }
@@ -142,7 +147,8 @@ impl Checker {
         let durable = facts.durable.promised;
         if durable < ballot {
             self.fail(format!(
-                "{from} accepts an entry of {ballot}; its disk promises only {durable}"
+                "{from} accepted an entry under {ballot}, but its durable promise is only \
+                 {durable}"
             ));
             return;
         }
@@ -159,7 +165,7 @@ impl Checker {
         let holds_chosen = chosen.is_some() && (held == chosen || slot < facts.snapshot_below);
         if !holds_chosen || self.proposed.get(&(slot, ballot)) != chosen {
             self.fail(format!(
-                "{from} accepts slot {slot} under {ballot}; its disk does not hold the entry"
+                "{from} accepted slot {slot} under {ballot}, but the entry is not on its disk"
             ));
         }
     }
@@ -173,7 +179,8 @@ impl Checker {
         });
         if let Some(slot) = missing {
             self.fail(format!(
-                "{from} reports all slots below {first_unchosen}; its disk lacks slot {slot}"
+                "{from} reported having all slots below {first_unchosen}, but slot {slot} is not \
+                 on its disk"
             ));
         }
         let facts = self.facts(from);
@@ -188,14 +195,14 @@ impl Checker {
         self.hinted.insert(ballot, checked.max(chosen_below));
     }
 
-    /// The leader of `ballot` has reported that `slot` is chosen. If it has proposed an entry
-    /// there, checks that this entry is the chosen one.
+    /// Called when the leader of `ballot` reports `slot` as chosen. If it proposed an entry there,
+    /// checks that this entry is the chosen one.
     pub(super) fn check_reported(&mut self, ballot: Ballot, slot: Slot) {
         let Some(proposed) = self.proposed.get(&(slot, ballot)) else { return };
         if self.chosen.get(&slot) != Some(proposed) {
             let proposed = describe::value(proposed);
             self.fail(format!(
-                "{ballot} reports that its {proposed} is chosen in slot {slot}, but it is not"
+                "{ballot} reported its {proposed} as chosen in slot {slot}, but it is not"
             ));
         }
     }

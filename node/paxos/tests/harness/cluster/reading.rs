@@ -1,4 +1,4 @@
-//! Client reads: under a lease, by a quorum round, or at a follower.
+//! Client reads: under a lease, with a quorum round, or at a follower.
 
 use paxos::{Ballot, NodeId, Now, Output, ReadId, Refusal, Replica, Slot};
 
@@ -6,8 +6,8 @@ use super::Cluster;
 use crate::harness::coverage::Rare;
 use crate::harness::foul::Foul;
 
-/// A client's read under a lease, after its first step: the leader has read its store, but has not
-/// checked yet that it still holds the lease.
+/// A leased read after its first step: the leader has read its store, but has not yet checked that
+/// it still holds the lease.
 #[derive(Clone, Copy, Debug)]
 pub struct Look {
     pub node: NodeId,
@@ -25,7 +25,7 @@ pub struct Look {
 }
 
 impl Cluster {
-    /// Reads for a client: under the lease if there is one, otherwise by a quorum round.
+    /// Performs a client read: under the lease if there is one, otherwise with a quorum round.
     pub fn read(&mut self, id: NodeId) -> Option<Result<ReadId, Refusal>> {
         if let Some(look) = self.look(id)
             && self.check(look)
@@ -35,7 +35,7 @@ impl Cluster {
         self.read_by_quorum(id)
     }
 
-    /// Begins a read under a lease: reads the store. `check` must confirm the read afterwards.
+    /// Starts a leased read by reading the store. `check` must confirm the read afterward.
     pub fn look(&mut self, id: NodeId) -> Option<Look> {
         let process = self.process(id)?;
         let ballot = process.replica.reads_under()?;
@@ -53,8 +53,8 @@ impl Cluster {
         Some(look)
     }
 
-    /// Ends a read under a lease: checks that the leader still holds the lease now. Returns false
-    /// if not. The read then needs a quorum round.
+    /// Finishes a leased read by checking that the leader still holds the lease. Returns false if
+    /// it does not, in which case the read needs a quorum round.
     pub fn check(&mut self, look: Look) -> bool {
         let Look { node: id, ballot, read, mut floor, mut seen, .. } = look;
         let now = self.now(id);
@@ -86,12 +86,12 @@ impl Cluster {
         true
     }
 
-    /// Returns whether the client of this read still waits for the reply.
+    /// Returns whether the client of this read is still waiting for the reply.
     pub fn waits(&self, id: NodeId, read: ReadId) -> bool {
         self.process(id).is_some_and(|process| process.reads.contains_key(&read))
     }
 
-    /// Begins a client's read at a follower, which serves it from its own store.
+    /// Starts a client read at a follower, which serves it from its own store.
     pub fn read_at_follower(&mut self, id: NodeId) -> Option<Result<ReadId, Refusal>> {
         let answer = self.begin_read(id, Replica::read_at_follower)?;
         if answer.is_ok() {

@@ -1,4 +1,4 @@
-//! Lets time pass without random faults, for tests that do not need the simulator.
+//! Advances time without random faults, for tests that do not need the simulator.
 
 use paxos::{NodeId, Settings};
 
@@ -7,7 +7,7 @@ use super::Cluster;
 const MS: u64 = 1_000;
 
 impl Cluster {
-    /// Starts a cluster of three nodes with leases of `lease_ms`; 0 means no leases.
+    /// Starts a three-node cluster with leases of `lease_ms`; 0 disables leases.
     pub fn three_nodes(lease_ms: u64) -> Cluster {
         let mut cluster = Cluster::new((3, 0, 0), |id| {
             let mut settings = Settings::new(id, 0, u64::from(id.0));
@@ -18,8 +18,8 @@ impl Cluster {
         cluster
     }
 
-    /// Simulates `ms` milliseconds. Each node ticks every `tick_ms`, but the nodes do not tick at
-    /// the same time. The `isolated` nodes neither send nor receive.
+    /// Simulates `ms` milliseconds. Each node ticks every `tick_ms`, staggered from the others. The
+    /// `isolated` nodes neither send nor receive.
     pub fn run(&mut self, ms: u64, tick_ms: u64, isolated: &[NodeId]) {
         for _ in 0..ms {
             self.run_without_ticks(isolated);

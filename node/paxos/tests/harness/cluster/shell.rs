@@ -1,4 +1,4 @@
-//! The work of the event loop after each call of a replica: append, send, apply, reply.
+//! The event loop's work after each replica call: append, send, apply, reply.
 
 use paxos::{BatchId, Deposed, Message, NodeId, Note, Output, ReadId, Record, Slot, Value};
 
@@ -20,7 +20,7 @@ impl Cluster {
             reads,
             reads_refused,
             snapshot_for,
-            // Only the simulator of whole nodes evicts entries.
+            // Only the full-node simulator evicts entries.
             journal_reads: _,
             leader_clock_ms: _,
             tombstone,
@@ -62,8 +62,8 @@ impl Cluster {
         }
     }
 
-    /// True if a test makes a mistake on purpose. This test must see the harm of the mistake, so a
-    /// broken invariant must not end the run earlier.
+    /// Returns true if a test has injected a bug. Such a test must observe the bug's consequences,
+    /// so a failed internal invariant must not abort the run first.
     fn has_mutant(&self) -> bool {
         #[cfg(debug_assertions)]
         if paxos::has_broken_rules() {
@@ -72,8 +72,8 @@ impl Cluster {
         self.foul.is_some()
     }
 
-    /// Stores the longest lease length that this node has used. A real node writes the length to
-    /// its disk before it grants a lease of this length.
+    /// Records the longest lease length that this node has used. A real node persists the length
+    /// before it grants a lease of that length.
     fn remember_lease(&mut self, id: NodeId) {
         let node = self.node(id);
         let Some(process) = &node.process else { return };
@@ -182,7 +182,7 @@ impl Cluster {
     }
 
     fn apply(&mut self, id: NodeId, slot: Slot, value: &Value) {
-        let process = self.node(id).process.as_mut().expect("only a running process applies");
+        let process = self.node(id).process.as_mut().expect("the process is running");
         process.store.apply(slot, value);
         let hash = process.store.hash;
         self.trace.line(|| format!("{id} applies {slot}:{}", describe::value(value)));
@@ -200,11 +200,11 @@ impl Cluster {
 
     /// Reports the outcome of a batch to its client.
     fn settle(&mut self, id: NodeId, batch: BatchId, fate: &str) {
-        let process = self.node(id).process.as_mut().expect("only a running process replies");
+        let process = self.node(id).process.as_mut().expect("the process is running");
         let leading = process.replica.leading();
         match process.pending.remove(&batch) {
             None => {
-                self.checker.fail(format!("{id} reports a batch without any client: it {fate}"))
+                self.checker.fail(format!("{id} reported a batch that has no client: it {fate}"))
             }
             Some(ballot) if fate == "is done" && leading != Some(ballot) => {
                 self.coverage.count(Rare::SettledAfterDeposed);
@@ -217,7 +217,7 @@ impl Cluster {
     }
 
     fn serve_reads(&mut self, id: NodeId, confirmed: Vec<(ReadId, Slot)>, refused: &[ReadId]) {
-        let process = self.node(id).process.as_mut().expect("only a running process serves reads");
+        let process = self.node(id).process.as_mut().expect("the process is running");
         process.ready.extend(confirmed);
         for read in refused {
             process.reads.remove(read);
@@ -232,10 +232,10 @@ impl Cluster {
             self.trace.line(|| format!("{id} refuses read {}", read.0));
         }
         for (read, slot) in served {
-            let process = self.node(id).process.as_mut().expect("it was there a line ago");
+            let process = self.node(id).process.as_mut().expect("the process is running");
             let Some(floor) = process.reads.remove(&read) else {
                 self.checker
-                    .fail(format!("{id} serves read {} twice, or after refusing it", read.0));
+                    .fail(format!("{id} served read {} twice, or after rejecting it", read.0));
                 continue;
             };
             self.coverage.count(Rare::ReadServed);

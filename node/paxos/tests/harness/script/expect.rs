@@ -1,6 +1,6 @@
-//! The script command `expect`, which reports a violation if the cluster is not in the expected
-//! state. Tests of liveness need it: a missing leader breaks no safety invariant, so no other check
-//! reports it.
+//! The `expect` script command, which reports a violation if the cluster is not in the expected
+//! state. Liveness tests need it: a missing leader violates no safety invariant, so no other check
+//! would report it.
 
 use paxos::NodeId;
 
@@ -27,14 +27,16 @@ impl Stage {
             ["leader", node] => must_lead(&[NodeId(number(node, "") as u32)]),
             ["follower", node] => match leading[..] {
                 [leader] if u64::from(leader.0) != number(node, "") => Ok(()),
-                _ => Err(format!("the leaders are {leading:?}, expected: one, but not n{node}")),
+                _ => Err(format!(
+                    "the leaders are {leading:?}, expected: exactly one, other than n{node}"
+                )),
             },
             ["nobody"] => must_lead(&[]),
             ["ballots", most] => {
                 let begun = cluster.checker.begun_count() as u64;
                 match begun <= number(most, "") {
                     true => Ok(()),
-                    false => Err(format!("{begun} ballots were begun, expected: at most {most}")),
+                    false => Err(format!("{begun} ballots were started, expected: at most {most}")),
                 }
             }
             ["done", count] => {
@@ -49,35 +51,35 @@ impl Stage {
             }
             ["runs", node] => match cluster.is_up(NodeId(number(node, "") as u32)) {
                 true => Ok(()),
-                false => Err(format!("n{node} has stopped, although it is still needed")),
+                false => Err(format!("n{node} stopped, but it is still needed")),
             },
             ["removed", node] => match cluster.has_tombstone(NodeId(number(node, "") as u32)) {
                 true => Ok(()),
-                false => Err(format!("n{node} has not stopped after its removal")),
+                false => Err(format!("n{node} did not stop after its removal")),
             },
             ["waiting", node, most] => {
                 let process = cluster.process(NodeId(number(node, "") as u32));
                 let waiting = process.map_or(0, |process| process.pending.len() as u64);
                 match waiting <= number(most, "") {
                     true => Ok(()),
-                    false => {
-                        Err(format!("{waiting} batches of n{node} wait, expected: at most {most}"))
-                    }
+                    false => Err(format!(
+                        "{waiting} batches are waiting at n{node}, expected: at most {most}"
+                    )),
                 }
             }
             ["failovers", node, count] => {
                 let replica = cluster.replica(NodeId(number(node, "") as u32));
-                let counted = replica.expect("the node runs").failover_count();
+                let counted = replica.expect("the node is running").failover_count();
                 match counted == number(count, "") {
                     true => Ok(()),
-                    false => Err(format!("n{node} counts {counted} failovers, expected: {count}")),
+                    false => Err(format!("n{node} counted {counted} failovers, expected: {count}")),
                 }
             }
             ["level"] => match cluster.is_level() {
                 true => Ok(()),
                 false => Err("not all members have applied all chosen entries".to_owned()),
             },
-            _ => panic!("no such expectation: {words:?}"),
+            _ => panic!("unknown expectation: {words:?}"),
         }
     }
 }

@@ -14,7 +14,7 @@ pub struct Pattern {
 }
 
 impl Pattern {
-    /// Parses the words after a script command, such as `accept from=1 to=2,3`.
+    /// Parses the arguments of a script command, such as `accept from=1 to=2,3`.
     pub fn parse(words: &[&str]) -> Pattern {
         let list = |prefix: &str| -> Option<Vec<u32>> {
             let text = words.iter().find_map(|word| word.strip_prefix(prefix))?;
@@ -25,8 +25,7 @@ impl Pattern {
         Pattern { kinds, from: list("from="), to: list("to="), slots: list("slot=") }
     }
 
-    /// Returns whether this pattern was created by the command `lose snapshot`, which loses all
-    /// snapshots.
+    /// Returns whether this pattern came from `lose snapshot`, which drops all snapshots.
     pub fn is_of_snapshots(&self) -> bool {
         self.kinds.iter().any(|kind| kind == "snapshot")
     }

@@ -8,7 +8,7 @@ use super::pattern::Pattern;
 use super::{MS, SMALL_BYTES_MAX, Stage, number};
 use crate::harness::describe;
 
-/// The time after which TCP repeats a lost packet, if later packets show the loss.
+/// How long TCP takes to retransmit a lost packet when later packets reveal the loss.
 const REPEAT_US: u64 = 50 * MS;
 
 impl Stage {
@@ -22,12 +22,12 @@ impl Stage {
         } else if let Some((a, b)) = ends('-') {
             self.cut.extend([(a, b), (b, a)]);
         } else {
-            panic!("no such link: {link}");
+            panic!("invalid link: {link}");
         }
     }
 
-    /// Puts the messages that the nodes have just sent into the simulated network. Also syncs all
-    /// disks, unless the script controls the syncs with `disk=manual`.
+    /// Moves newly sent messages into the simulated network. Also fsyncs all disks, unless the
+    /// script does that itself (`disk=manual`).
     pub(super) fn pick_up(&mut self) {
         loop {
             let time_us = self.cluster().time_us;
@@ -47,7 +47,8 @@ impl Stage {
         }
     }
 
-    /// May lose the packet of this message. Returns the time until which losses hold up its link.
+    /// Randomly drops this message's packet. Returns the time until which retransmissions block its
+    /// link.
     fn lose_packet(&mut self, now_us: u64, envelope: &Envelope) -> u64 {
         let (from, to) = (envelope.from, envelope.to);
         let percent: u64 = [from, to].iter().filter_map(|end| self.loss_percent.get(end)).sum();
@@ -69,7 +70,7 @@ impl Stage {
     }
 
     /// Returns the time in microseconds until the link has sent this message. Large messages are
-    /// sent one after the other; small messages take no time.
+    /// sent one at a time; small messages take no time.
     fn waits_for_line_us(&mut self, now_us: u64, envelope: &Envelope) -> u64 {
         let Some(bytes_per_ms) = self.line_bytes_per_ms else { return 0 };
         let bytes = match &envelope.message {
@@ -151,7 +152,7 @@ impl Stage {
             }
             self.pick_up();
         }
-        panic!("there are always new messages or unsynced records");
+        panic!("the cluster does not settle: new messages or unsynced records keep appearing");
     }
 
     /// Delivers the requested snapshots. Returns false if no node has requested one.
@@ -170,7 +171,7 @@ impl Stage {
         !wanted.is_empty()
     }
 
-    /// Lets time pass in steps of one millisecond. The output shows only important events.
+    /// Advances time in steps of one millisecond. The output shows only important events.
     pub(super) fn run(&mut self, ms: u64) {
         let shown = self.cluster().trace.lines.len();
         for _ in 0..ms {
@@ -199,8 +200,8 @@ impl Stage {
             }
             self.install_wanted();
             for id in self.cluster().ids() {
-                // Each node ticks every 5 ms. The moment depends on its id, so that not all nodes
-                // tick at the same time. A starved node ticks whenever it runs.
+                // Each node ticks every 5 ms, staggered by id so that the nodes do not all tick at
+                // once. A starved node ticks whenever it runs.
                 let is_due = (now_us / MS + u64::from(id.0)).is_multiple_of(5)
                     || self.starved_percent.contains_key(&id);
                 if is_due && !paused.contains(&id) {

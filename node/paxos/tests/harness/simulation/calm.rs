@@ -1,4 +1,4 @@
-//! The phase after the last fault of a simulation: what must work again, and within which time.
+//! The recovery phase after a simulation's last fault: what must work again, and how soon.
 
 use paxos::{ElectionStrategy, NodeId};
 
@@ -7,15 +7,15 @@ use super::{CALM_US_MAX, Event, SECOND, Simulation, WATCH_US};
 impl Simulation {
     pub(super) fn calm_down(&mut self) {
         let now_us = self.cluster.time_us;
-        self.cluster.trace.line(|| format!("---- calm from {now_us} µs on"));
+        self.cluster.trace.line(|| format!("---- faults stop at {now_us} µs"));
         self.calm = true;
         self.cut.clear();
-        // All links work again. Messages that were sent before this moment are lost. So are reports
-        // of closed connections, which a pause of the node may have put off for seconds.
+        // Heal all links and drop the messages in flight. Also drop pending disconnect
+        // notifications, which a pause may have delayed by seconds.
         self.queue
             .retain(|_, event| !matches!(event, Event::Deliver(_) | Event::Disconnected { .. }));
         self.last_arrival_us.clear();
-        // Handle all delayed events now: paused nodes continue, and hanging syncs end.
+        // Handle all delayed events now: paused nodes resume, and hung fsyncs complete.
         let is_held_up = |event: &Event| {
             matches!(event, Event::SyncEnds { .. })
                 || event.needs_awake().is_some_and(|node| self.paused_until.contains_key(&node))
@@ -39,9 +39,9 @@ impl Simulation {
         }
     }
 
-    /// Makes each node with an old configuration ask a voter of the newest configuration for newer
-    /// entries. Stops a removed node that knows no current member, as `member import` does. The
-    /// current members would refuse the connections of this node.
+    /// Makes each node with an old configuration fetch newer entries from a voter of the newest
+    /// configuration. Stops any removed node that knows no current member, as `member import` does,
+    /// because the current members would reject its connections.
     pub(super) fn introduce(&mut self) {
         let newest = self.cluster.checker.configuration().clone();
         let voters: Vec<NodeId> = newest.voters().collect();
@@ -74,13 +74,13 @@ impl Simulation {
         if self.cluster.time_us >= begun_us + CALM_US_MAX {
             let leaders = self.cluster.leaders();
             self.cluster.checker.fail(format!(
-                "no new batch is chosen {} s after the last fault; leaders: {leaders:?}",
+                "no new batch was chosen within {} s of the last fault; leaders: {leaders:?}",
                 CALM_US_MAX / SECOND
             ));
         }
     }
 
-    /// Returns whether a client of a deposed leader still waits for the outcome of its batch.
+    /// Returns whether a client of a deposed leader is still waiting for the outcome of its batch.
     pub(super) fn somebody_waits(&self) -> bool {
         self.cluster.nodes.values().filter_map(|node| node.process.as_ref()).any(|process| {
             let leading = process.replica.leading();
@@ -89,8 +89,8 @@ impl Simulation {
     }
 
     /// Stops the clients, and checks that all members learn all entries and that all waiting
-    /// clients get an answer. While the outcome of a deposed leader's batch is open, other clients
-    /// continue to write, because only new entries can decide it.
+    /// clients get a reply. While the outcome of a deposed leader's batch is undecided, other
+    /// clients keep writing, because only new entries can decide it.
     pub(super) fn expect_level(&mut self) {
         self.clients_work = false;
         let begun_us = self.cluster.time_us;
@@ -106,7 +106,7 @@ impl Simulation {
                 .filter_map(|(id, node)| {
                     let process = node.process.as_ref()?;
                     Some(format!(
-                        "{id} applied below {}, {} batches and {} reads wait",
+                        "{id} applied below {}, {} batches and {} reads pending",
                         process.store.applied_below,
                         process.pending.len(),
                         process.reads.len()
@@ -137,7 +137,7 @@ impl Simulation {
             self.plan.strategy != ElectionStrategy::HighestId
                 || Some(leader) == configuration.voters().max()
         };
-        // Whether all removed nodes have learned that they were removed, and have stopped.
+        // Whether all removed nodes have learned of their removal and stopped.
         let are_gone = members.iter().all(|id| configuration.contains(*id));
         let is_content = |id: &NodeId| {
             self.cluster.replica(*id).and_then(|replica| replica.happy_with(self.cluster.now(*id)))

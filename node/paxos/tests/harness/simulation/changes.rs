@@ -1,5 +1,5 @@
-//! Configuration changes: new learners without data, promotions, removals, replacements, and new
-//! sets of voters.
+//! Random configuration changes: adding empty learners, promotions, removals, replacements, and new
+//! voter sets.
 
 use std::collections::BTreeSet;
 
@@ -25,12 +25,12 @@ impl Simulation {
         let of_settings = self.plan.changes_settings && self.settings_chance.one_in(4);
         let change = if of_settings { Some(self.draw_settings()) } else { self.draw_change() };
         if let Some(change) = change {
-            self.cluster.trace.line(|| format!("---- {leader} is asked for {change:?}"));
+            self.cluster.trace.line(|| format!("---- {leader} receives a request for {change:?}"));
             self.cluster.change(leader, &change);
         }
     }
 
-    /// Chooses a random change of the cluster settings. The random numbers come from a separate
+    /// Draws a random change to the cluster settings. The random numbers come from a separate
     /// generator, so no other event of the run depends on them. The new drift limit is never below
     /// the real drift of the simulated clocks.
     fn draw_settings(&mut self) -> Change {
@@ -47,16 +47,15 @@ impl Simulation {
         })
     }
 
-    /// Sometimes installs a newer program on a node that restarts. This program supports the next
-    /// store version.
+    /// Occasionally upgrades a restarting node to a binary that supports the next store version.
     pub(super) fn upgrade(&mut self, node: NodeId) {
         if self.plan.changes_settings && self.settings_chance.one_in(3) {
             self.cluster.node(node).settings.store_version_newest += 1;
         }
     }
 
-    /// Chooses a random membership change, based on the newest chosen configuration. The leader may
-    /// not know this configuration yet, so it refuses some of the changes.
+    /// Draws a random membership change, based on the newest chosen configuration. The leader may
+    /// not know this configuration yet, so it rejects some of the changes.
     fn draw_change(&mut self) -> Option<Change> {
         let configuration = self.cluster.checker.configuration().clone();
         let voters: Vec<NodeId> = configuration.voters().collect();

@@ -1,4 +1,4 @@
-//! The faults: crashes, cut links, pauses, full disks.
+//! Fault injection: crashes, network partitions, pauses and full disks.
 
 use std::collections::BTreeSet;
 
@@ -64,7 +64,7 @@ impl Simulation {
                     }
                 }
             }
-            // Each node reaches only the nodes with the next lower and the next higher id.
+            // Each node can reach only the nodes with adjacent ids.
             Fault::Chain => {
                 for a in &ids {
                     for b in &ids {
@@ -74,7 +74,7 @@ impl Simulation {
                     }
                 }
             }
-            // Only the links of one node, the victim, still work.
+            // Only the victim's links still work.
             Fault::QuorumLoss => {
                 for a in &ids {
                     for b in &ids {
@@ -87,9 +87,9 @@ impl Simulation {
             Fault::HealLinks => self.heal_links(),
             Fault::Pause => self.pause(victim),
             Fault::PauseLeader => self.pause(leader),
-            // The machine of the leader is suspended. Messages sent to it are lost. When it
-            // continues, it still thinks that it leads. The other nodes may have elected another
-            // leader in the meantime and chosen other entries in the same slots.
+            // The leader's machine is suspended, and messages sent to it are lost. When it resumes,
+            // it still considers itself leader, although the other nodes may have elected a new
+            // leader and chosen different entries in the same slots.
             Fault::SuspendLeader => {
                 self.pause(leader);
                 self.suspended.insert(leader, self.cluster.time_us);
@@ -110,8 +110,8 @@ impl Simulation {
                 self.cluster.spoil_newest_snapshot(victim);
             }
         }
-        // After each fault, repair all links with a probability of 25 %. Some runs do not have the
-        // fault `HealLinks`, so their links would stay cut.
+        // After each fault, heal all links with a probability of 25%. Otherwise links would stay
+        // cut forever in runs without the `HealLinks` fault.
         if self.chance.one_in(4) {
             self.heal_links();
         }

@@ -25,17 +25,17 @@ pub struct Plan {
     pub propose_every_us: u64,
     pub read_every_us: u64,
     pub hints: bool,
-    /// Length of leases in microseconds; 0 means no leases.
+    /// Lease length in microseconds; 0 disables leases.
     pub lease_us: u64,
-    /// Whether every second node takes no part in leases.
+    /// Whether every other node opts out of leases.
     pub mixed_leases: bool,
-    /// Whether the messages of a link arrive in the order in which they were sent.
+    /// Whether messages on a link arrive in the order in which they were sent.
     pub in_order: bool,
     /// Average time between membership changes in microseconds; 0 means no changes.
     pub change_every_us: u64,
     /// Number of running nodes that are formatted, but not yet members.
     pub spares: u32,
-    /// Whether operators change the cluster settings, and nodes restart with newer programs.
+    /// Whether operators change the cluster settings, and nodes restart with newer binaries.
     pub changes_settings: bool,
 }
 
@@ -78,8 +78,8 @@ const FAULTS: [Fault; 16] = [
     Fault::Transfer,
 ];
 
-/// Properties of a run, such as lost messages or leases. When a failed run is shortened, each
-/// property is switched off if the run still fails without it.
+/// Features of a run, such as message loss or leases. When a failed run is shrunk, each feature is
+/// disabled if the run still fails without it.
 pub const TRAITS: [&str; 9] = [
     "loss",
     "duplicates",
@@ -147,7 +147,8 @@ impl Plan {
 }
 
 /// Chooses the number of spare nodes and the average time between membership changes. Both are 0 in
-/// two thirds of the seeds. `chance` is used for nothing else, so a seed keeps its other settings.
+/// two thirds of the seeds. `chance` is a dedicated generator, so this does not affect a seed's
+/// other settings.
 fn draw_changes(chance: &mut Chance) -> (u32, u64) {
     if !chance.one_in(3) {
         return (0, 0);
