@@ -1,7 +1,7 @@
-//! Measures the speed of a connection between two nodes on loopback, with and without TLS. Run it
-//! with `cargo run --release -p node --example links`.
+//! Measures the throughput of a peer connection over loopback, with and without TLS. Run it with
+//! `cargo run --release -p node --example links`.
 
-#![expect(clippy::print_stdout, reason = "an example that measures")]
+#![expect(clippy::print_stdout, reason = "this benchmark prints its results")]
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -17,7 +17,10 @@ use paxos::{Ballot, BatchId, Configuration, Member, Message, NodeId, Slot, Value
 const EACH: Duration = Duration::from_secs(2);
 
 fn main() {
-    println!("{:8} {:>7} {:>7} {:>12} {:>12}", "links", "bytes", "window", "messages/s", "us each");
+    println!(
+        "{:8} {:>7} {:>7} {:>12} {:>12}",
+        "security", "bytes", "window", "messages/s", "us each"
+    );
     for (host, security) in [(100, PeerSecurity::Plain), (101, PeerSecurity::Tls)] {
         for (len, window) in [(100, 1), (100, 64), (6_400, 1), (6_400, 64), (60_000, 16)] {
             let rate = measure(security, len, window, host);
@@ -27,8 +30,8 @@ fn main() {
     }
 }
 
-/// Sends Accept messages to another node, which answers each of them with an Accepted. At most
-/// `window` messages are unanswered at any time. Returns the number of answers per second.
+/// Sends Accept messages to another node, which replies to each with Accepted. At most `window`
+/// messages are in flight at a time. Returns the number of replies per second.
 fn measure(security: PeerSecurity, len: usize, window: u64, host: u8) -> f64 {
     let dir = tempfile::tempdir().expect("temporary directory");
     let nodes = [1, 2].map(|id| {
@@ -58,16 +61,17 @@ fn measure(security: PeerSecurity, len: usize, window: u64, host: u8) -> f64 {
     })
 }
 
-/// Starts the links (the connections to other nodes) of one node, and runs `task` with them on a
-/// separate Tokio runtime.
+/// Starts one node's peer connections and runs `task` with them on a dedicated Tokio runtime.
 fn run<T>(
     (identity, config): &(Identity, NodeConfig),
     configuration: &Configuration,
     security: PeerSecurity,
     task: impl AsyncFnOnce(Links, LinkEvents) -> T,
 ) -> T {
-    let process = identity::next_process(&config.data_dir, identity.owner()).expect("its number");
-    identity::count_process(&config.data_dir, identity.owner(), &process).expect("count the start");
+    let process =
+        identity::next_process(&config.data_dir, identity.owner()).expect("next process number");
+    identity::count_process(&config.data_dir, identity.owner(), &process)
+        .expect("record the start");
     let settings = LinkSettings {
         listen: config.listen.peer,
         security,
@@ -81,7 +85,7 @@ fn run<T>(
     tokio::task::LocalSet::new().block_on(&runtime.expect("runtime"), async {
         let port = reserve_port(settings.listen, security).expect("reserve the port");
         let links = Links::start(port, identity, process, configuration, settings);
-        let (links, events) = links.expect("start links");
+        let (links, events) = links.expect("start peer connections");
         task(links, events).await
     })
 }
@@ -121,8 +125,8 @@ async fn answer(links: Links, mut events: LinkEvents) {
         for frame in frames {
             let Frame::Paxos(Message::Accept { ballot, slot, .. }) = frame else { continue };
             let accepted = Message::Accepted { ballot, slot, first_unchosen: slot };
-            // Each direction has its own connection. The one to the sender may open a moment later,
-            // so try again.
+            // Each direction has its own connection. The one back to the sender may open slightly
+            // later, so retry.
             while links.send(from, &accepted) == Sent::Unconnected {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }

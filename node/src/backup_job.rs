@@ -1,8 +1,10 @@
-//! `paxos-node backup job`: sends one backup to the operator's command, in the next turn of this host.
+//! `paxos-node backup job`: passes one backup to the operator's command when it is this host's
+//! turn.
 //!
-//! The job is a process beside the node. It waits for its turn ([`turns`]), asks the node for a
-//! current snapshot, checks the file, and gives it to the [`command`]. Then it writes its report and
-//! ends. The watcher kills all processes that are left, and starts the next job.
+//! The job runs as a separate process alongside the node. It waits for its turn ([`turns`]),
+//! requests a fresh snapshot from the node, verifies the file, and feeds it to the [`command`]. It
+//! then writes its report and exits. The host agent kills any leftover processes and starts the
+//! next job.
 
 mod command;
 mod turns;
@@ -34,10 +36,10 @@ use crate::status::backup_files::JobFiles;
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 const SERVES_WITHIN: Duration = Duration::from_secs(30);
 const SNAPSHOT_WITHIN: Duration = Duration::from_secs(3600);
-/// The job gives up if the progress of a snapshot stays at the same per cent for this long.
+/// The job fails if a snapshot's progress stays at the same percentage for this long.
 const PROGRESS_WITHIN: Duration = Duration::from_secs(120);
-/// The pause between two requests grows from the first value to the second, because the node writes
-/// each request into its log file.
+/// The delay between polls grows from `PAUSE_MIN` to `PAUSE_MAX`, because the node logs every
+/// request.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 const NICENESS: i32 = 5;
@@ -67,20 +69,19 @@ pub fn run(config: &NodeConfig, config_path: &Path) -> Result<()> {
     job.attempt()
 }
 
-/// Lowers the priority of this process and its children, so that they do not harm the node. Also
-/// makes them end when the watcher ends.
+/// Lowers the priority of this process and its children so that they do not slow down the node, and
+/// makes them exit when the host agent does.
 fn prepare_process() -> Result<()> {
     if rustix::process::geteuid().is_root() {
-        bail!("the backup job must not run as root: the watcher starts it");
+        bail!("the backup job must not run as root: it is started by the host agent");
     }
     rustix::process::setpgid(None, None).context("cannot create a process group")?;
-    // The job shares the memory limit of the node, so the kernel must kill the job first. A container
-    // may forbid these changes.
+    // The job shares the node's memory limit, so the OOM killer must pick the job first. A
+    // container may forbid these changes.
     let _ = fs::write("/proc/self/oom_score_adj", "1000");
     let _ = rustix::process::nice(NICENESS);
     let _ = rustix::thread::set_name(c"paxos-backup");
-    // Only the watcher has the other end of stdin. So the end of stdin means that the watcher is
-    // gone.
+    // Only the host agent holds the other end of stdin, so EOF means that the agent is gone.
     std::thread::spawn(|| {
         let _ = io::copy(&mut io::stdin(), &mut io::sink());
         let _ = rustix::process::kill_current_process_group(Signal::KILL);
@@ -89,8 +90,8 @@ fn prepare_process() -> Result<()> {
 }
 
 impl Job<'_> {
-    /// Waits until this host must send a backup. Meanwhile it copies the newest success of any
-    /// voter into its own report. So this success stays known if that voter fails.
+    /// Waits until this host must send a backup. While waiting, copies the latest success of any
+    /// voter into the local report, so that it is not forgotten if that voter fails.
     async fn await_turn(&mut self) -> Result<()> {
         loop {
             if let Some(own) = self.read_own_page().await {
@@ -118,8 +119,8 @@ impl Job<'_> {
         serde_json::from_str(&page.await.ok()?.text).ok()
     }
 
-    /// Sends one backup, and saves the outcome. It saves the start first, so that an attempt that
-    /// crashes is not repeated at once.
+    /// Sends one backup and saves the outcome. The start time is saved first, so that an attempt
+    /// that crashes is not retried immediately.
     fn attempt(&mut self) -> Result<()> {
         let time_ms = clock::now().wall_ms;
         self.report.attempt_ms = time_ms;
@@ -143,14 +144,14 @@ impl Job<'_> {
 
     fn save(&self) -> Result<()> {
         if disk::is_lost(&self.config.data_dir) {
-            bail!("the backup job finds no data in {}", self.config.data_dir.display());
+            bail!("the backup job found no data in {}", self.config.data_dir.display());
         }
         let path = self.files.report_path();
         let written = disk::small_file::write_durably(&path, &serde_json::to_string(&self.report)?);
         written.with_context(|| format!("the backup job cannot write {}", path.display()))
     }
 
-    /// Gives a current snapshot to the operator's command. Returns the file name of the backup.
+    /// Feeds a fresh snapshot to the operator's command. Returns the backup's file name.
     fn send(&self) -> Result<String, Failure> {
         let failure = |kind: FailureKind| move |error| kind.because(format!("{error:#}"));
         let NodeConfig { cluster, cluster_uuid, name, .. } = self.config;
@@ -170,7 +171,7 @@ impl Job<'_> {
         sender.send(&snapshot, bytes).map(|()| file)
     }
 
-    /// Returns a checked snapshot of the present data, and its length.
+    /// Returns a verified snapshot of the current data, and its length in bytes.
     fn snapshot(&self) -> Result<(File, u64)> {
         let goal = self.await_service()?.first_unchosen;
         let (began, mut moved, mut percent) = (Instant::now(), Instant::now(), 0);
@@ -193,17 +194,17 @@ impl Job<'_> {
                 }
                 _ => {}
             }
-            // On a full disk, the node begins the snapshot again and again.
+            // On a full disk, the node restarts the snapshot indefinitely.
             if began.elapsed() > SNAPSHOT_WITHIN {
                 break;
             }
             pause(began);
         }
-        bail!("the node does not finish its snapshot; its disk may be full")
+        bail!("the node did not finish its snapshot; its disk may be full")
     }
 
     /// Waits until the node serves clients, and returns its status. Only then is its data current:
-    /// the node reaches a quorum or a leader, and lags by seconds at most.
+    /// the node can reach a quorum or a leader, and lags by a few seconds at most.
     fn await_service(&self) -> Result<NodeStatus> {
         let began = Instant::now();
         loop {
@@ -213,7 +214,7 @@ impl Job<'_> {
                 Err(error) => format!("{error:#}"),
             };
             if began.elapsed() > SERVES_WITHIN {
-                bail!("the data of this node may be old: {why_not}");
+                bail!("this node's data may be stale: {why_not}");
             }
             pause(began);
         }
@@ -225,8 +226,8 @@ impl Job<'_> {
     }
 }
 
-/// Returns the backup reports of the other voters. It leaves out voters that do not answer, which
-/// at worst causes an additional backup.
+/// Returns the backup reports of the other voters. Voters that do not respond are omitted, which at
+/// worst causes an extra backup.
 async fn reports_of_others(own: &NodeStatus) -> Vec<Report> {
     let target = |voter: &Member| Target {
         node: voter.name.clone(),
@@ -246,7 +247,7 @@ fn pause(began: Instant) {
     sleep((began.elapsed() / 2).clamp(PAUSE_MIN, PAUSE_MAX));
 }
 
-/// Writes a line that `paxosctl logs` shows.
+/// Writes a log line that shows up in `paxosctl logs`.
 fn tell(text: &str) {
     let line = format!("{} backup: {text}\n", rfc3339(SystemTime::now()));
     let _ = io::stderr().write_all(line.as_bytes());

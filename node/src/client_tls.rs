@@ -1,4 +1,4 @@
-//! The TLS settings of the client port. `data_thread/transport.rs` uses them for each connection.
+//! TLS configuration for the client port. `data_thread/transport.rs` applies it to each connection.
 
 use std::sync::Arc;
 
@@ -14,30 +14,31 @@ use rustls::sign::SingleCertAndKey;
 pub struct ClientTls {
     pub server: Arc<ServerConfig>,
     pub allows_plain: bool,
-    /// When the certificate expires, in milliseconds since 1970.
+    /// Certificate expiry time, in milliseconds since the Unix epoch.
     pub expires_ms: u64,
 }
 
 impl ClientTls {
-    /// Returns `None` if TLS is off. Accepts an expired certificate, because the other nodes need
-    /// the vote of this node.
+    /// Returns `None` if TLS is disabled. Accepts an expired certificate, because the other nodes
+    /// still need this node's vote.
     pub fn of(config: &NodeConfig) -> Result<Option<ClientTls>> {
         let tls = config.tls.as_ref().map(ClientTls::new).transpose();
-        tls.context("cannot use the certificate and the key under [tls] in node.toml")
+        tls.context("cannot use the certificate and key under [tls] in node.toml")
     }
 
     fn new(settings: &config::ClientTls) -> Result<ClientTls> {
         let chain = Chain::parse(&settings.certificate)?;
         let own = chain.with_key(&Key::parse(&settings.key)?)?;
         let mut provider = default_provider();
-        // An unauthenticated client would choose P-384, because it takes the most time.
+        // Omit P-384: it is the most expensive group, so an attacker would choose it to waste CPU
+        // time.
         provider.kx_groups = vec![kx_group::X25519, kx_group::SECP256R1];
         let mut server = ServerConfig::builder_with_provider(Arc::new(provider))
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
             .with_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
-        // Sessions are not resumed: Redis clients keep their connections, and unauthenticated clients
-        // could fill the cache.
+        // Disable session resumption: Redis clients use long-lived connections, and unauthenticated
+        // clients could fill the cache.
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
         let (allows_plain, expires_ms) = (settings.allow_plain, chain.expires_ms());

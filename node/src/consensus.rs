@@ -1,10 +1,11 @@
-//! The consensus half of a node, without sockets, files and clocks. [`Consensus`] has the replica
-//! of the protocol. It brings the batches of the data half into the log, and gives it the chosen
-//! slots. `exchange.rs` has the messages between the two halves.
+//! The consensus side of a node: pure logic, with no sockets, files or clocks. [`Consensus`] owns
+//! the Paxos replica. It gets the data side's batches into the log, and delivers chosen slots back
+//! to the data side. `exchange.rs` defines the messages between the two sides.
 //!
-//! The consensus thread first passes on new events ([`Consensus::received`], [`Consensus::synced`],
-//! [`Consensus::take_from_data`], [`Consensus::tick`]). Then it calls [`Consensus::turn`] once,
-//! posts [`Consensus::to_data`], and does the I/O in the returned [`Effects`].
+//! In each iteration, the consensus thread first feeds in new events ([`Consensus::received`],
+//! [`Consensus::synced`], [`Consensus::take_from_data`], [`Consensus::tick`]). It then calls
+//! [`Consensus::turn`] once, posts [`Consensus::to_data`], and performs the I/O described by the
+//! resulting [`Effects`].
 
 mod chosen;
 mod data_limit;
@@ -45,31 +46,32 @@ use crate::exchange::{ConsensusStatus, Event, Report, State, ToConsensus, ToData
 use crate::log::order::{BatchName, ProcessId};
 use crate::{settings, wire};
 
-/// The work with files, sockets and threads that has to be done after one iteration.
+/// The I/O that the caller must perform after one iteration.
 #[derive(Default)]
 pub struct Effects {
-    /// Records to append to the journal. After their sync, call [`Consensus::synced`] with
+    /// Records to append to the journal. Once they are fsynced, call [`Consensus::synced`] with
     /// `position`.
     pub records: Vec<Record>,
     pub position: Position,
-    /// A confirmed state hash, which the journal gets after `records`.
+    /// A confirmed state hash, written to the journal after `records`.
     pub confirmed: Option<State>,
-    /// The records of a marker, which the journal gets last (`marker.rs`). Usually empty.
+    /// The records of a marker (`marker.rs`), written to the journal last. Usually empty.
     pub marker: Vec<Record>,
-    /// The slots that make `checkpoint` a marker.
+    /// The slots that turn `checkpoint` into a marker.
     pub marker_slots: Option<Marker>,
-    /// The replica's state before the first of these `records`, stored as records (a checkpoint).
-    /// If the journal begins a new segment for `records`, it writes this checkpoint first. It is encoded.
+    /// The replica's state before the first of `records`, encoded as records. If `records` start a
+    /// new journal segment, this checkpoint is written first.
     pub checkpoint: Bytes,
-    /// Messages to the peers, which can be sent before `records` are synced.
+    /// Messages to peers. They may be sent before `records` are fsynced.
     pub sends: Vec<Envelope>,
     pub snapshot_for: Vec<NodeId>,
     pub journal_reads: Vec<JournalRead>,
     pub notes: Vec<Note>,
-    /// Whether the data thread has to wake up. Slots for which no client of this node waits wake it
-    /// only once per tick, because waking a thread takes longer than applying a slot.
+    /// Whether to wake the data thread. Slots that no local client is waiting for wake it only once
+    /// per tick, because waking a thread costs more than applying a slot.
     pub wakes_data: bool,
-    /// Whether the next iteration has work to do already, so that it need not wait for an event.
+    /// Whether work is already pending, so that the next iteration should run without waiting for
+    /// an event.
     pub more: bool,
 }
 
@@ -80,7 +82,8 @@ impl Effects {
     }
 }
 
-/// A result of [`Replica::checkpoint`]. Each group of records needs it, but it rarely changes.
+/// A cached result of [`Replica::checkpoint`]. Every group of records needs it, but it rarely
+/// changes.
 pub struct Checkpoint {
     records: Vec<Record>,
     pub encoded: Bytes,
@@ -96,11 +99,11 @@ impl Checkpoint {
 /// Counters for the metrics.
 #[derive(Debug, Default)]
 pub struct Counts {
-    /// How often this node has sent one of its batches again.
+    /// Number of times this node resent one of its batches.
     pub batches_resent: u64,
-    /// Batches of this node whose clients lost their connection without an answer.
+    /// Local batches whose clients were disconnected without a reply.
     pub batches_unknown: u64,
-    /// Entries and batches in the log that had no effect (`log/order.rs`).
+    /// Log entries and batches that were void, that is, had no effect (`log/order.rs`).
     pub entries_void: u64,
     pub batches_void: u64,
 }
@@ -108,38 +111,39 @@ pub struct Counts {
 pub struct Consensus {
     pub replica: Replica,
     output: Output,
-    /// The journal position after the last record of the replica, which may not be synced yet.
+    /// The journal position after the replica's last record, which may not be fsynced yet.
     position: Position,
-    /// The replica's checkpoint after the record at `position`. The consensus thread also writes
-    /// records of its own, about the disks of peers. If such a record begins a new journal segment,
-    /// this checkpoint is written first.
+    /// The replica's checkpoint as of `position`. The consensus thread also writes its own records,
+    /// about the peers' disks. If one of those starts a new journal segment, this checkpoint is
+    /// written first.
     pub checkpoint: Checkpoint,
-    /// When the next marker is due. `None` if the newest records have one.
+    /// When the next marker is due. `None` if a marker already covers the latest records.
     marker_due_us: Option<u64>,
     pub to_data: ToData,
     /// See [`Effects::wakes_data`].
     wakes_data: bool,
-    /// The newest report of the data half.
+    /// The latest report from the data side.
     pub report: Report,
     log: ChosenLog,
     own: OwnBatches,
     rounds: ReadRounds,
     leading: Leading,
     throttle: Option<WriteThrottle>,
-    /// The state for a snapshot, and whether the data half has delivered its store.
+    /// The state for a pending snapshot, and whether the data side has delivered its copy of the
+    /// store.
     copy: Option<(RestoredState, bool)>,
-    /// Whether the memory is too full for more writes until this node has completed its snapshot, or
-    /// has caught up.
+    /// Whether memory is too full for more writes until this node finishes its snapshot or catches
+    /// up.
     pub waits_for_memory: bool,
     lag: Lag,
-    /// When this node last had a leader from which its writes could get an answer.
+    /// When this node last had a leader that could complete its writes.
     contact_us: u64,
     is_stopping: bool,
-    /// The new outcomes of this node's proposals.
+    /// Outcomes of this node's proposals that the caller has not collected yet.
     outcomes: Vec<(BatchId, ProposalOutcome)>,
     log_time: LogTimeTracker,
     data_limit: DataLimit,
-    /// Compares the hashes of the newest states of all nodes, to detect a node with different data.
+    /// Compares recent state hashes across nodes to detect divergence.
     pub divergence: DivergenceCheck,
     pub replay: ReplayCheck,
     pub counts: Counts,
@@ -148,7 +152,8 @@ pub struct Consensus {
 }
 
 impl Consensus {
-    /// `output` has the chosen slots after `loaded`. They become the first events for the data half.
+    /// `output` holds the chosen slots after `loaded`. They become the first events for the data
+    /// side.
     pub fn new(
         replica: Replica,
         loaded: &RestoredState,
@@ -191,7 +196,7 @@ impl Consensus {
         consensus
     }
 
-    // ---- new events ---------------------------------------------------------------------------
+    // ---- inputs -------------------------------------------------------------------------------
 
     pub fn received(&mut self, now: Now, envelope: Envelope) {
         self.rounds.note_clock(&envelope);
@@ -220,7 +225,7 @@ impl Consensus {
         }
     }
 
-    /// Makes sure that the log gets another entry, even if no client writes.
+    /// Ensures that another entry is appended to the log, even if no client writes.
     pub(crate) fn want_entry(&mut self) {
         match self.serves_as_leader() {
             true => self.want_mark(),
@@ -230,8 +235,8 @@ impl Consensus {
 
     pub fn connected(&mut self, now: Now, peer: NodeId) {
         self.divergence.resend_all();
-        // Propose a new time stamp, because the new peer needs the current time of the log. An idle
-        // leader proposes almost nothing, so the latest time stamp in the log may be old.
+        // Propose a fresh timestamp, because the newly connected peer needs the current log time.
+        // An idle leader proposes almost nothing, so the latest timestamp in the log may be old.
         if self.serves_as_leader() {
             self.want_mark();
         }
@@ -248,23 +253,24 @@ impl Consensus {
         self.replica.change(now, change, &mut self.output)
     }
 
-    /// Returns the new outcomes of this node's proposals.
+    /// Returns the proposal outcomes since the last call.
     pub fn take_outcomes(&mut self) -> Vec<(BatchId, ProposalOutcome)> {
         std::mem::take(&mut self.outcomes)
     }
 
-    /// Asks `peer` for log entries that this node lacks. `peer` need not be the leader.
+    /// Requests the log entries that this node is missing from `peer`, which need not be the
+    /// leader.
     pub fn ask(&mut self, peer: NodeId) {
         self.replica.ask(peer, &mut self.output);
     }
 
-    /// Starts a planned transfer of the leadership: see `Replica::hand_over`.
+    /// Starts a leadership transfer. See `Replica::hand_over`.
     pub fn hand_over(&mut self, now: Now, to: Option<NodeId>) -> Result<NodeId, HandoverRefusal> {
         self.replica.hand_over(now, to, &mut self.output)
     }
 
-    /// Does everything that depends on time, such as heartbeats and timeouts. Call this function at
-    /// the time that [`Consensus::next_due_us`] returns, but not more often than every 5 ms.
+    /// Runs everything that is driven by time, such as heartbeats and timeouts. Call this at the
+    /// time returned by [`Consensus::next_due_us`], but at most every 5 ms.
     pub fn tick(&mut self, now: Now) {
         self.detect_pause(now);
         self.replica.set_wants_reports(self.report.has_listeners);
@@ -284,14 +290,14 @@ impl Consensus {
         self.log.has_ticked = true;
     }
 
-    /// Evicts old entries from the log in memory. Call this function at each tick, and serve
+    /// Evicts old entries from the in-memory log. Call this on every tick, and serve
     /// [`Effects::journal_reads`].
     pub fn evict(&mut self) {
         let tail_bytes = settings::log_tail_bytes(&self.behaviour);
         self.replica.evict(self.report.first_unapplied, tail_bytes, &mut self.output);
     }
 
-    /// Returns when the next [`Consensus::tick`] is due, by the monotonic clock.
+    /// Returns when the next [`Consensus::tick`] is due, on the monotonic clock.
     pub fn next_due_us(&self, now: Now) -> u64 {
         let due_us = self.replica.next_due_us(now).min(self.next_mark_us(now));
         if self.store_lags() { now.mono_us } else { due_us }
@@ -303,8 +309,8 @@ impl Consensus {
         self.replica.configuration()
     }
 
-    /// Returns the ballot of the leader, if the leader works and this node knows its first entry.
-    /// After that entry, no entry of an earlier leader can take effect.
+    /// Returns the leader's ballot if the leader is live and this node has seen its first entry.
+    /// After that entry, no entry from an earlier leader can take effect.
     fn serving_leader(&self, now: Now) -> Option<Ballot> {
         let ballot = self.log.order.ballot();
         let serves = match self.replica.leading() {
@@ -319,7 +325,7 @@ impl Consensus {
 
     fn consensus_status(&self, now: Now) -> ConsensusStatus {
         let redirects = self.behaviour.redirect && self.replica.leading().is_none();
-        // Clients must not be sent to a dead leader (PITFALLS 39).
+        // Clients must not be redirected to a dead leader (PITFALLS 39).
         let working = redirects.then(|| self.replica.happy_with(now)).flatten();
         let member = working.and_then(|leader| self.configuration().members.get(&leader));
         ConsensusStatus {
@@ -335,7 +341,7 @@ impl Consensus {
         }
     }
 
-    /// Makes a new list only after a change, because each iteration needs it.
+    /// Called in every iteration, so the list is rebuilt only when it changes.
     fn client_addresses(&self) -> Arc<[(u32, String)]> {
         let members = self.configuration().members.iter();
         let current = members.map(|(id, member)| (id.0, &member.client_address));
@@ -351,7 +357,7 @@ impl Consensus {
         (&mut self.replica, &mut self.output)
     }
 
-    /// Adds an event that the data half has to handle at once.
+    /// Queues an event for the data side and wakes it immediately.
     fn tell_data(&mut self, event: Event) {
         self.to_data.events.push(event);
         self.wakes_data = true;
@@ -412,12 +418,12 @@ impl Consensus {
         progress
     }
 
-    /// Adds `records` to `effects`, with the checkpoint from before these records.
+    /// Adds `records` to `effects`, along with the checkpoint that precedes them.
     ///
-    /// A new journal segment first syncs the checkpoint, then `records`. The node may crash in
-    /// between. If the checkpoint contained a configuration from `records`, the restarted node
-    /// would know this configuration, but not that its slot is chosen. A cluster of one node could
-    /// then never elect a leader again.
+    /// A new journal segment fsyncs the checkpoint first and `records` afterwards, and the node may
+    /// crash in between. If the checkpoint contained a configuration from `records`, the restarted
+    /// node would know that configuration but not that its slot is chosen. A single-node cluster
+    /// could then never elect a leader again.
     fn append_records(&mut self, records: Vec<Record>, effects: &mut Effects) {
         if records.is_empty() {
             return;

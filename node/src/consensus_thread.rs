@@ -1,5 +1,5 @@
-//! The consensus thread: the event loop and the I/O around [`Consensus`]. It has the links to the
-//! peers, the journal, the snapshots and the admin socket. It never touches a client or the store.
+//! The consensus thread: the event loop and I/O around [`Consensus`]. It owns the peer connections,
+//! the journal, the snapshots and the admin socket. It never touches a client or the store.
 
 pub mod admin;
 mod append;
@@ -56,8 +56,8 @@ use crate::status::http::latest_status::LatestStatus;
 use crate::status::metrics::Metrics;
 use crate::wire::Frame;
 
-/// The settings, the identity and the files of the node, as read at the start of the process. Only the
-/// settings of [`NodeConfig::reloaded_from`] can change later.
+/// The node's settings, identity and files, as read at startup. Only the settings covered by
+/// [`NodeConfig::reloaded_from`] can change later.
 pub struct Setup {
     pub config: NodeConfig,
     pub identity: Identity,
@@ -71,7 +71,8 @@ pub struct Setup {
 pub struct ConsensusThread {
     setup: Setup,
     consensus: Consensus,
-    /// The message of the data thread. It is empty between two iterations: only its memory is reused.
+    /// The message from the data thread. Empty between iterations; kept only to reuse its
+    /// allocation.
     from_data: ToConsensus,
     links: Links,
     log_writer: LogWriter,
@@ -91,7 +92,8 @@ pub struct ConsensusThread {
 }
 
 const PUBLISH_US: u64 = 100_000;
-/// Even with rare heartbeats, the event loop must run this often. Otherwise it would count as blocked.
+/// The event loop must run at least this often even if heartbeats are infrequent, or it would be
+/// considered stalled.
 const TICK_US_MAX: u64 = 1_000_000;
 
 impl ConsensusThread {
@@ -151,11 +153,11 @@ impl ConsensusThread {
     }
 
     fn on_frame(&mut self, from: NodeId, frame: Frame) {
-        // The votes and chosen slots of a diverged peer may be wrong. Accept only its state hashes.
+        // A diverged peer's votes and chosen slots may be wrong. Accept only its state hashes.
         if self.consensus.divergence.contradicts(from) && !matches!(frame, Frame::States(_)) {
             return;
         }
-        // Read the clock for each message: the protocol needs the time of its arrival.
+        // Read the clock for every message, because the protocol needs its arrival time.
         let now = clock::now();
         match frame {
             Frame::Paxos(message) => {
@@ -180,7 +182,7 @@ impl ConsensusThread {
         }
     }
 
-    /// Sends the peers the hashes of this node's state (`consensus/divergence.rs`).
+    /// Sends this node's state hashes to its peers (`consensus/divergence.rs`).
     fn send_states(&mut self) {
         let states = self.consensus.take_unsent_states();
         let members = self.consensus.configuration().members.keys();
@@ -189,7 +191,7 @@ impl ConsensusThread {
         }
     }
 
-    /// Returns the time at which the next tick is due. The event loop may run the tick earlier.
+    /// Returns when the next tick is due. The event loop may run it earlier.
     fn next_tick_us(&self, now: Now) -> u64 {
         let waits = self.requested_transfer.is_some()
             || self.shutdown.is_under_way()
@@ -218,8 +220,8 @@ impl ConsensusThread {
         }
     }
 
-    /// Updates the memory limits for data, clients and log. While a snapshot from a peer replaces
-    /// the store, the limit for data does not change.
+    /// Updates the memory limits for data, clients and the log. The data size limit is left
+    /// unchanged while a peer's snapshot replaces the store.
     fn limit_data(&mut self, now: Now) {
         if self.consensus.replica.has_store() && !self.consensus.report.has_dropped_store {
             let data_bytes = self.consensus.report.store.memory_bytes as u64;
@@ -234,8 +236,8 @@ impl ConsensusThread {
         self.snapshots.log_share.note_memory(is_short, unsynced_bytes, client_bytes);
     }
 
-    /// Runs one iteration of the event loop. Returns `Break` if the node must stop, with an error
-    /// if it has failed. Returns `Continue(true)` if the next iteration has to follow immediately.
+    /// Runs one event-loop iteration. Returns `Break` if the node must stop, with an error if it
+    /// failed. Returns `Continue(true)` if the next iteration must run immediately.
     fn iterate(
         &mut self,
         link_events: &mut LinkEvents,
@@ -243,22 +245,22 @@ impl ConsensusThread {
         effects: &mut Effects,
     ) -> ControlFlow<Result<()>, bool> {
         // Process all received messages first, because the tick below checks timeouts. Otherwise a
-        // node that was paused would conclude that the other nodes were silent (PITFALLS 104).
+        // node resuming from a pause would conclude that its peers had been silent (PITFALLS 104).
         while let Some(event) = link_events.try_recv() {
             self.on_link(event);
         }
         self.setup.mailboxes.to_consensus().move_to(&mut self.from_data);
         let now = clock::now();
         self.consensus.take_from_data(now, &mut self.from_data);
-        // The tick may run earlier than necessary: it costs little, and the event loop can then
-        // sleep longer.
+        // The tick may run earlier than necessary: it is cheap, and lets the event loop sleep
+        // longer afterwards.
         let ticks = tick_timer.begin_tick(now);
         if ticks {
             self.heal(now.mono_us);
-            // Read the clock after `heal`, which may end an injected fault of the wall clock.
+            // Read the clock after `heal`, which may have cleared an injected wall clock fault.
             self.on_tick(clock::now());
         }
-        // After a failure, send no more messages: they could confirm data that is not on the disk.
+        // After a failure, send no more messages: they could acknowledge data that is not on disk.
         if let Err(failure) = self.check_failures(now) {
             return ControlFlow::Break(Err(failure));
         }
@@ -270,8 +272,9 @@ impl ConsensusThread {
         ControlFlow::Continue(more)
     }
 
-    /// Runs the consensus half once, then does the I/O that it asks for. Returns true if the next iteration
-    /// has to follow immediately. `effects` is empty before and after: only its memory is reused.
+    /// Runs the consensus side once, then performs the I/O it requested. Returns true if the next
+    /// iteration must run immediately. `effects` is empty before and after; it is passed in only to
+    /// reuse its allocations.
     fn turn(&mut self, effects: &mut Effects) -> bool {
         let now = clock::now();
         self.take_synced(now);
@@ -285,7 +288,7 @@ impl ConsensusThread {
         }
         self.links.flush();
         self.append(now, effects);
-        // The data thread comes last, because it could take the core that the sync thread needs.
+        // Wake the data thread last, because it could take the CPU core that the sync thread needs.
         if std::mem::take(&mut effects.wakes_data) {
             self.setup.mailboxes.wake_data.notify_one();
         }
@@ -348,14 +351,14 @@ impl ConsensusThread {
     }
 }
 
-/// Runs the event loop until the node has to stop. Then ends the data thread. Returns an error,
+/// Runs the event loop until the node must stop, then stops the data thread. Returns an error
 /// unless the node was asked to stop or was removed from the cluster.
 pub async fn run(
     mut thread: ConsensusThread,
     mut link_events: LinkEvents,
     mut admin: mpsc::Receiver<AdminRequest>,
 ) -> Result<()> {
-    let mut tick_timer = TickTimer::new().context("cannot create the timer of the event loop")?;
+    let mut tick_timer = TickTimer::new().context("cannot create the event loop's timer")?;
     let (mut effects, mut more) = (Effects::default(), false);
     let wake = Arc::clone(&thread.setup.mailboxes.wake_consensus);
     thread.tracker.iteration_ended_us = clock::mono_us();
@@ -380,7 +383,7 @@ pub async fn run(
         tick_timer.set(thread.next_tick_us(clock::now()));
         thread.note_iteration(tick_due_us);
         if more {
-            // Let the tasks of the links run first, so that messages from peers do not wait.
+            // Let the peer connection tasks run first, so that messages from peers are not delayed.
             tokio::task::yield_now().await;
         }
     };

@@ -1,27 +1,31 @@
-//! The data half of a node, without sockets, files and clocks. [`Data`] has the store and the
-//! requests of the clients. `exchange.rs` has its messages from and to the consensus half.
+//! The data side of a node, free of sockets, files and clocks. [`Data`] owns the store and the
+//! client requests. `exchange.rs` defines the messages it exchanges with the consensus side.
 //!
-//! The data thread first passes on new requests ([`Data::command`]). Then it calls [`Data::turn`]
-//! once, posts [`Data::to_consensus`], and does the I/O in the returned [`Effects`].
+//! The data thread first submits new requests ([`Data::command`]). It then calls [`Data::turn`]
+//! once, posts [`Data::to_consensus`], and performs the I/O listed in [`Effects`].
 //!
 //! - A write joins the open batch (`batching.rs`). When the batch comes back in a chosen slot, the
-//!   store executes it, and the client gets its reply (`apply.rs`). A write that is longer than a batch
-//!   goes in parts (`batching/long_writes.rs`).
-//! - A read is confirmed by the leader, and served from the store (`reads.rs`). If an earlier write
-//!   of its connection is not applied yet, it joins a batch instead, so that it sees the write.
-//! - While there is no leader, a new request waits, by default for at most five seconds. Then the
-//!   client gets an error, which means that the request was not executed (`held_requests.rs`).
-//! - A command such as `BLPOP` sleeps until a log entry changes its key (`blocking.rs`). Subscribers get
-//!   the messages of each log entry (`messages.rs`).
-//! - Clients that cache replies are told when their keys change (`tracking.rs`).
-//! - A gateway's write and the commands behind it are one numbered log command (`chunk_plan.rs`).
-//! - Long reads, and the dry runs of long writes, use copies of the store (`jobs.rs`).
-//! - Operators change the users through the log (`users.rs`).
-//! - Gateways put their own requests between the commands of their clients (`gateway.rs`).
+//!   store executes it and the client gets its reply (`apply.rs`). A write larger than a batch is
+//!   split into parts (`batching/long_writes.rs`).
+//! - A read is confirmed by the leader and served from the store (`reads.rs`). If an earlier write
+//!   on the same connection has not been applied yet, the read joins a batch instead, so that it
+//!   sees that write.
+//! - While there is no leader, new requests are held, by default for up to five seconds. After that
+//!   the client gets an error, which guarantees that the request was not executed
+//!   (`held_requests.rs`).
+//! - A blocking command such as `BLPOP` sleeps until a log entry changes its key (`blocking.rs`).
+//! - Subscribers receive the Pub/Sub messages published by each log entry (`messages.rs`).
+//! - Clients that cache replies are notified when their keys change (`tracking.rs`).
+//! - A gateway's write and the commands that follow it form one numbered log command, a *chunk*
+//!   (`chunk_plan.rs`).
+//! - Long reads and dry runs of long writes run on copies of the store (`jobs.rs`).
+//! - Operators change users through the log (`users.rs`).
+//! - Gateways interleave their own requests with their clients' commands (`gateway.rs`).
 //!
 //! A request arrives in `requests.rs`. `route.rs` decides where it goes or why it is held, and
-//! `dispatch.rs` sends it there. The files with methods of [`Data`] call each other in one direction only.
-//! The other files are *parts*: each owns its state, and does not know [`Data`].
+//! `dispatch.rs` sends it there. Calls between the files that implement [`Data`] go in one
+//! direction only. The other files are components that own their state and do not depend on
+//! [`Data`].
 
 mod admission;
 mod apply;
@@ -79,30 +83,31 @@ use store::commands::TrackingStats;
 use store::resp::{Reply, ReplyWriter};
 use store::{Store, Users};
 
-/// Time between two ticks while a request waits. A tick checks the time limits.
+/// Tick interval while a request is waiting. Each tick checks the timeouts.
 const TICK_US: u64 = 5_000;
-/// Time between two ticks of an idle data half.
+/// Tick interval while the data side is idle.
 const IDLE_TICK_US: u64 = 1_000_000;
 
-/// A node still counts as having listeners for this long, because a worker waits again after its job.
+/// How long a node keeps reporting listeners after the last one has left, because a queue worker
+/// blocks again after each job.
 const LISTENS_US: u64 = 10_000_000;
-const SNAPSHOT: &str = "this node gets a snapshot instead of the log";
+const SNAPSHOT: &str = "this node is installing a snapshot instead of applying the log";
 
-/// The work with sockets and threads that has to be done after one iteration.
+/// The socket and thread work that the caller must perform after an iteration.
 #[derive(Default)]
 pub struct Effects {
     /// Connections with replies to write.
     pub dirty: Vec<ClientId>,
-    /// Connections that were refused because this node cannot serve. Close them after their replies: most
-    /// libraries look for another node only when their connection ends.
+    /// Connections whose requests were rejected because this node cannot serve. Close them after
+    /// their replies: most client libraries try another node only when the connection closes.
     pub sent_away: BTreeSet<ClientId>,
-    /// Whether the store was dropped, so that its memory can go back to the kernel.
+    /// Whether the store was dropped, so that its memory can be returned to the kernel.
     pub has_dropped_store: bool,
-    /// Whether the next iteration has work to do already, so that it need not wait for an event.
+    /// Whether there is already work for the next iteration, which then need not wait for an event.
     pub more: bool,
 }
 
-/// Counters for the metrics. A read is counted when it is answered.
+/// Counters for the metrics. A read is counted when its reply is produced.
 #[derive(Debug, Default)]
 pub struct Counts {
     /// Reads that were confirmed by a quorum round or executed in a batch.
@@ -110,16 +115,17 @@ pub struct Counts {
     pub reads_leased: u64,
     /// Reads that this node served as a follower.
     pub reads_followed: u64,
-    /// How many requests were held, for each [`Hold`]. A request counts again if its reason changes.
+    /// Number of requests held, per [`Hold`] reason. A request is counted again if its reason
+    /// changes.
     pub held: [u64; Hold::ALL.len()],
     pub held_refused: u64,
     pub failed_logins: u64,
-    /// Unlike `rejected_connections` of `INFO`, this number is never reset.
+    /// Unlike `rejected_connections` in `INFO`, this counter is never reset.
     pub clients_rejected: u64,
 }
 
 impl Counts {
-    /// Counts a read that was answered without a log entry.
+    /// Counts a read that was served without a log entry.
     fn add_read(&mut self, path: ReadPath) {
         *match path {
             ReadPath::Round => &mut self.reads_served,
@@ -135,9 +141,10 @@ pub struct Data {
     pub to_consensus: ToConsensus,
     pub consensus_status: ConsensusStatus,
     pub profile: Profile,
-    /// Set this during [`Data::command`] if further bytes of its client have arrived: the command is not alone.
+    /// Set this around [`Data::command`] if more bytes from the same client have already arrived,
+    /// that is, if the command is part of a pipeline.
     pub has_more_input: bool,
-    /// The slot of the last write that has come from a gateway through this node.
+    /// Slot of the last write that a gateway sent through this node.
     last_link_write_slot: u64,
     first_unapplied: Slot,
     has_dropped_store: bool,
@@ -154,20 +161,20 @@ pub struct Data {
     sent_away: BTreeSet<ClientId>,
     trackers: Trackers,
     background: Background,
-    /// The closed connections for which [`Client::outlives_socket`] was true.
+    /// Closed connections for which [`Client::outlives_socket`] was true.
     lingering: BTreeSet<ClientId>,
-    /// The users of the store. They stay while the store is dropped for a snapshot.
+    /// The store's users. They remain available while the store is dropped for a snapshot.
     users: Arc<Users>,
     deferred: Vec<Deferred>,
-    /// When this node has last been able to serve its clients.
+    /// When this node was last able to serve clients.
     served_us: u64,
     /// See [`Report::has_listeners`].
     listens_until_us: u64,
     behaviour: Behaviour,
     random: SmallRng,
-    /// The store writes each reply here, so that a short one needs no new memory.
+    /// Reusable buffer for the store's replies, so that short replies need no allocation.
     reply: ReplyWriter,
-    /// Like `reply`, for a read that `admission.rs` tries. Only its length is used.
+    /// Like `reply`, for a read whose cost `admission.rs` estimates. Only the length is used.
     tried_reply: RefCell<ReplyWriter>,
 }
 
@@ -212,8 +219,8 @@ impl Data {
         data
     }
 
-    /// Removes a connection. Drops its waiting requests too, because the memory limit no longer counts
-    /// them. Its requests in batches may still be executed, without a reply.
+    /// Removes a connection and drops its waiting requests, which the memory limit no longer
+    /// counts. Requests that are already in batches may still be executed, without a reply.
     pub fn close(&mut self, id: ClientId) {
         let table = &mut self.clients.table;
         if rule!(PipelineOutlivesSocket, table.get(id).is_some_and(Client::outlives_socket)) {
@@ -233,7 +240,7 @@ impl Data {
         }
     }
 
-    /// Whether clients wait for the writes of other nodes.
+    /// Whether any client is waiting for writes made through other nodes.
     fn has_listeners(&self) -> bool {
         self.blocking.has_queues() || self.messages.has_subscribers() || !self.trackers.is_empty()
     }
@@ -242,8 +249,8 @@ impl Data {
         self.first_unapplied
     }
 
-    /// Returns a slot that is not before the last write of this client. The client of a gateway may have sent
-    /// it on a shared link.
+    /// Returns an upper bound on the slot of this client's last write. A gateway's client may have
+    /// sent that write over a shared upstream connection.
     pub fn last_write_slot(&self, client: &Client) -> u64 {
         if client.connection.is_link() { self.last_link_write_slot } else { client.last_write_slot }
     }
@@ -256,7 +263,7 @@ impl Data {
         self.blocking.blocked_count()
     }
 
-    /// Gives a sleeping command this reply.
+    /// Completes the client's sleeping command with `reply`.
     pub fn unblock(&mut self, id: ClientId, reply: &Reply) {
         self.blocking.unblock(&mut self.clients, id, reply);
     }
@@ -265,7 +272,7 @@ impl Data {
         self.blocking.close_sleepers(&mut self.clients.table);
     }
 
-    /// Returns the number of subscribers, and the number of their names for each topic.
+    /// Returns the number of subscribers, and the number of subscribed names per topic.
     pub fn subscriber_counts(&self) -> (usize, [usize; 3]) {
         self.messages.subscriber_counts()
     }
@@ -274,7 +281,7 @@ impl Data {
         self.messages.counts()
     }
 
-    /// Sends the message `+switch-master` to the Sentinel clients.
+    /// Sends `+switch-master` to Sentinel clients.
     pub fn announce_master(&mut self, text: &str) {
         self.messages.announce_master(&mut self.clients.table, text);
     }
@@ -283,12 +290,12 @@ impl Data {
         self.trackers.stats()
     }
 
-    /// Returns the number of batches and read rounds that are in progress.
+    /// Returns the number of batches and read rounds in progress.
     pub fn pending_count(&self) -> usize {
         self.batches.sent_count() + self.reads.count()
     }
 
-    /// Returns when [`Data::turn`] has to be called if nothing happens until then.
+    /// Returns the latest time at which [`Data::turn`] must be called if no event occurs.
     pub fn next_due_us(&self, is_stopping: bool) -> u64 {
         let waits = is_stopping
             || self.clients.holding_count() > 0
@@ -301,8 +308,8 @@ impl Data {
         tick_us.min(self.blocking.next_due_us())
     }
 
-    /// Runs one iteration. Both `now` and `news` must be taken after the last call of
-    /// [`Data::command`], because they decide whether the lease confirms the reads.
+    /// Runs one iteration. Both `now` and `news` must be sampled after the last call to
+    /// [`Data::command`], because they determine whether the lease confirms the reads.
     pub fn turn(&mut self, now: Now, news: &mut ToData, effects: &mut Effects) {
         self.clients.set_time(now);
         if self.consensus_status.service.serves() || news.consensus_status.service.serves() {
@@ -336,7 +343,8 @@ impl Data {
         if self.is_tick_due(now) {
             self.tick(now, news.spare_bytes);
         }
-        // The tick may have refused a blocking command, whose element another client can get now.
+        // The tick may have rejected a blocking command, which frees its element for another
+        // client.
         self.blocking.forget_answered_waiters(&mut self.clients);
         let may_wake = self.blocking.has_touched_keys() && !self.has_dropped_store;
         effects.more = self.reads.confirmed.has_ready() || may_wake;
@@ -366,9 +374,10 @@ impl Data {
         self.blocking.wake_waiters(&mut self.clients, store, self.batches.last_took_us())
     }
 
-    /// Begins to confirm the new reads. Returns false if there are none.
+    /// Starts confirming the new reads. Returns false if there are none.
     fn confirm_reads(&mut self, now: Now, lease: Option<Lease>) -> bool {
-        // Barriers alone begin only one round in each tick, because unauthenticated clients can cause them.
+        // If only barriers are waiting, start at most one round per tick, because unauthenticated
+        // clients can trigger them.
         let waits = self.reads.are_only_barriers() && lease.is_none() && !self.is_tick_due(now);
         if waits || !self.reads.has_waiting() {
             return false;
@@ -381,8 +390,8 @@ impl Data {
         true
     }
 
-    /// Panics if the parts of the data half contradict each other. Tests call this between two steps. A
-    /// real node does not, because the check visits every request.
+    /// Panics if the components of the data side are inconsistent with each other. Tests call this
+    /// between steps. A real node does not, because the check visits every request.
     pub fn check_invariants(&self) {
         self.clients.check_invariants();
         self.batches.check_invariants(self.behaviour.window_batches);
@@ -391,7 +400,7 @@ impl Data {
         self.messages.check_invariants();
         self.trackers.check_invariants(&self.clients.table);
 
-        // Each unanswered request is in exactly one place, which its stage names.
+        // Each pending request is stored in exactly one place, determined by its stage.
         let waiting = self.clients.held_ids().chain(self.blocking.sleeping_ids());
         self.clients.check_stages(&[Stage::Waiting], waiting);
         self.clients.check_stages(&[Stage::InBatch, Stage::ValueInBatch], self.batches.ids());
@@ -417,7 +426,7 @@ impl Data {
             Event::DropStore => {
                 self.restart_reads();
                 rule!(SnapshotClosesSubscribers, self.close_listeners(SNAPSHOT));
-                // New requests are still checked against the version.
+                // New requests are still validated against the store version.
                 let version = std::mem::take(&mut self.store).version();
                 self.store.set_version(version);
                 (self.has_dropped_store, effects.has_dropped_store) = (true, true);
@@ -436,7 +445,7 @@ impl Data {
         self.blocking.look_at_all_keys();
     }
 
-    /// Call this if the node may miss writes.
+    /// Closes subscribers and tracking clients. Call this if the node may miss writes.
     fn close_listeners(&mut self, because: &str) {
         self.messages.close_subscribers(&mut self.clients.table, because);
         rule!(
@@ -445,8 +454,8 @@ impl Data {
         );
     }
 
-    /// How long blocked clients and subscribers stay at a node that cannot serve. It is longer than the
-    /// time in which the leadership moves to a node that reaches all others.
+    /// How long blocked clients and subscribers stay connected to a node that cannot serve. This
+    /// exceeds the time it takes for leadership to move to a node that can reach all others.
     fn patience_us(&self) -> u64 {
         const PATIENCE_MS_MIN: u64 = 5_000;
         self.behaviour.hold_ms.max(PATIENCE_MS_MIN) * 1_000
@@ -474,16 +483,16 @@ impl Data {
         let has_waiting = self.has_listeners() || self.messages.has_unauthenticated();
         if has_waiting && now.mono_us > self.served_us + self.patience_us() {
             self.close_sleepers();
-            self.close_listeners("this node has lost the contact to the cluster");
+            self.close_listeners("this node has lost contact with the cluster");
         }
-        // Clients that wait for memory must not be closed because the cluster is slow.
+        // Clients that are waiting for memory must not be evicted just because the cluster is slow.
         if self.clients.table.memory.is_reached()
             && self.batches.has_large_write(&self.clients.table)
         {
             self.clients.table.note_progress();
         }
         if let Some(spare_bytes) = spare_bytes {
-            // The limit always leaves enough memory for the longest command and its reply.
+            // Always leave enough memory for the largest command and its reply.
             let least = 2 * self.behaviour.command_bytes();
             let most = spare_bytes.saturating_add(self.clients.table.memory.bytes() as u64);
             self.clients

@@ -1,6 +1,6 @@
-//! The data thread: the event loop and the I/O around [`Data`]. The tasks of client connections pass
-//! their requests to it. One iteration handles all requests that have arrived, and writes all bytes
-//! for one socket together, to save system calls.
+//! The data thread: the event loop and I/O around [`Data`]. Each client connection has an async
+//! task that submits its requests. One iteration handles all requests that have arrived, and
+//! coalesces the writes to each socket to save system calls.
 
 pub mod connection;
 mod connection_scheduler;
@@ -37,22 +37,21 @@ use crate::status::http::latest_status::LatestStatus;
 use crate::status::metrics::raise;
 use store::activity::Activity;
 
-/// Minimum time between two updates of the metrics that no iteration needs to update.
+/// Minimum interval between updates of the metrics that need not be updated in every iteration.
 const PUBLISH_US: u64 = 100_000;
 
-/// Everything that the data thread begins with.
+/// The initial state of the data thread.
 pub struct Setup {
     pub data: Data,
     pub behaviour: Behaviour,
-    /// Whether a client without a login has all rights.
+    /// Whether clients have full permissions without authenticating.
     pub is_open: bool,
     pub tls: Option<ClientTls>,
     pub latest_status: Arc<LatestStatus>,
     pub mailboxes: Arc<Mailboxes>,
 }
 
-/// The event loop and the tasks of connections share this state, so release every borrow before an
-/// `await`.
+/// State shared by the event loop and the connection tasks. Release every borrow before an `await`.
 pub struct DataThread {
     data: Data,
     news: ToData,
@@ -62,11 +61,11 @@ pub struct DataThread {
     connections: Connections,
     copy_guard: memory::CopyGuard,
     latest_status: Arc<LatestStatus>,
-    /// When the metrics are updated next. `None` if nothing has happened since the last update.
+    /// When the metrics are next updated. `None` if nothing has happened since the last update.
     publish_us: Option<u64>,
-    /// When the node began to close the connections, because it stops.
+    /// When the node started closing connections for shutdown.
     stopping_since_us: Option<u64>,
-    /// The leader under which this node has last served.
+    /// The leader under which this node last served.
     announced_leader: Option<NodeId>,
 }
 
@@ -91,10 +90,11 @@ pub fn start(
         tokio::task::LocalSet::new().block_on(&runtime, async {
             let handle = Handle::new(setup);
             tokio::task::spawn_local(connection::accept(Rc::clone(&handle), listener));
-            // Before each run of the main future, the runtime asks the kernel for events. That would
-            // slow down every iteration, so the event loop is a task of its own.
+            // The runtime polls the kernel for events each time before it runs the main future.
+            // That would slow down every iteration, so the event loop is spawned as a separate
+            // task.
             let ended = tokio::task::spawn_local(run(handle, orders, timer)).await;
-            ended.expect("a panic ends the process");
+            ended.expect("a panic terminates the process");
         });
     };
     threads::start("data", work).map(drop).context("cannot start the data thread")
@@ -131,7 +131,7 @@ pub async fn run(
 ) {
     let (mailboxes, mut more) = (&handle.mailboxes, false);
     let (send_finished, mut finished) = mpsc::unbounded_channel();
-    let watchdog = Watchdog::start("data").expect("the watchdog cannot be started");
+    let watchdog = Watchdog::start("data").expect("cannot start the watchdog");
     loop {
         watchdog.note_iteration();
         tokio::select! {
@@ -153,30 +153,32 @@ pub async fn run(
         }
         {
             let mut thread = handle.thread.borrow_mut();
-            // Never postpone the timer: that would cost two system calls for each read at a follower.
+            // Never postpone the timer: that would cost two system calls per read on a follower.
             timer.set(thread.iterate(mailboxes).min(timer.due_us()));
             more = thread.effects.more;
             while let Some(job) = thread.data.begin_job() {
                 run_apart(job, send_finished.clone());
             }
         }
-        // Let the runtime ask the kernel for events, and run the connections. Otherwise a stream of
-        // chosen slots, or a busy client, could keep the other clients waiting.
+        // Let the runtime poll the kernel for events and run the connection tasks. Otherwise a
+        // stream of chosen slots, or a busy client, could starve the other clients.
         tokio::task::yield_now().await;
         handle.scheduler.reopen();
     }
 }
 
-/// Runs a job in a new thread. The memory that it frees is available to other threads only
-/// when this thread ends. Starting a thread costs little: 1 % of the time of the shortest long read.
+/// Runs a background task on a new thread. Memory that the task frees becomes available to other
+/// threads only when its thread exits. Spawning a thread is cheap: 1% of the duration of the
+/// shortest long read.
 fn run_apart(job: Job, results: mpsc::UnboundedSender<FinishedJob>) {
-    // Ignore an error: sending fails only if the node is stopping.
+    // Ignore the error: sending fails only if the node is stopping.
     let started = threads::start_behind("job", move || drop(results.send(job.run())));
-    started.unwrap_or_else(|error| panic!("the thread for a job cannot be started: {error}"));
+    started.unwrap_or_else(|error| panic!("cannot start a thread for a background task: {error}"));
 }
 
 impl DataThread {
-    /// Runs one iteration of the event loop. Returns when the next one is due at the latest.
+    /// Runs one iteration of the event loop. Returns the latest time at which the next one must
+    /// run.
     fn iterate(&mut self, mailboxes: &Mailboxes) -> u64 {
         mailboxes.to_data().move_to(&mut self.news);
         let now = clock::now();
@@ -184,7 +186,8 @@ impl DataThread {
         let has_scripts = self.data.has_scripts_on_copies();
         if self.copy_guard.must_end_scripts(now.mono_us, has_scripts, memory::left_bytes) {
             tracing::warn!(
-                "little memory is left: refusing the scripts that run on copies of the data"
+                "little memory is left: aborting the scripts that are running on copies of the \
+                 data"
             );
             self.data.refuse_scripts_on_copies();
         }
@@ -206,7 +209,7 @@ impl DataThread {
         if is_urgent {
             mailboxes.wake_consensus.notify_one();
         }
-        // A client that has its reply also finds its request in the metrics.
+        // Flush first, so that a client that has its reply also sees its request in the metrics.
         if let Some(counts) = &self.data.clients.statistics.request_counts {
             counts.flush();
         }

@@ -1,8 +1,8 @@
-//! Finds out why a node cannot start, for `paxos-node diagnose`.
+//! Determines why a node cannot start, for `paxos-node diagnose`.
 //!
-//! A node can write only to its data directory, which may itself be the problem. So [`diagnose`]
-//! repeats the cheap checks of a start on demand. Errors that only a real start finds, such as a
-//! corrupt journal or a port in use, come from the file that [`record`] writes.
+//! A node can write only to its data directory, which may itself be the problem, so [`diagnose`]
+//! repeats the cheap startup checks on demand. Errors that only a real startup can find, such as a
+//! corrupt journal or a port in use, are read from the file that [`record`] writes.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -22,11 +22,11 @@ use crate::disk::{Damaged, JOURNAL_DIR, SNAPSHOT_DIR, last_error, skipped};
 use crate::snapshot::SnapshotError;
 use crate::startup;
 
-/// The beginnings of the names that a start opens in the journal and snapshot directories.
+/// Prefixes of the files that a starting node opens in the journal and snapshot directories.
 const OPENED_PREFIXES: [&str; 5] = ["filling", "lock", "segment-", "snapshot-", "spare"];
 
-/// Returns the error that prevents the next start, or else the one with which the last process
-/// exited. Changes nothing, so it can run beside the node.
+/// Returns the error that would prevent the next startup or, if there is none, the error that the
+/// last process exited with. Read-only, so it can run alongside the node.
 pub fn diagnose(config: &NodeConfig, config_path: &Path) -> Option<StartError> {
     match check_data_dir(config, config_path) {
         Err(error) => Some(classify(&error)),
@@ -34,8 +34,8 @@ pub fn diagnose(config: &NodeConfig, config_path: &Path) -> Option<StartError> {
     }
 }
 
-/// Stores the error with which this process exits, unless [`diagnose`] finds a problem by itself.
-/// Such a problem then disappears from the diagnosis as soon as it is repaired.
+/// Saves the error that this process is exiting with, unless [`diagnose`] can detect a problem
+/// directly. Such a problem thus disappears from the diagnosis as soon as it is fixed.
 pub fn record(config: &NodeConfig, config_path: &Path, error: &anyhow::Error) {
     let is_second_process =
         error.chain().any(|it| matches!(it.downcast_ref(), Some(journal::Error::Locked { .. })));
@@ -50,7 +50,7 @@ pub fn record(config: &NodeConfig, config_path: &Path, error: &anyhow::Error) {
     last_error::write(&config.data_dir, error);
 }
 
-/// Runs the checks of a start that read only small files.
+/// Runs the startup checks that read only small files.
 fn check_data_dir(config: &NodeConfig, config_path: &Path) -> Result<()> {
     let dir = &config.data_dir;
     let identity = match identity::load(config) {
@@ -71,8 +71,8 @@ fn check_data_dir(config: &NodeConfig, config_path: &Path) -> Result<()> {
     startup::check_journal_exists(config, identity.owner())?;
     startup::initial_members(config, config_path, identity.owner())?;
     skipped::read(dir, identity.cluster)?;
-    // A start needs no free blocks, but an inode for the admin socket. A file system that creates
-    // inodes on demand reports a total of zero.
+    // Startup needs no free blocks, but it needs an inode for the admin socket. A file system that
+    // allocates inodes on demand reports a total of zero.
     if statvfs(dir).is_ok_and(|found| found.f_files > 0 && found.f_favail == 0) {
         let message = format!("the file system of {} has no free inodes", dir.display());
         bail!(StartError::new(Reason::DiskFull, message));
@@ -80,7 +80,8 @@ fn check_data_dir(config: &NodeConfig, config_path: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Checks that this account can use the files and directories that every start opens.
+/// Checks that this account can access the files and directories that the node opens at every
+/// startup.
 fn check_permissions(config: &NodeConfig) -> Result<()> {
     let dir = &config.data_dir;
     let (read_write, enter) = (Access::READ_OK | Access::WRITE_OK, Access::EXEC_OK);
@@ -95,7 +96,8 @@ fn check_permissions(config: &NodeConfig) -> Result<()> {
     for subdirectory in [JOURNAL_DIR, SNAPSHOT_DIR].map(|name| dir.join(name)) {
         check_access(&subdirectory, read_write | enter)?;
         for entry in fs::read_dir(&subdirectory).into_iter().flatten().flatten() {
-            // Skip what a start never opens, such as an operator's `README` or `segment-1.bak`.
+            // Skip files that the node never opens, such as an operator's `README` or
+            // `segment-1.bak`.
             let (path, name) = (entry.path(), entry.file_name());
             let is_opened = |prefix: &&str| name.as_encoded_bytes().starts_with(prefix.as_bytes());
             if OPENED_PREFIXES.iter().any(is_opened) && path.extension().is_none() {
@@ -116,8 +118,8 @@ fn check_access(path: &Path, needed: Access) -> Result<()> {
     }
 }
 
-/// Converts an error of the node into its typed form. The message leaves out the advice of a
-/// [`Damaged`], because the right repair depends on the other nodes.
+/// Converts a node error into its typed form. The message omits the advice in a [`Damaged`],
+/// because the right repair depends on the other nodes.
 pub fn classify(error: &anyhow::Error) -> StartError {
     let mut message = format!("{error:#}");
     if let Some(damaged) = error.downcast_ref::<Damaged>() {
@@ -127,7 +129,7 @@ pub fn classify(error: &anyhow::Error) -> StartError {
 }
 
 fn reason_of(error: &anyhow::Error) -> Reason {
-    // The operating system comes first: a file that cannot be opened says nothing about its content.
+    // OS errors take precedence: a failure to open a file says nothing about its contents.
     let mut io_errors = error.chain().filter_map(|cause| cause.downcast_ref());
     if let Some(reason) = io_errors.find_map(reason_of_io_error) {
         return reason;

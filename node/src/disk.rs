@@ -1,5 +1,5 @@
-//! The data directory of a node, with its identity, its small files and the writer of its journal.
-//! The journal and the snapshots have their own folders in it.
+//! A node's data directory: its identity, its small metadata files and the journal writer. The
+//! journal (the write-ahead log) and the snapshots each have a subdirectory.
 
 pub mod first_members;
 pub mod identity;
@@ -23,16 +23,16 @@ use api::start_error::Reason;
 
 pub const ADMIN_SOCKET: &str = "admin.sock";
 pub const JOURNAL_DIR: &str = "journal";
-/// Name of the file with this node's copy of the initial configuration.
+/// Name of the file that holds this node's copy of the initial configuration.
 pub const MEMBERS_COPY: &str = "members.toml";
 pub const SNAPSHOT_DIR: &str = "snapshots";
 /// Prefix of backup files. A new node turns such a file into its first snapshot.
 pub const BACKUP_PREFIX: &str = "backup-";
-/// Prefix of the folders into which `paxosctl restore --set-aside` moves the data of earlier nodes.
-/// The operator can delete them.
+/// Prefix of the directories into which `paxosctl restore --set-aside` moves the data of previous
+/// nodes. The operator can delete them.
 pub const SET_ASIDE_PREFIX: &str = "replaced-";
 
-/// The node must not start on its data directory, and a restart does not help.
+/// The node must not start from its data directory, and restarting will not help.
 #[derive(Debug, thiserror::Error)]
 #[error("{cause}. {advice}")]
 pub struct Damaged {
@@ -51,23 +51,23 @@ impl Damaged {
     }
 }
 
-/// Returns the error for a failed read of a small file. A bad sector gives a [`Damaged`].
+/// Returns the error for a failed read of a small file. A bad sector yields a [`Damaged`].
 fn read_error(path: &Path, error: std::io::Error) -> anyhow::Error {
     let path = path.display();
     if !journal::is_unreadable(&error) {
         return anyhow::Error::new(error).context(format!("cannot read {path}"));
     }
-    anyhow::Error::new(Damaged::corrupt(format!("{path} is damaged: {error}")))
+    anyhow::Error::new(Damaged::corrupt(format!("{path} is corrupt: {error}")))
 }
 
-/// Returns whether the identity or the journal was deleted. A running node still writes to its open
-/// files, but it cannot start again.
+/// Whether the identity or the journal was deleted. A running node keeps writing to its open files,
+/// but cannot be restarted.
 pub fn is_lost(data_dir: &Path) -> bool {
     let is_missing = |name| matches!(data_dir.join(name).try_exists(), Ok(false));
     is_missing(identity::IDENTITY) || is_missing(JOURNAL_DIR)
 }
 
-/// Creates a folder that only this account can open, unless it exists.
+/// Creates a directory that only this account can access, unless it already exists.
 pub fn create_private(dir: &Path) -> Result<()> {
     let created = DirBuilder::new().recursive(true).mode(0o700).create(dir);
     created.with_context(|| format!("cannot create {}", dir.display()))

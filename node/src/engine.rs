@@ -1,5 +1,5 @@
-//! Both halves of a node on one thread. A starting node replays its journal in this way, and tests
-//! run whole nodes in this way.
+//! Runs a node's consensus side and data side on a single thread. Nodes use this to replay their
+//! journal at startup, and tests use it to run whole nodes.
 
 use std::ops::{Deref, DerefMut};
 
@@ -19,7 +19,7 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// Creates both halves, and applies the chosen slots that loading has put into `output`.
+    /// Creates both sides, and applies the chosen slots that loading put into `output`.
     pub fn new(
         replica: Replica,
         loaded: RestoredState,
@@ -70,7 +70,7 @@ impl Engine {
         })
     }
 
-    /// Runs one iteration of the data half. Returns true if the consensus half has new work.
+    /// Runs one iteration of the data side. Returns true if the consensus side has new work.
     pub fn turn_data(&mut self, now: Now, effects: &mut data::Effects) -> bool {
         self.data.turn(now, &mut self.consensus.to_data, effects);
         let is_urgent = self.data.to_consensus.is_urgent();
@@ -87,7 +87,7 @@ impl Engine {
         }
     }
 
-    /// Runs both halves in turn, until the data half has nothing new for the consensus half.
+    /// Alternates between both sides until the data side has nothing new for the consensus side.
     pub fn turn_without_jobs(&mut self, now: Now, effects: &mut Effects) {
         let mut of_data = data::Effects::default();
         self.consensus.turn(now, effects);
@@ -102,11 +102,11 @@ impl Engine {
         self.begin_snapshot();
         let now = Now { mono_us: self.report.at_us, wall_ms: 0 };
         self.turn_data(now, &mut data::Effects::default());
-        self.take_snapshot().expect("the data half has answered")
+        self.take_snapshot().expect("the data side has provided the store copy")
     }
 
-    /// Panics if the state of this node contradicts itself. Checks nothing while a rule is broken,
-    /// because a test must detect a mutant by its harm.
+    /// Panics if this node's state is inconsistent. Checks nothing while a rule is deliberately
+    /// broken, because tests must detect a mutant by its observable effects.
     pub fn check_invariants(&self) {
         #[cfg(debug_assertions)]
         if !crate::broken_rules().is_empty() {

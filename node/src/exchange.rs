@@ -1,16 +1,17 @@
-//! Everything that the two halves of a node tell each other. Read this file first.
+//! The messages exchanged between the two sides of a node. Read this file first.
 //!
-//! - The **consensus half** (`consensus.rs`) has the replica of the protocol. It treats the
-//!   commands of clients as bytes, so no client can delay a heartbeat, a vote or a lease.
-//! - The **data half** (`data.rs`) has the store and the clients. It knows no ballots and no peers.
+//! - The **consensus side** (`consensus.rs`) owns the Paxos replica. It treats client commands as
+//!   opaque bytes, so no client can delay a heartbeat, a vote or a lease.
+//! - The **data side** (`data.rs`) owns the store and the clients. It knows nothing about ballots
+//!   or peers.
 //!
-//! Each half runs on its own thread, and neither ever waits for the other. After each iteration, a
-//! half moves its message into a mailbox, where it joins the messages that are not taken yet.
+//! Each side runs on its own thread and never waits for the other. After each event-loop iteration,
+//! a side posts its message to a mailbox, where it is merged with any messages not yet received.
 //!
-//! **Leased reads need no question to the consensus half**, because of two rules:
-//! 1. The consensus thread posts [`ToData`] *before* it sends messages to peers. So the mailbox has
-//!    a chosen slot before another node can answer a write in it. Also, the mailbox shows the end
-//!    of a lease before a successor can lead.
+//! **Lease reads need no round trip to the consensus side**, because of two rules:
+//! 1. The consensus thread posts [`ToData`] *before* it sends messages to peers. A chosen slot is
+//!    therefore in the mailbox before another node can acknowledge a write in that slot, and the
+//!    end of a lease is in the mailbox before a successor can lead.
 //! 2. The data thread takes [`ToData`] and reads the clock *after* a read has arrived.
 
 use std::collections::BTreeMap;
@@ -23,112 +24,119 @@ use crate::log::entry::Head;
 use crate::log::time::LogClock;
 use store::{LoginId, Store, StoreStats, Users, UsersRefusal};
 
-/// A slot, and the hash of a node's state after this slot was applied.
+/// A slot, and the node's state hash after applying it.
 pub type State = (Slot, u128);
 
 #[derive(Default)]
 pub struct ToData {
     pub events: Vec<Event>,
-    /// The situation of this node after all `events`.
+    /// This node's status after all `events`.
     pub consensus_status: ConsensusStatus,
     pub lease: Option<Lease>,
-    /// How much more memory the clients may take, judged by the free memory of the machine.
+    /// How much more memory clients may use, based on the machine's free memory.
     pub spare_bytes: Option<u64>,
 }
 
-/// The data half handles the events in their order.
+/// An event for the data side, which handles events in order.
 pub enum Event {
     /// The next slot of the log. `entry` is `None` if the slot has no effect on the data.
     Chosen {
         slot: Slot,
         entry: Option<ValidEntry>,
     },
-    /// The slots from now on are applied with this store version.
+    /// Subsequent slots are applied with this store version.
     StoreVersion(u32),
-    /// The next slot is the first one of a new leader. Its clock may be behind that of the former
-    /// leader, so the waiting reads begin again.
+    /// The next slot is the first from a new leader. Its clock may be behind the previous leader's,
+    /// so pending reads restart.
     NewLeader,
-    /// The store now has all writes that were answered before this read round began. This is also
-    /// true for all earlier rounds. `clock_ms` is the log time by the leader's clock.
+    /// The store now contains every write that was acknowledged before this read round started. The
+    /// same holds for all earlier rounds. `clock_ms` is the log time according to the leader's
+    /// clock.
     RoundConfirmed {
         round: u64,
         clock_ms: u64,
     },
     RoundRefused(u64),
-    /// The node gives up all its unexecuted batches. The outcome of the oldest `unknown` batches is
-    /// unknown. The others are certainly not executed.
+    /// The node abandons all its unexecuted batches. The outcome of the oldest `unknown` batches is
+    /// unknown; the rest were definitely not executed.
     GaveUp {
         unknown: usize,
     },
-    /// The oldest unexecuted batch of this node is covered by a snapshot, so its replies are lost.
+    /// This node's oldest unexecuted batch is covered by a snapshot, so its replies are lost.
     RepliesLost,
-    /// Asks for a copy of the store, for a snapshot.
+    /// Requests a copy of the store for a snapshot.
     CopyStore,
-    /// A snapshot from a peer will replace the store. The memory may be too small for both.
+    /// Drop the store, because a peer's snapshot is about to replace it and both may not fit in
+    /// memory.
     DropStore,
-    /// The store of that snapshot. It contains the slots below `below`.
+    /// The store loaded from the peer's snapshot. It covers the slots below `below`.
     Install {
         below: Slot,
         store: Box<Store>,
     },
 }
 
-/// A log entry that is not void, with its batches that are not void.
+/// A log entry that is not void (see `log/order.rs`), with any void batches removed.
 pub struct ValidEntry {
     pub head: Head,
-    /// Each batch, and whether it is the oldest one that the data half has not seen executed.
+    /// Each batch, and whether it is the oldest one whose execution the data side is still waiting
+    /// for.
     pub batches: Vec<(Batch, bool)>,
 }
 
-/// What the data half must know to accept or refuse a request.
+/// What the data side needs to know to accept or reject a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConsensusStatus {
     pub service: Service,
     /// The leader, or the last known leader.
     pub leader: Option<NodeId>,
-    /// The id and the client address of each member.
+    /// The id and client address of each member.
     pub members: Arc<[(u32, String)]>,
-    /// With the setting `redirect`: the client address of a working leader that is another node.
+    /// If `redirect` is enabled and another node is a working leader, that node's client address.
     pub redirect_to: Option<String>,
-    /// Whether the disks of the leader or of too many followers are full.
+    /// Whether the disk is full on the leader or on too many followers.
     pub disks_are_full: bool,
     /// Maximum size of the data in this node's memory.
     pub own_bytes_max: Option<u64>,
-    /// The lowest such limit that another connected node has.
+    /// The lowest such limit among the other connected nodes.
     pub others_bytes_max: Option<u64>,
-    /// The lowest `command_bytes_max` of the members. `None` while the node loads its data.
+    /// The lowest `command_bytes_max` among the members. `None` while the node is loading its data.
     pub command_bytes_max: Option<u64>,
-    /// A batch of this size takes no more requests. A longer write is sent in parts of this size.
+    /// A batch is full at this size. Larger writes are sent in parts of this size.
     pub batch_bytes_max: usize,
 }
 
-/// Whether this node serves its clients, or why not (`consensus/service.rs`).
+/// Whether this node can serve clients, and if not, why (see `consensus/service.rs`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Service {
     pub contact: Contact,
-    /// True from the order to stop. The node still executes the requests that arrive, so that none fails.
+    /// Set once shutdown has been requested. The node still executes incoming requests, so that
+    /// none fail.
     pub is_stopping: bool,
-    /// Whether the data thread has not reported for seconds. It executes its requests when it continues.
+    /// Whether the data thread has not reported for several seconds. It executes its pending
+    /// requests when it resumes.
     pub is_stalled: bool,
 }
 
-/// Whether this node can get requests through the log.
+/// Whether this node can commit requests to the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Contact {
     Leads,
     Follows,
-    /// This node has just lost its leader, but it reaches a quorum. So it will soon have the next one.
+    /// This node just lost its leader but can reach a quorum, so it will soon have a new one.
     Electing,
     #[default]
     NoLeader,
-    /// The writes of this follower would be executed, but it could not answer them soon.
+    /// This follower is lagging: its writes would be executed, but it could not reply to them
+    /// promptly.
     Behind,
-    /// This follower takes no more entries, because its disk is full and the others have space.
+    /// This follower has stopped accepting entries, because its disk is full while the other nodes
+    /// have space.
     DiskIsFull,
     Removed,
 }
 
-/// The right of a leader to serve reads from its store alone.
+/// A leader's lease, which lets it serve reads from its own store without contacting peers.
 #[derive(Clone, Copy, Debug)]
 pub struct Lease {
     pub until_us: u64,
@@ -137,44 +145,45 @@ pub struct Lease {
 
 #[derive(Default)]
 pub struct ToConsensus {
-    /// New batches, each with the number of [`Event::GaveUp`] that the data half had seen. A batch
-    /// with an old number is dropped, because that event has refused it too.
+    /// New batches, each with the count of [`Event::GaveUp`] events that the data side had seen. A
+    /// batch with an outdated count is dropped, because the later event rejected it too.
     pub batches: Vec<(u64, BatchBuilder)>,
-    /// The number of a new read round. It also stands for earlier rounds that are not taken yet.
+    /// The number of a new read round. It also covers earlier rounds that have not been received
+    /// yet.
     pub round: Option<u64>,
-    /// Whether a read needs a newer time stamp in the log.
+    /// Whether a read needs a newer timestamp in the log.
     pub wants_mark: bool,
-    /// The answer to [`Event::CopyStore`].
+    /// The reply to [`Event::CopyStore`].
     pub store_copy: Option<Store>,
     pub states: Vec<State>,
     pub report: Report,
 }
 
-/// The situation of the data half after its last iteration.
+/// The state of the data side after its latest iteration.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Report {
-    /// The time of this iteration.
+    /// When that iteration ran.
     pub at_us: u64,
     pub first_unapplied: Slot,
-    /// True from [`Event::DropStore`] to [`Event::Install`].
+    /// True between [`Event::DropStore`] and [`Event::Install`].
     pub has_dropped_store: bool,
     pub store: StoreStats,
-    /// The earliest deadline of a key, in log time.
+    /// The earliest key expiry time, in log time.
     pub next_deadline_ms: Option<u64>,
-    /// No read waits for this round or an earlier one.
+    /// No read is waiting for this round or any earlier one.
     pub last_closed_round: u64,
-    /// Memory of all client connections.
+    /// Memory used by all client connections.
     pub client_bytes: u64,
-    /// The bytes from and to all clients so far.
+    /// Total bytes received from and sent to clients.
     pub network_bytes: u64,
-    /// Whether blocked clients or subscribers have recently waited for the writes of other nodes.
+    /// Whether blocked clients or subscribers were recently waiting for writes from other nodes.
     pub has_listeners: bool,
 }
 
-/// The receiver of the answer to an operator's [`store::UsersRequest`].
+/// A callback that receives the reply to an operator's [`store::UsersRequest`].
 pub struct UsersAnswer(Box<dyn FnOnce(UsersOutcome<'_>) + Send>);
 
-/// The users after the request, and the number of connections to this node for each password.
+/// The users after the request, and the number of connections to this node per password.
 pub type UsersOutcome<'a> = Result<(&'a Users, BTreeMap<LoginId, u32>), UsersRefusal>;
 
 impl UsersAnswer {
@@ -189,7 +198,7 @@ impl UsersAnswer {
 
 impl std::fmt::Debug for UsersAnswer {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str("UsersAnswer")
+        formatter.write_str("UsersReply")
     }
 }
 
@@ -203,17 +212,17 @@ impl Service {
         self.why_not().is_none()
     }
 
-    /// Whether this node executes the requests that it has received.
+    /// Whether this node executes the requests it receives.
     pub fn serves(self) -> bool {
         matches!(self.contact, Contact::Leads | Contact::Follows)
     }
 
-    /// Whether the clients of this node should move to another node.
+    /// Whether this node's clients should switch to another node.
     pub fn sends_clients_away(self) -> bool {
         self.is_stopping || self.is_stalled || !(self.serves() || self.contact == Contact::Electing)
     }
 
-    /// Returns `None` if this node is ready.
+    /// Returns why this node is not ready, or `None` if it is.
     pub fn why_not(self) -> Option<&'static str> {
         match self.contact {
             _ if self.is_stopping && self.contact != Contact::Removed => {
@@ -230,7 +239,7 @@ impl Service {
 }
 
 impl ToData {
-    /// Moves the events to the end of `other`, and replaces its older values.
+    /// Appends the events to `other` and overwrites its other fields with the newer values.
     pub fn move_to(&mut self, other: &mut ToData) {
         other.events.append(&mut self.events);
         other.consensus_status.clone_from(&self.consensus_status);
@@ -239,7 +248,7 @@ impl ToData {
 }
 
 impl ToConsensus {
-    /// Moves the requests to the end of `other`, and replaces its older report.
+    /// Appends the requests to `other` and overwrites its report.
     pub fn move_to(&mut self, other: &mut ToConsensus) {
         other.batches.append(&mut self.batches);
         other.round = self.round.take().or(other.round);
@@ -249,7 +258,8 @@ impl ToConsensus {
         other.report = self.report;
     }
 
-    /// Whether a client waits for the consensus half. The rest can wait for its next tick.
+    /// Whether a client is waiting on the consensus side. Anything else can wait for that side's
+    /// next tick.
     pub fn is_urgent(&self) -> bool {
         !self.batches.is_empty() || self.round.is_some() || self.wants_mark
     }

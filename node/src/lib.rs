@@ -1,20 +1,21 @@
-//! The node: a Multi-Paxos replica, a durable journal and an in-memory store that speaks the Redis
-//! protocol. `main.rs` is the binary. ARCHITECTURE.md shows the layers of the modules.
+//! The node: a Multi-Paxos replica, a durable journal (write-ahead log) and an in-memory store that
+//! speaks the Redis protocol. `main.rs` is the binary's entry point. ARCHITECTURE.md describes how
+//! the modules are layered.
 
-// The first thread: its logic, and its event loop.
+// The consensus thread: its logic and its event loop.
 pub mod consensus;
 pub mod consensus_thread;
 
-// The second thread: its logic, and its event loop.
+// The data thread: its logic and its event loop.
 pub mod data;
 pub mod data_thread;
 
-// What the two threads tell each other, and both on one thread.
+// Communication between the two threads, and an engine that runs both sides on one thread.
 pub mod engine;
 pub mod exchange;
 pub mod mailboxes;
 
-// The start of a node, and the reading of a stopped one.
+// Node startup, and reading the files of a stopped node.
 pub mod diagnosis;
 pub mod loading;
 pub mod scrub;
@@ -22,10 +23,10 @@ pub mod settings;
 pub mod startup;
 pub mod survivor;
 
-// The process beside the node that sends backups.
+// The backup job, a separate process that runs alongside the node.
 pub mod backup_job;
 
-// The parts that the threads use.
+// Components used by the threads.
 pub mod client_tls;
 pub mod disk;
 #[cfg_attr(not(test), warn(clippy::disallowed_types))]

@@ -1,11 +1,12 @@
-//! Loads a node from its disk: from the newest readable snapshot and the journal. Deletes no
-//! data, and reads the whole journal before it writes to it.
+//! Loads a node's state from disk: the newest readable snapshot plus the journal. Deletes no data,
+//! and reads the whole journal before writing to it.
 //!
-//! The journal may be larger than the memory. So a first pass only checks it, and finds the chosen
-//! slots (`outline.rs`). A second pass reads the entries after the snapshot, and applies them in pieces.
+//! The journal may not fit in memory, so a first pass only verifies it and finds the chosen slots
+//! (`outline.rs`). A second pass reads the entries after the snapshot and applies them
+//! incrementally.
 //!
-//! A node with damaged files starts if it has forgotten no open vote (`repair.rs`). It may then lack chosen
-//! slots, like a node that was away for a while.
+//! A node with corrupt files still starts as long as it has not forgotten a vote on an undecided
+//! slot (`repair.rs`). It may then be missing chosen slots, like a node that was down for a while.
 
 mod outline;
 mod repair;
@@ -42,7 +43,7 @@ pub struct Origin {
     pub granted_us: u64,
     pub behaviour: Behaviour,
     pub process: ProcessId,
-    /// The requests that an operator has left out.
+    /// The requests that an operator has skipped.
     pub skipped: Vec<Position>,
 }
 
@@ -59,15 +60,16 @@ pub struct Start {
     pub uncovered_bytes: u64,
     /// For each peer: the durable promise and last slot, as recorded in this node's journal.
     pub peer_disks: Vec<PeerDisk>,
-    /// The names of the damaged files. The caller replaces them with [`snapshot::Snapshots::renew`].
+    /// The names of the corrupt files. The caller replaces them with
+    /// [`snapshot::Snapshots::renew`].
     pub damaged: Vec<String>,
 }
 
-/// Loads a node from its disk. Calls `watch` with the size of each record that a pass reads. An
-/// error about damaged data is a [`Damaged`].
+/// Loads a node from disk. Calls `watch` with the size of each record that either pass reads.
+/// Corruption is reported as a [`Damaged`].
 pub fn load(origin: Origin, now: Now, watch: &mut dyn FnMut(usize)) -> Result<Start> {
     let mut damaged = snapshot::set_aside_foreign(&*origin.snapshots)
-        .context("cannot look for snapshots of other clusters")?;
+        .context("cannot check for snapshots from other clusters")?;
     let on_snapshot_disk = snapshot::load_newest(&*origin.snapshots)?;
     damaged.extend(on_snapshot_disk.unreadable_names());
     let snapshot::Found { newest: loaded, files: snapshots, .. } = on_snapshot_disk;
@@ -77,20 +79,23 @@ pub fn load(origin: Origin, now: Now, watch: &mut dyn FnMut(usize)) -> Result<St
     let opened = Journal::open_for(Arc::clone(&origin.journal), origin.options, &mut pass);
     let (journal, found) = match opened {
         Ok(opened) => opened,
-        // The command `format` was interrupted. No process has run here, so this node has promised
-        // nothing and can start with an empty journal.
+        // The `format` command was interrupted. No process has run here, so this node has made no
+        // promises and can start with an empty journal.
         Err(JournalError::NotCreated { .. }) if origin.process.start == 1 => {
             (Journal::create(Arc::clone(&origin.journal), origin.options, &[])?, Default::default())
         }
         Err(error) => return Err(refusal(&origin.name, error)),
     };
     if let Some(cut) = &found.cut {
-        tracing::info!(cut, "removed an unfinished write from the journal; normal after a crash");
+        tracing::info!(
+            cut,
+            "removed an incomplete write from the journal; this is normal after a crash"
+        );
     }
     check_origin(&origin, &outline, loaded.is_some())?;
     let loaded = loaded.unwrap_or_else(|| RestoredState::nothing(origin.initial));
     let (snapshot_below, snapshot_version) = (loaded.below, loaded.configuration.store_version);
-    tracing::info!(%snapshot_below, snapshot_version, found.records, found.bytes, "read the disk");
+    tracing::info!(%snapshot_below, snapshot_version, found.records, found.bytes, "scanned the snapshot and the journal");
     let Origin { settings, granted_us, behaviour, process, .. } = origin;
     let log = StoredLog::new(journal.reader(), origin.skipped);
     let on_disk =
@@ -116,7 +121,7 @@ pub fn load(origin: Origin, now: Now, watch: &mut dyn FnMut(usize)) -> Result<St
 fn check_origin(origin: &Origin, outline: &Outline, has_snapshot: bool) -> Result<()> {
     let is_foreign = origin.journal.owner().is_some_and(|owner| outline.is_foreign_to(owner));
     let what = if rule!(RecordsBelongToTheirNode, is_foreign) {
-        "its journal has a segment of another node".to_owned()
+        "its journal contains a segment from another node".to_owned()
     } else if rule!(FirstMembersMatchJournal, !has_snapshot && outline.contradicts(&origin.initial))
     {
         format!("{MEMBERS_COPY} differs from the members in its journal")
@@ -124,7 +129,7 @@ fn check_origin(origin: &Origin, outline: &Outline, has_snapshot: bool) -> Resul
         return Ok(());
     };
     let name = &origin.name;
-    bail!(corrupt(name, format!("the data folder of {name} is damaged: {what}")))
+    bail!(corrupt(name, format!("the data directory of {name} is corrupt: {what}")))
 }
 
 fn corrupt(name: &str, cause: String) -> Damaged {
@@ -145,7 +150,7 @@ pub(crate) fn start_engine(
     now: Now,
 ) -> Result<Engine> {
     let mut output = Output::default();
-    // A program that does not support this store version must not apply the journal.
+    // A binary that does not support this store version must not apply the journal.
     let newest = settings.store_version_newest;
     refuse_unsupported(UnsupportedStoreVersion::above(&loaded.configuration, newest))?;
     if loaded.below > Slot::FIRST {
@@ -159,7 +164,7 @@ pub(crate) fn start_engine(
     Ok(engine)
 }
 
-/// Returns an error if this release cannot apply the log, or computes other data from it.
+/// Returns an error if this release cannot apply the log, or diverges when replaying it.
 fn check_applied(engine: &Engine) -> Result<()> {
     refuse_unsupported(engine.unsupported_store_version())?;
     engine.replay.failure().map_or(Ok(()), |differs| Err(differs.into()))
@@ -169,7 +174,8 @@ fn refuse_unsupported(beyond: Option<UnsupportedStoreVersion>) -> Result<()> {
     beyond.map_or(Ok(()), |beyond| Err(beyond.into()))
 }
 
-/// Applies the chosen entries between the snapshot and the log in memory, and then that log.
+/// Applies the chosen entries between the snapshot and the in-memory log, and then the in-memory
+/// log itself.
 fn apply_evicted(
     engine: &mut Engine,
     log: &StoredLog,
@@ -194,15 +200,15 @@ fn refusal(name: &str, error: JournalError) -> anyhow::Error {
     match error {
         _ if error.is_damage() || matches!(error, JournalError::NotCreated { .. }) => {
             let cause = format!(
-                "the journal of {name} has lost data that was synced to disk, so {name} may have \
+                "the journal of {name} has lost data that was already fsynced, so {name} may have \
                  forgotten a vote"
             );
             anyhow!(error).context(corrupt(name, cause))
         }
-        // Another release has written this journal, so do not advise to rebuild the node.
+        // A different release wrote this journal, so do not suggest rebuilding the node.
         JournalError::Refused { .. } => anyhow!(error).context(format!(
-            "the journal of {name} holds data that this release cannot read. Nothing was changed. \
-             Start the release that wrote it"
+            "the journal of {name} contains data that this release cannot read. Nothing was \
+             changed. Start the release that wrote it"
         )),
         error => anyhow!(error).context("cannot open the journal"),
     }

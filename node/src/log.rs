@@ -1,4 +1,4 @@
-//! What the slots of the log contain, and which of it is executed. There is no I/O here.
+//! The contents of log slots, and the rules that decide which of them are executed. No I/O.
 
 pub mod batch;
 pub mod entry;

@@ -1,5 +1,5 @@
-//! What the consensus thread and the data thread share. A thread holds a lock only to move a
-//! message, so neither thread ever waits for the work of the other.
+//! The mailboxes shared by the consensus thread and the data thread. A thread holds a lock only
+//! long enough to post or take a message, so neither ever waits for the other's work.
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -11,7 +11,8 @@ use crate::client_tls::ClientTls;
 use crate::exchange::{ToConsensus, ToData, UsersAnswer};
 use store::UsersRequest;
 
-/// This long after [`Order::CloseConnections`], the node refuses the requests that still have to wait.
+/// How long after [`Order::CloseConnections`] the node starts rejecting requests that are still
+/// waiting.
 pub const REFUSES_AFTER_US: u64 = 900_000;
 
 pub struct Mailboxes {
@@ -19,23 +20,24 @@ pub struct Mailboxes {
     to_consensus: Mutex<ToConsensus>,
     orders: mpsc::UnboundedSender<Order>,
     pub wake_data: Notify,
-    /// The threads that write to the disk use this too.
+    /// Also notified by the threads that write to disk.
     pub wake_consensus: Arc<Notify>,
     /// Set when the data thread has finished [`Order::CloseConnections`].
     pub has_closed_connections: AtomicBool,
 }
 
-/// An order for the data thread that does not come from the log.
+/// A request to the data thread that does not come from the log.
 pub enum Order {
-    /// Sets whether clients need no login. The function gets the number of closed connections.
+    /// Sets whether clients may skip authentication. The callback receives the number of
+    /// connections closed.
     SetOpen(bool, Box<dyn FnOnce(usize) + Send>),
     /// Lists or changes the users.
     Users(UsersRequest, UsersAnswer),
-    /// Replaces the TLS settings of the client port. `None` turns TLS off.
+    /// Replaces the client port's TLS settings. `None` disables TLS.
     ReplaceTls(Option<ClientTls>),
-    /// Answers the requests that have arrived, and closes all connections.
+    /// Replies to the requests already received, then closes all connections.
     CloseConnections,
-    /// Does nothing for this time. Only for tests, which use the admin request `chaos`.
+    /// Sleeps for this duration. Used only by tests, through the `chaos` admin request.
     Sleep(Duration),
     End,
 }
@@ -55,11 +57,11 @@ impl Mailboxes {
     }
 
     pub fn to_data(&self) -> MutexGuard<'_, ToData> {
-        self.to_data.lock().expect("no holder of this lock panics")
+        self.to_data.lock().expect("lock is not poisoned")
     }
 
     pub fn to_consensus(&self) -> MutexGuard<'_, ToConsensus> {
-        self.to_consensus.lock().expect("no holder of this lock panics")
+        self.to_consensus.lock().expect("lock is not poisoned")
     }
 
     pub fn order(&self, order: Order) {

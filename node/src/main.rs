@@ -28,15 +28,15 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Run one node of a replicated key-value store that speaks the Redis protocol.
 ///
-/// Without a command, the program runs the node until it gets SIGTERM. With the settings that
-/// `paxosctl up` writes for a gateway or a monitor, it runs this instead.
+/// Without a subcommand, runs the node until it receives SIGTERM. Given the settings that
+/// `paxosctl up` writes for a gateway or a monitor, runs that service instead.
 #[derive(Parser)]
 #[command(name = "paxos-node", version = node::VERSION)]
 struct Cli {
-    /// The settings file of the node (`node.toml`). Every command needs it.
+    /// Path to the node's settings file (`node.toml`). Required for every command.
     #[arg(long, short, global = true)]
     config: Option<PathBuf>,
-    /// Check the settings file, then exit.
+    /// Validate the settings file and exit.
     #[arg(long)]
     check: bool,
     #[command(subcommand)]
@@ -45,90 +45,93 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Create the identity, the key and an empty journal in the data directory. This is done only
-    /// once for each node.
+    /// Create the identity, the key and an empty journal in the data directory. Run this only once
+    /// per node.
     Format,
-    /// Print the public part of the node's identity as JSON. The exit code is 4 if the data
-    /// directory has no identity. Also fails if a small file that the next start needs is damaged.
+    /// Print the public part of the node's identity as JSON. Exits with code 4 if the data
+    /// directory has no identity. Also fails if a small file needed for the next startup is
+    /// corrupt.
     Identity,
-    /// Print as JSON why the node cannot start, or why its last process has failed. Prints `null`
-    /// if no problem is known.
+    /// Print, as JSON, why the node cannot start or why its last process failed. Prints `null` if
+    /// no problem is known.
     Diagnose,
-    /// Send a request to the running node. The exit code is 3 if the node would refuse the same
-    /// request again.
+    /// Send a request to the running node. Exits with code 3 if the node rejects the request and a
+    /// retry would not help.
     #[command(after_help = api::admin::USAGE)]
     Admin {
         /// One of the requests below.
         #[arg(value_name = "REQUEST")]
         verb: String,
-        /// The arguments of the request.
+        /// The request's arguments.
         #[arg(allow_hyphen_values = true)]
         args: Vec<String>,
     },
-    /// Print an HTTP page of the running node.
+    /// Query an HTTP endpoint of the running node.
     Get {
         /// /metrics, /status, /healthz or /readyz
         page: String,
     },
-    /// Read snapshots and the data of a stopped node. `paxosctl` runs these commands for its own
-    /// commands `backup`, `restore` and `recover`.
+    /// Read snapshots and the data of a stopped node. Used by the `backup`, `restore` and `recover`
+    /// commands of `paxosctl`.
     #[command(subcommand)]
     Backup(BackupVerb),
-    /// Print as JSON which request crashes the node at each start, and which slots it has applied.
+    /// Print, as JSON, which request crashes the node on every startup and which slots it has
+    /// applied.
     Crashes,
-    /// Print as JSON which store versions the snapshots of a stopped node need.
+    /// Print, as JSON, which store versions a stopped node's snapshots require.
     StoredVersions,
-    /// Let a stopped node leave out a request. All nodes must do this before any of them starts, and
-    /// only if none has applied the slot. `paxosctl skip` makes sure of both.
+    /// Make a stopped node skip a request. This must be done on all nodes before any of them
+    /// starts, and only if none has applied the slot. `paxosctl skip` ensures both.
     Skip {
-        /// The position from the log of a crashing node, such as 4711.2.1.30.0.
+        /// The request's position, from the log of a crashing node, such as 4711.2.1.30.0.
         position: Position,
     },
 }
 
 #[derive(Subcommand)]
 enum BackupVerb {
-    /// Check a backup file and print its contents as JSON. This needs no settings file.
+    /// Verify a backup file and describe it as JSON. Needs no settings file.
     Check { file: PathBuf },
-    /// Print the snapshot that covers the slots below SLOT. The output is a line of JSON, the file,
-    /// and its digest.
+    /// Write the snapshot that covers the slots below SLOT to stdout: a line of JSON, the file, and
+    /// its digest.
     Send {
         slot: u64,
-        /// Folder of the snapshot [default: the snapshots of this node].
+        /// Directory that contains the snapshot [default: this node's snapshot directory].
         #[arg(long)]
         dir: Option<PathBuf>,
     },
-    /// Wait for the turn of this host, and send one backup. Only `paxos-host watch` runs this.
+    /// Wait for this host's turn, then send one backup. Run only by `paxos-host watch`.
     Job,
-    /// Print as JSON which part of the log a stopped node holds.
+    /// Print, as JSON, which part of the log a stopped node holds.
     Survey {
-        /// Also accept a node that has stopped because its data differs from that of the others.
+        /// Also accept a node that stopped because it diverged from the others.
         #[arg(long)]
         even_if_outvoted: bool,
     },
-    /// Print the log entries of a stopped node from SLOT on, in the same format as `send`.
+    /// Write a stopped node's log entries from SLOT onward to stdout, in the same format as `send`.
     Log { slot: u64 },
-    /// Combine the data of a stopped node with the log entries of other nodes. Write a snapshot of
-    /// the result into a new folder.
+    /// Merge a stopped node's data with log entries from other nodes, and write a snapshot of the
+    /// result to a new directory.
     Merge {
         #[arg(long)]
         into: PathBuf,
-        /// Files with the output of `log`.
+        /// Files that contain the output of `log`.
         logs: Vec<PathBuf>,
     },
 }
 
-/// Exit code if the node would refuse a retry of the request too. Other failures may be temporary.
+/// Exit code if the node rejected the request and would also reject a retry. Other failures may be
+/// transient.
 const EXIT_REFUSED: u8 = 3;
 /// Exit code if the data directory contains no node, or a removed member. A restart would not help.
 const EXIT_NO_NODE: u8 = 4;
-/// Exit code if the data on disk is damaged, is a copy, or differs from other nodes or from its
-/// recorded hashes. A restart would not help.
+/// Exit code if the data on disk is corrupt, is a stale or cloned copy, or has diverged from other
+/// nodes or from its recorded hashes. A restart would not help.
 const EXIT_DATA: u8 = 74;
-/// Exit code if a file with settings is missing or invalid.
+/// Exit code if a settings file is missing or invalid.
 const EXIT_SETTINGS: u8 = 78;
 
-/// Time limit for the answer to an admin request.
+/// Timeout for the reply to an admin request.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
 const PAGE_WITHIN: Duration = Duration::from_secs(5);
 
@@ -171,7 +174,7 @@ fn exit_code(error: &anyhow::Error) -> u8 {
 
 fn run_service(runner: &Runner, verb: Option<Verb>, only_checks: bool) -> Result<()> {
     const NEEDS_NODE: &str =
-        "this command needs a node, but the settings are those of a gateway or a monitor";
+        "this command requires a node, but the settings are for a gateway or a monitor";
     match verb {
         None if only_checks => say("the settings are valid"),
         None => {
@@ -198,8 +201,8 @@ fn run(cli: Cli) -> Result<ExitCode> {
         say(&serde_json::to_string(&backup::check(file)?)?);
         return Ok(ExitCode::SUCCESS);
     }
-    let path = cli.config.context("no settings file was given: add --config PATH")?;
-    let config = NodeConfig::load(&path).context("cannot load the settings of this node");
+    let path = cli.config.context("no settings file given: pass --config PATH")?;
+    let config = NodeConfig::load(&path).context("cannot load this node's settings");
     if config.is_err()
         && let Some(runner) = Runner::load(&path)
     {
@@ -213,7 +216,7 @@ fn run(cli: Cli) -> Result<ExitCode> {
     match cli.verb {
         None if cli.check => say(&format!("{} is valid", path.display())),
         None => {
-            // Create no folder for a node that was never formatted.
+            // Fail early, so that no directory is created for a node that was never formatted.
             identity::load(&config)?;
             live(&config, startup::run(config.clone(), &path))
                 .inspect_err(|error| diagnosis::record(&config, &path, error))?;
@@ -228,7 +231,7 @@ fn run(cli: Cli) -> Result<ExitCode> {
         Some(Verb::Admin { verb, args }) => {
             let mut words = [vec![verb], args].concat();
             if Request::parse(&words) == Ok(Request::Reload { file: None }) {
-                // Send an absolute path: the running node may have another working directory.
+                // Send an absolute path: the running node may have a different working directory.
                 let file = Some(std::path::absolute(&path)?.display().to_string());
                 words = Request::Reload { file }.words();
             }
@@ -256,7 +259,7 @@ fn run(cli: Cli) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns the form in which the toolkit of release 0.3 expects an error about the node's data.
+/// Converts an error about the node's data into the form that `paxosctl` 0.3 expects.
 fn refusal_for_release_0_3(error: StartError) -> Option<DataRefusal> {
     let is_damage = match error.reason {
         Reason::Corrupt | Reason::Fenced => true,
@@ -266,7 +269,8 @@ fn refusal_for_release_0_3(error: StartError) -> Option<DataRefusal> {
     Some(DataRefusal { reason: error.message, is_damage })
 }
 
-/// Reads the files that only a start reads. `paxosctl` then finds their damage while the node still runs.
+/// Reads the files that are otherwise read only at startup, so that `paxosctl` detects corruption
+/// in them while the node is still running.
 fn check_small_files(config: &NodeConfig, path: &Path, identity: &Identity) -> Result<()> {
     if config.data_dir.join(MEMBERS_COPY).exists() {
         startup::initial_members(config, path, identity.owner())?;
@@ -274,10 +278,10 @@ fn check_small_files(config: &NodeConfig, path: &Path, identity: &Identity) -> R
     skipped::read(&config.data_dir, identity.cluster).map(drop)
 }
 
-/// `paxosctl` reads pages in this way if ssh does not allow port forwarding.
+/// `paxosctl` queries the HTTP endpoints this way if ssh does not allow port forwarding.
 fn get(config: &NodeConfig, page: &str) -> Result<monitoring::http::Answer> {
     if !page.starts_with('/') || page.contains(char::is_whitespace) {
-        bail!("unknown page `{page}`; use /metrics, /status, /healthz or /readyz");
+        bail!("unknown endpoint `{page}`; use /metrics, /status, /healthz or /readyz");
     }
     // If the node listens on 0.0.0.0 or [::], Linux connects to the loopback address.
     let address = config.listen.http;
@@ -328,12 +332,12 @@ fn live(config: &NodeConfig, node: impl Future<Output = Result<()>>) -> Result<(
     if let Err(error) = &result {
         tracing::error!("{error:#}");
     }
-    // Drop the panic handler and its guard, which waits until the log file is written.
+    // Drop the panic hook and its guard, which blocks until the log file is flushed.
     drop(std::panic::take_hook());
     result
 }
 
-/// `PAXOS_BROKEN` names a rule to break on purpose. Tests must detect the fault.
+/// Deliberately breaks the rule named by `PAXOS_BROKEN`. The tests must detect the resulting bug.
 fn break_rule() -> Result<()> {
     let name = std::env::var("PAXOS_BROKEN").unwrap_or_default();
     if name.is_empty() {
@@ -350,31 +354,30 @@ fn break_rule() -> Result<()> {
         return Ok(());
     }
     bail!(
-        "this program cannot break the rule `{name}`, which PAXOS_BROKEN asks for. The rules are \
-         listed in node/paxos/src/rule.rs and node/src/rule.rs, and only a debug build can \
-         break them"
+        "cannot break the rule `{name}` requested by PAXOS_BROKEN. The rules are listed in \
+         node/paxos/src/rule.rs and node/src/rule.rs, and only a debug build can break them"
     )
 }
 
-/// Makes every panic end the process. Otherwise the async runtime would catch a panic in a task,
-/// and the node would continue without this task (PITFALLS 87).
+/// Makes every panic abort the process. Otherwise the async runtime would catch a panic in a task,
+/// and the node would keep running without that task (PITFALLS 87).
 ///
-/// The panic handler owns the guard of the log file, to write the reason for the panic to the disk.
+/// The panic hook owns the log file's guard, so that it can flush the panic message to disk.
 fn end_on_panic(guard: WorkerGuard) {
     let print = std::panic::take_hook();
     let guard = Mutex::new(Some(guard));
     std::panic::set_hook(Box::new(move |panic| {
         tracing::error!("{panic}");
         print(panic);
-        // If several threads panic, this lock makes the others wait until the log file is written.
-        let mut guard = guard.lock().expect("a panic in this handler ends the process");
+        // If several threads panic, this lock makes the others wait until the log file is flushed.
+        let mut guard = guard.lock().expect("a panic in this hook aborts the process");
         drop(guard.take());
         std::process::abort();
     }));
 }
 
 fn say(text: &str) {
-    // Ignore an error, because it only means that the reader has closed the pipe.
+    // Ignore errors: they only mean that the reader closed the pipe.
     let _ = writeln!(std::io::stdout(), "{text}");
 }
 
@@ -387,21 +390,21 @@ mod tests {
 
     use super::*;
 
-    /// If this environment variable is set, the test process panics in the task or thread that the
-    /// variable names.
+    /// If this environment variable is set, the test process panics in the task or thread that it
+    /// names.
     const PANICS_IN: &str = "PAXOS_TEST_PANICS_IN";
 
-    /// PITFALLS 87: a panic must end the process, in every kind of task or thread that a node uses.
-    /// Without the panic handler, the runtime would catch most of these panics. The test starts
-    /// itself as another process, which panics instead of running a node. The reason must be in the
+    /// PITFALLS 87: a panic in any kind of task or thread that a node uses must abort the process.
+    /// Without the panic hook, the runtime would catch most of these panics. The test reruns itself
+    /// as a child process, which panics instead of running a node. The panic message must reach the
     /// log file.
     #[test]
     fn a_panic_in_any_task_or_thread_ends_the_process() {
         if let Ok(place) = std::env::var(PANICS_IN) {
             return panic_in(&place);
         }
-        for place in ["task of the loop", "task of a page", "blocking work", "thread", "the loop"] {
-            let dir = tempfile::tempdir().expect("a folder");
+        for place in ["event loop task", "HTTP task", "blocking work", "thread", "event loop"] {
+            let dir = tempfile::tempdir().expect("temporary directory");
             let mut child = Command::new(std::env::current_exe().expect("this test"));
             child.current_dir(&dir);
             child.args(["--exact", "tests::a_panic_in_any_task_or_thread_ends_the_process"]);
@@ -426,17 +429,17 @@ mod tests {
         let panics = move || panic!("{text}");
         let lived = live(&config, async {
             match place {
-                "task of the loop" => drop(tokio::task::spawn_local(async move { panics() })),
-                "task of a page" => drop(tokio::spawn(async move { panics() })),
+                "event loop task" => drop(tokio::task::spawn_local(async move { panics() })),
+                "HTTP task" => drop(tokio::spawn(async move { panics() })),
                 "blocking work" => drop(tokio::task::spawn_blocking(panics)),
                 "thread" => drop(std::thread::spawn(panics)),
                 _ => panics(),
             }
-            // The main task continues to run. The panic in the other task or thread must end the
-            // process before this time is over.
+            // The main task keeps running. The panic in the other task or thread must abort the
+            // process before this sleep ends.
             tokio::time::sleep(Duration::from_secs(10)).await;
             Ok(())
         });
-        lived.expect("it was not noticed at all");
+        lived.expect("the panic went unnoticed");
     }
 }

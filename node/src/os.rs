@@ -1,4 +1,4 @@
-//! What the node needs from the operating system.
+//! Operating system interfaces: clocks, memory, sockets, threads and crash handling.
 
 pub mod clock;
 pub(crate) mod crash;

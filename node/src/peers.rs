@@ -1,25 +1,25 @@
-//! Connections between nodes, called links. All their tasks run on the consensus thread, inside
-//! its `LocalSet`.
+//! Peer connections between nodes. All their tasks run on the consensus thread, inside its
+//! `LocalSet`.
 //!
-//! Each node opens two connections to every other member, and sends on them: the *control* lane for
-//! short messages and the *bulk* lane for long ones. So a heartbeat never waits for a snapshot
-//! (PITFALLS 43, 46).
+//! Each node opens two outgoing connections, called lanes, to every other member: the *control*
+//! lane for small messages and the *bulk* lane for large ones. A heartbeat therefore never waits
+//! behind a snapshot (PITFALLS 43, 46).
 //!
-//! Every connection begins with a handshake (`handshake.rs`). A node refuses a peer that belongs to
-//! another cluster or is no member. It also refuses a peer whose disk was formatted again or is a
-//! copy (PITFALLS 8–10, 27, 75, 76). If a member runs twice, its two processes may be connected to
-//! different peers, which detect this together (`duplicates.rs`). A node that is refused as an older
-//! copy must stop (`fence.rs`).
+//! Every connection starts with a handshake (`handshake.rs`). A node rejects a peer that belongs to
+//! another cluster or is not a member, and a peer whose disk was reformatted or is a copy (PITFALLS
+//! 8–10, 27, 75, 76). If a member is running twice, its two processes may be connected to different
+//! peers, which cooperate to detect this (`duplicates.rs`). A node that is rejected because its
+//! disk is stale must stop (`fence.rs`).
 //!
 //! Guarantees for the event loop:
-//! - [`Links::send`] never waits. If the send buffer of the peer is full, it drops the message. The
-//!   protocol repeats a lost message if it is still needed. Each peer has its own buffers, so a
-//!   slow peer does not affect others.
-//! - [`LinkEvent::Connected`] means that messages can be sent from now on. Earlier ones may be
-//!   lost. The event can arrive again while the peer is connected.
-//! - [`LinkEvent::Disconnected`] comes immediately if the peer's process was killed, and within
-//!   about two seconds if its host has lost its power (PITFALLS 85).
-//! - Messages on one lane arrive in order. A message on the other lane may overtake them.
+//! - [`Links::send`] never blocks. If the peer's send buffer is full, the message is dropped; the
+//!   protocol resends lost messages that are still needed. Each peer has its own buffers, so a slow
+//!   peer does not affect the others.
+//! - [`LinkEvent::Connected`] means that messages can be sent from now on. Earlier ones may have
+//!   been lost. The event can be repeated while the peer is connected.
+//! - [`LinkEvent::Disconnected`] arrives immediately if the peer's process is killed, and within
+//!   about two seconds if its host loses power (PITFALLS 85).
+//! - Messages on the same lane arrive in order. Messages on the other lane may overtake them.
 
 mod admission;
 mod channel;
@@ -87,9 +87,9 @@ pub struct LinkSettings {
     pub listen: SocketAddr,
     pub security: PeerSecurity,
     pub limits: LinkLimits,
-    /// This node's highest promise and last log slot at the start of the process.
+    /// This node's highest promise and last log slot at process startup.
     pub remembered: Remembered,
-    /// What this node's journal says about the disks of the peers.
+    /// The peer disk records recovered from this node's journal.
     pub peer_disks: Vec<PeerDisk>,
     pub store_version_newest: u32,
     /// Always [`Versions::OURS`], except in tests that simulate the next release.
@@ -98,16 +98,17 @@ pub struct LinkSettings {
 
 #[derive(Clone, Copy, Debug)]
 pub struct LinkLimits {
-    /// Maximum bytes that wait for one peer on the control lane. A single frame may be longer.
+    /// Maximum number of bytes queued per peer on the control lane. A single frame may exceed it.
     pub control_bytes_max: usize,
     /// Like `control_bytes_max`, for the bulk lane.
     pub bulk_bytes_max: usize,
-    /// A connection is closed if nothing was received or acknowledged for this time.
+    /// A connection is closed if nothing is received or acknowledged for this long.
     pub idle: Duration,
     pub handshake: Duration,
-    /// Maximum number of unfinished incoming handshakes. A further one replaces an older one.
+    /// Maximum number of incoming handshakes in progress. Beyond that, a new one evicts an older
+    /// one.
     pub half_open_max: usize,
-    /// Delay before the next attempt to connect. It doubles with each attempt, up to `retry_max`.
+    /// Initial reconnect delay. It doubles with each attempt, up to `retry_max`.
     pub retry_min: Duration,
     pub retry_max: Duration,
 }
@@ -116,8 +117,8 @@ impl LinkLimits {
     /// Returns the limits for up to `window_bytes` bytes of proposed values in flight.
     pub fn for_window(window_bytes: usize) -> LinkLimits {
         LinkLimits {
-            // All values in flight may be on a single lane. The control lane gets 1 MiB more for
-            // message headers. The bulk lane also carries the log entries for lagging peers.
+            // All in-flight values may end up on a single lane. The control lane gets an extra 1
+            // MiB for message headers. The bulk lane also carries log entries for lagging peers.
             control_bytes_max: window_bytes + (1 << 20),
             bulk_bytes_max: 2 * window_bytes,
             idle: Duration::from_secs(2),
@@ -129,13 +130,13 @@ impl LinkLimits {
     }
 }
 
-/// The sending side of all links. It owns their tasks.
+/// The sending side of all peer connections. It owns their tasks.
 pub struct Links {
     shared: Rc<Shared>,
 }
 
-/// Reserves the port for connections from peers. Until [`Links::start`], the kernel refuses such
-/// connections, and the peers try again.
+/// Reserves the peer port. Until [`Links::start`] is called, the kernel refuses connections to it
+/// and the peers retry.
 pub fn reserve_port(address: SocketAddr, security: PeerSecurity) -> Result<TcpSocket> {
     members::refuse_plain_beyond_loopback(security, "this node's peer port", &address.to_string())?;
     crate::os::sockets::reserve(address).with_context(|| cannot_listen(address))
@@ -145,35 +146,36 @@ fn cannot_listen(address: SocketAddr) -> String {
     format!("cannot listen for peers on {address} (listen.peer in node.toml)")
 }
 
-/// Maximum time until a peer's report about its disk is written to the journal. The report is
-/// written earlier if there are other records.
+/// Maximum delay before a peer's disk report is written to the journal. It is written sooner if
+/// there are other records to write.
 const NEWS_WAIT_US: u64 = 250_000;
 
 struct Shared {
-    /// This node's handshake message. Each connection sends a copy with its receiver and its lane.
+    /// Template for this node's handshake message. Each connection fills in the receiver and the
+    /// lane.
     me: Hello,
     settings: LinkSettings,
     tls: Option<PeerTls>,
     peers: RefCell<BTreeMap<NodeId, Rc<Peer>>>,
     reports: Reports,
     rejections: Rejections,
-    /// The disks of current and former members, by node id and incarnation.
+    /// Disk histories of current and past members, by node id and incarnation.
     disks: RefCell<BTreeMap<(NodeId, u64), Rc<DiskHistory>>>,
     twins: RefCell<DuplicateCheck>,
     fence: watch::Sender<Fence>,
-    /// The queues to the event loop, one for each lane. A sender waits while its queue is full.
+    /// Event queues to the event loop, one per lane. A sender waits while its queue is full.
     events: [tokio::sync::mpsc::Sender<LinkEvent>; 2],
     tasks: RefCell<JoinSet<()>>,
     quiet: LogLimiter,
-    /// Limits log lines about connections from unknown senders. It is separate from `quiet`, so
-    /// that many unknown senders cannot hide warnings about members.
+    /// Rate-limits log lines about unauthenticated connections. Separate from `quiet`, so that a
+    /// flood of them cannot suppress warnings about members.
     quiet_unauthenticated: LogLimiter,
     random: RefCell<SmallRng>,
 }
 
 impl Links {
-    /// Listens on `port` and starts to connect to every other member. Must be called inside a
-    /// `LocalSet`. `process` comes from `identity::begin_process`.
+    /// Listens on `port` and starts connecting to every other member. Must be called inside a
+    /// `LocalSet`. `process` comes from `identity::next_process`.
     pub fn start(
         port: TcpSocket,
         identity: &Identity,
@@ -235,8 +237,9 @@ impl Links {
         Ok((Links { shared }, received))
     }
 
-    /// Waits until the members have judged the disk of this node, or have had time for it. The caller must
-    /// send nothing before, and must then look at [`Links::fence_reason`].
+    /// Waits until the other members have checked this node's disk, or until the deadline passes.
+    /// The caller must not send anything until then, and must check [`Links::fence_reason`]
+    /// afterward.
     pub async fn ask_witnesses(&self) {
         let mut fence = self.shared.fence.subscribe();
         loop {
@@ -246,22 +249,24 @@ impl Links {
         if self.fence_reason().is_none() {
             for peer in fence.borrow().silent() {
                 tracing::info!(
-                    "{peer} has not confirmed that this disk is current; starting without it"
+                    "{peer} has not confirmed that this disk is current; starting without its \
+                     confirmation"
                 );
             }
         }
     }
 
-    /// Returns why this node must send nothing more, and must never vote again.
+    /// Returns why this node is fenced, if it is. A fenced node must stop sending and never vote
+    /// again.
     pub fn fence_reason(&self) -> Option<String> {
         self.shared.fence.borrow().reason().map(str::to_owned)
     }
 
-    /// Returns why one of the two nodes refuses the disk of the other, and which node has an older copy,
-    /// if this is known.
+    /// If this node or peer `id` rejects the other's disk, returns the reason and, if known, which
+    /// disk is stale.
     pub fn refused(&self, id: NodeId) -> Option<(String, Option<OlderCopy>)> {
         let peer = self.shared.peer(id)?;
-        // A fenced peer has ended, so the newest error of its link no longer names the cause.
+        // A fenced peer exits, so the latest connection error no longer shows the cause.
         match peer.older_copy.borrow().clone().filter(|_| !self.is_connected(id)) {
             Some(refusal) => Some((refusal.text, Some(OlderCopy::OfPeer))),
             None => peer.counters.refused(),
@@ -271,7 +276,8 @@ impl Links {
     pub fn send(&self, to: NodeId, message: &Message) -> Sent {
         let peers = self.shared.peers.borrow();
         let Some(peer) = peers.get(&to) else { return Sent::Unconnected };
-        // A leader sends its own votes to nobody. Without these reports, they would have no witness.
+        // A leader never sends its own votes to a peer, so without these reports they would have no
+        // witness.
         let is_of_leader = matches!(message, Message::Accept { .. } | Message::ChosenBelow { .. });
         if rules::rule!(LeaderReportsItsVotes, is_of_leader)
             || matches!(message, Message::Heartbeat(_))
@@ -285,7 +291,7 @@ impl Links {
                 peer.lane(lane).stalled.notify_waiters();
             }
         }
-        // Forwarded batches must arrive in order, so short and long ones use the same lane.
+        // Forwarded batches must arrive in order, so small and large ones use the same lane.
         let is_bulk = matches!(message, Message::Chosen { .. } | Message::Forward { .. });
         let lane = if is_bulk { Lane::Bulk } else { Lane::Control };
         let sent = peer.send(&self.shared, lane, Frame::Paxos(message.clone()));
@@ -295,7 +301,7 @@ impl Links {
         sent
     }
 
-    /// Sends a message of a snapshot transfer. Requests and offers do not wait behind parts.
+    /// Sends a snapshot transfer message. Requests and offers do not queue behind snapshot parts.
     pub fn send_snapshot(&self, to: NodeId, message: TransferMessage) -> Sent {
         let is_part = matches!(message, TransferMessage::Part { .. });
         let lane = if is_part { Lane::Bulk } else { Lane::Control };
@@ -311,15 +317,16 @@ impl Links {
         peer.map_or(Sent::Unconnected, |peer| peer.send(&self.shared, lane, frame))
     }
 
-    /// Writes all waiting messages to the sockets. Call this once per iteration of the event loop.
+    /// Writes all queued messages to the sockets. Call this once per event-loop iteration.
     pub fn flush(&self) {
         for peer in self.shared.peers.borrow().values() {
             peer.lanes.iter().for_each(OutLane::flush);
         }
     }
 
-    /// Returns the peers' reports that this node has to write to its journal now. `with_records` is
-    /// true if this iteration writes other records too, so that the reports need no extra sync.
+    /// Returns the peer disk reports that must be written to the journal now. `with_records` is
+    /// true if this iteration writes other records anyway, in which case the reports cost no extra
+    /// fsync.
     pub fn disks_for_journal(&self, now_us: u64, with_records: bool) -> PeerDisks {
         let peers = self.shared.peers.borrow();
         let wait_until_us = &self.shared.reports.news_wait_until_us;
@@ -336,20 +343,21 @@ impl Links {
         self.shared.peer(to).map_or(0, |peer| peer.lane(Lane::Bulk).bytes_queued())
     }
 
-    /// Connects to new members, and disconnects former ones. From now on, handshakes accept only
-    /// the keys in `configuration`. If it also lists a member as removed, this member can only
-    /// learn of its removal.
+    /// Connects to new members and disconnects from those that have left. From now on, handshakes
+    /// accept only the keys in `configuration`. A member that it also lists as removed can only
+    /// learn of its own removal.
     ///
-    /// Returns an error if a member has an invalid key or address. This member gets no connections, and
-    /// all other changes take effect: otherwise one invalid member would keep a removed key in use.
+    /// Returns an error if a member has an invalid key or address. That member gets no connections,
+    /// but all other changes take effect; otherwise a single invalid member would keep a removed
+    /// key valid.
     pub fn update_members(&self, configuration: &Configuration) -> Result<()> {
         let (members, validity) = members::read(configuration, self.shared.settings.security);
         self.shared.connect_to(members);
         validity
     }
 
-    /// From now on, receives nothing from `peers`, and everything from all other members. Only for
-    /// tests, which use the admin request `chaos`.
+    /// Simulates a partition: stops receiving from `peers` and resumes receiving from all other
+    /// members. Used only by tests, through the `chaos` admin request.
     pub fn ignore(&self, peers: &[NodeId]) {
         for peer in self.shared.peers.borrow().values() {
             peer.is_deaf.set(peers.contains(&peer.id));
@@ -370,7 +378,7 @@ impl Links {
             .unwrap_or_default()
     }
 
-    /// Returns the number of processes that were started on this node's data folder.
+    /// Returns how many processes have been started on this node's data directory.
     pub fn starts(&self) -> u64 {
         self.shared.me.starts
     }
@@ -393,7 +401,7 @@ impl Drop for Links {
 }
 
 impl Shared {
-    /// Closes the links to former members, and opens links to new ones.
+    /// Closes the connections to members that have left, and opens connections to new ones.
     fn connect_to(self: &Rc<Self>, members: BTreeMap<NodeId, Member>) {
         for peer in self.replace_members(members) {
             for lane in Lane::ALL {
@@ -405,7 +413,7 @@ impl Shared {
     fn spawn(&self, task: impl Future<Output = ()> + 'static) -> tokio::task::AbortHandle {
         let mut tasks = self.tasks.borrow_mut();
         while let Some(ended) = tasks.try_join_next() {
-            // If a task has panicked, the node must stop, even in builds where a panic does not end
+            // If a task panicked, the node must stop, even in builds where a panic does not abort
             // the process.
             if let Err(error) = ended
                 && error.is_panic()

@@ -1,5 +1,5 @@
-//! Names of the rules that the code of a node follows. A test can break a rule on purpose, to check
-//! that other tests detect it: see the crate `rules`.
+//! The names of the rules that the node enforces. A test can deliberately break a rule to verify
+//! that the test suite detects it: see the `rules` crate.
 
 rules::names! {
     LogTimeNeverGoesBack,

@@ -1,7 +1,8 @@
-//! A *scrub* reads all files that the next start needs, while the node can still repair them from its memory.
+//! A *scrub* reads every file that the next startup will need, while the node can still repair them
+//! from memory.
 //!
-//! This file decides when a scrub runs, and `scrub/files.rs` does it on its own thread. A file counts as repaired
-//! only when a later scrub finds no damage at all.
+//! This module schedules scrubs, and `scrub/files.rs` runs them on a separate thread. A file counts
+//! as repaired only once a later scrub finds no corruption at all.
 
 mod files;
 
@@ -23,7 +24,8 @@ use crate::snapshot::Snapshots;
 
 const MINUTE_US: u64 = 60_000_000;
 const EVERY_US: u64 = 24 * 60 * MINUTE_US;
-/// The pause between a repair and its check. It doubles while repairs fail, for example on a full disk.
+/// The delay between a repair and the scrub that verifies it. It doubles while repairs keep
+/// failing, for example on a full disk.
 const RECHECK_US_MIN: u64 = 250_000;
 const RECHECK_US_MAX: u64 = 60 * MINUTE_US;
 
@@ -32,9 +34,9 @@ pub struct Scrubber {
     running: Option<Receiver<Vec<Damage>>>,
     due_us: u64,
     recheck_us: u64,
-    /// The end of the last scrub, or else the start of the node.
+    /// When the last scrub finished, or when the node started if none has.
     finished_us: u64,
-    /// An operator waits until this many scrubs have finished.
+    /// An operator is waiting until this many scrubs have finished.
     awaited_count: u64,
     damaged: BTreeSet<String>,
     repaired_us: Option<u64>,
@@ -43,14 +45,14 @@ pub struct Scrubber {
 }
 
 impl Scrubber {
-    /// Call this after the start has written its small files.
+    /// Call this after startup has written the small files.
     pub fn new(
         config: &NodeConfig,
         journal: Reader,
         snapshots: Arc<dyn Disk>,
         now: Now,
     ) -> Result<Scrubber> {
-        // Nodes that start together do not scrub together.
+        // Stagger by node id, so that nodes that start together do not scrub at the same time.
         let first_us = (30 + 10 * u64::from(config.id % 9)) * MINUTE_US;
         Ok(Scrubber {
             files: Arc::new(Files::new(&config.data_dir, journal, snapshots)?),
@@ -66,7 +68,7 @@ impl Scrubber {
         })
     }
 
-    /// Replaces the files that the start or an ordinary read has found damaged.
+    /// Replaces files that were found to be corrupt at startup or during a normal read.
     pub(crate) fn repair(
         &mut self,
         names: Vec<String>,
@@ -79,7 +81,8 @@ impl Scrubber {
         }
     }
 
-    /// Asks for a scrub at full speed. Returns the [`ScrubStatus::finished_count`] after it.
+    /// Requests a scrub at full speed. Returns the value that [`ScrubStatus::finished_count`] will
+    /// have once it is done.
     pub(crate) fn request(&mut self) -> u64 {
         self.files.is_awaited.store(true, Relaxed);
         self.recheck_us = RECHECK_US_MIN;
@@ -87,22 +90,23 @@ impl Scrubber {
         self.awaited_count
     }
 
-    /// Returns false if the folder of the journal was removed, moved or replaced.
+    /// Returns false if the journal directory was removed, moved or replaced.
     pub(crate) fn has_journal_folder(&self) -> bool {
         self.files.journal.is_in_place()
     }
 
-    /// Returns the current path of the data directory, also after it was renamed or unmounted.
+    /// Returns the data directory's current path, even after it was renamed or unmounted.
     pub(crate) fn data_dir(&self) -> PathBuf {
         self.files.data_dir.path()
     }
 
-    /// Lets the daily scrub begin now.
+    /// Starts the daily scrub now.
     pub(crate) fn advance(&mut self) {
         self.due_us = 0;
     }
 
-    /// Raises the longest lease on the disk. No scrub takes this change for damage.
+    /// Raises the longest lease recorded on disk, in a way that a scrub does not mistake for
+    /// corruption.
     pub(crate) fn store_lease(&self, lease_us: u64) -> Result<()> {
         self.files.store_lease(lease_us)
     }
@@ -112,17 +116,18 @@ impl Scrubber {
         seen.extend(snapshots.unreadable_files());
         seen.retain(|name| !self.damaged.contains(name));
         for name in &seen {
-            tracing::error!(file = name, "a file is damaged or missing; repairing it from memory");
+            tracing::error!(file = name, "a file is corrupt or missing; repairing it from memory");
         }
         self.repair(seen, snapshots, replica);
         if let Some(running) = &self.running {
             let Ok(mut found) = running.try_recv() else { return };
             self.running = None;
-            // The file of an old snapshot is reused, perhaps while the scrub reads it.
+            // An old snapshot's file gets reused, possibly while the scrub is reading it.
             found.retain(|it| {
                 it.kind != Kind::Snapshot || snapshots.needed_files().contains(&it.name)
             });
-            // A missing snapshot is no damaged file, but the node is not whole before it has new ones.
+            // A missing snapshot is not reported as a corrupt file, but the repair is incomplete
+            // until new snapshots exist.
             if found.is_empty() && snapshots.is_renewing() {
                 self.finished_count += 1;
                 return;
@@ -146,7 +151,7 @@ impl Scrubber {
         match threads::start_behind("scrub", move || drop(sender.send(files.scrub(names)))) {
             Ok(()) => self.running = Some(result),
             Err(error) => {
-                tracing::warn!(%error, "cannot start a scrub; trying again in a minute");
+                tracing::warn!(%error, "cannot start a scrub; retrying in a minute");
                 (self.due_us, self.awaited_count) = (now.mono_us + MINUTE_US, 0);
             }
         }
@@ -155,15 +160,11 @@ impl Scrubber {
     fn finish(&mut self, now: Now, found: Vec<Damage>) {
         let former = std::mem::take(&mut self.damaged);
         for Damage { name, error, .. } in found {
-            tracing::error!(
-                file = name,
-                error,
-                "a scrub has found damage; repairing it from memory"
-            );
+            tracing::error!(file = name, error, "scrub found corruption; repairing it from memory");
             self.damaged.insert(name);
         }
         for name in former.iter().filter(|_| self.damaged.is_empty()) {
-            tracing::warn!(file = name, "repaired a damaged file; check this disk");
+            tracing::warn!(file = name, "repaired a corrupt file; check this disk");
             self.repaired_count += 1;
             self.repaired_us = Some(now.mono_us);
         }
@@ -176,7 +177,7 @@ impl Scrubber {
         };
         self.due_us =
             now.mono_us + if self.damaged.is_empty() { EVERY_US } else { self.recheck_us };
-        // An operator waits for the check of a repair too, but not for endless attempts.
+        // An operator also waits for a repair to be verified, but not through endless retries.
         let has_outcome = self.damaged.is_empty() || self.recheck_us > MINUTE_US;
         if has_outcome && self.finished_count >= self.awaited_count {
             self.files.is_awaited.store(false, Relaxed);

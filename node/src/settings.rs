@@ -1,4 +1,4 @@
-//! Converts `node.toml` and `members.toml` into the settings of the parts of a node.
+//! Converts `node.toml` and `members.toml` into settings for the node's components.
 
 use config::{
     Behaviour, ClientSecurity, Election, Marker, Members, NodeConfig, Reads, StoreVersions,
@@ -14,13 +14,13 @@ static MARKER: Marker = Marker::new(
     cfg!(debug_assertions),
 );
 
-/// Decodes the hex digits of a key or a number in a settings file.
+/// Decodes a hex-encoded key or number from a settings file.
 fn bytes(text: &str) -> Vec<u8> {
-    hex::decode(text).expect("the reader of the settings files has checked the digits")
+    hex::decode(text).expect("hex digits were validated when the settings were loaded")
 }
 
-/// Returns how many bytes of applied entries stay in memory. A healthy peer lacks at most two
-/// windows. If snapshots are frequent, the whole log is short, and only a part of it stays.
+/// Returns how many bytes of applied entries stay in memory. A healthy peer lags by at most two
+/// windows. If snapshots are frequent, the whole log is short and only part of it is kept.
 pub(crate) fn log_tail_bytes(behaviour: &Behaviour) -> u64 {
     (2 * behaviour.window_bytes).min(behaviour.snapshot_every_bytes / 4)
 }
@@ -32,7 +32,8 @@ pub(crate) fn configuration(members: &Members) -> Configuration {
             config::Role::Voter => Role::Voter,
             config::Role::Learner => Role::Learner,
         };
-        let incarnation = bytes(&member.incarnation).try_into().expect("it has 16 digits");
+        let incarnation =
+            bytes(&member.incarnation).try_into().expect("an incarnation has 16 digits");
         let value = Member {
             name: member.name.clone(),
             role,
@@ -45,7 +46,9 @@ pub(crate) fn configuration(members: &Members) -> Configuration {
         (NodeId(member.id), value)
     });
     Configuration {
-        cluster_uuid: bytes(&members.cluster_uuid.replace('-', "")).try_into().expect("32 digits"),
+        cluster_uuid: bytes(&members.cluster_uuid.replace('-', ""))
+            .try_into()
+            .expect("a UUID has 32 digits"),
         lease_terms: lease.map(|(lease_ms, percent)| lease_terms(lease_ms, percent)),
         store_version: members.store_version.unwrap_or(1),
         members: members_by_id.collect(),
@@ -53,7 +56,8 @@ pub(crate) fn configuration(members: &Members) -> Configuration {
     }
 }
 
-/// Whether a client without a login has all rights. Only this setting opens a node (DESIGN §7).
+/// Whether unauthenticated clients have full permissions. This is the only setting that grants them
+/// access (DESIGN §7).
 pub(crate) fn is_open(config: &NodeConfig) -> bool {
     config.security.clients == ClientSecurity::Open
 }
@@ -62,8 +66,8 @@ fn lease_terms(lease_ms: u64, drift_percent: u32) -> LeaseTerms {
     LeaseTerms { lease_us: lease_ms * 1_000, drift_percent }
 }
 
-/// Returns the settings of the Paxos replica. `nonce` is a random number that identifies this
-/// process: each start of the node has a new one.
+/// Returns the settings for the Paxos replica. `nonce` is a random number that identifies this
+/// process and changes on every start.
 pub fn settings(behaviour: &Behaviour, id: NodeId, nonce: u64) -> Settings {
     Settings {
         id,
@@ -97,9 +101,11 @@ pub fn settings(behaviour: &Behaviour, id: NodeId, nonce: u64) -> Settings {
     }
 }
 
-/// The store versions that this program applies. Tests can set the newest one (in a debug build).
+/// The store versions that this binary supports. In debug builds, tests can override the newest
+/// one.
 pub(crate) fn store_versions() -> StoreVersions {
-    // Without `black_box`, the compiler would use the numbers directly, and drop the marker.
+    // Without `black_box`, the compiler would inline the numbers and drop the marker from the
+    // binary.
     let versions = std::hint::black_box(&MARKER).versions();
     #[cfg(debug_assertions)]
     if let Ok(version) = std::env::var("PAXOS_STORE_VERSION") {

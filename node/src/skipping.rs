@@ -1,4 +1,5 @@
-//! The commands `paxos-node crashes` and `paxos-node skip`, for a request that crashes all nodes.
+//! The `paxos-node crashes` and `paxos-node skip` commands, for dealing with a request that crashes
+//! every node.
 
 use anyhow::{Context, Result, bail};
 use api::crash::{CrashReport, Position};
@@ -12,7 +13,8 @@ use crate::snapshot;
 pub fn report(config: &NodeConfig) -> Result<CrashReport> {
     let cluster = identity::load(config)?.cluster;
     let mut report = crash::report(&config.data_dir, skipped::read(&config.data_dir, cluster)?);
-    // A snapshot proves applied slots even if a power cut has taken the other record of them.
+    // A snapshot proves that its slots were applied, even if the other record of that was lost in a
+    // power failure.
     let folder = config.data_dir.join(SNAPSHOT_DIR);
     if folder.exists() {
         let below = snapshot::newest_on(&RealDisk::open_to_read(&folder)?)
@@ -22,7 +24,7 @@ pub fn report(config: &NodeConfig) -> Result<CrashReport> {
     Ok(report)
 }
 
-/// Lets a stopped node leave out a request from now on. Does nothing if it does so already.
+/// Makes a stopped node skip a request from now on. Does nothing if the request is already skipped.
 pub fn skip(config: &NodeConfig, position: Position) -> Result<()> {
     let _lock = RealDisk::open(config.data_dir.join(JOURNAL_DIR))
         .context("cannot lock the journal: stop the node first")?;
@@ -32,7 +34,8 @@ pub fn skip(config: &NodeConfig, position: Position) -> Result<()> {
     }
     if report.applied_slot >= position.slot {
         bail!(
-            "this node has applied slot {}, so clients may have seen its effects; nothing was changed",
+            "this node has already applied slot {}, so clients may have seen its effects; nothing \
+             was changed",
             position.slot
         );
     }

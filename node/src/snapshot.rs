@@ -1,14 +1,14 @@
 //! Snapshots: when the node writes one, which log entries it trims afterwards, and how it transfers
-//! one to a peer that needs trimmed log entries.
+//! one to a peer that needs trimmed entries.
 //!
-//! The consensus thread only gives orders. The snapshot thread (`worker.rs`) writes, checks and
-//! loads the files. A file gets its final name only when it is complete and synced (`file.rs`).
+//! The consensus thread only submits tasks. The snapshot thread (`worker.rs`) writes, verifies and
+//! loads the files. A file gets its final name only once it is complete and fsynced (`file.rs`).
 //!
-//! The node trims only log entries that the *second* newest snapshot covers. If the newest snapshot
-//! is damaged, the second newest one and the log together still contain all data (PITFALLS 7).
+//! The node trims only the log entries covered by the *second* newest snapshot. If the newest
+//! snapshot is corrupt, the second newest plus the log still contain all the data (PITFALLS 7).
 //!
-//! After the store version was raised, the node writes two snapshots without delay. Then it never replays
-//! an entry of the former version again, so the next release can drop that version.
+//! After the store version is raised, the node writes two snapshots right away. It then never has
+//! to replay an entry with the previous version, so the next release can drop that version.
 
 pub mod backup;
 mod durable;
@@ -52,18 +52,18 @@ pub use self::file::{
 pub use self::last_copy::{Outcome as LastCopyOutcome, Task as LastCopyTask};
 pub use self::worker::{Done, Files, Job, Jobs, NewSnapshot};
 
-/// If the disk is full, the node writes a snapshot only if the log has at least this many bytes.
-/// Otherwise the snapshot would hardly free space.
+/// On a full disk, the node writes a snapshot only if the log is at least this large. Otherwise the
+/// snapshot would free almost no space.
 const FREED_BYTES_MIN: u64 = 1 << 20;
-/// Time between a failed snapshot and the next attempt.
+/// Delay before a failed snapshot is retried.
 const RETRY_US: u64 = 5_000_000;
-/// Maximum length of a part of a file. The event loop of the sender reads it in one step.
+/// Maximum size of a transferred part. The sender's event loop reads it in one go.
 const PART_BYTES_MAX: u64 = 2 << 20;
 
 pub trait PartSender {
-    /// Sends a message of a snapshot transfer. The message may be lost.
+    /// Sends a snapshot transfer message. Delivery is not guaranteed.
     fn send(&self, to: NodeId, message: TransferMessage);
-    /// Returns how many bytes of earlier messages to this peer still wait to be sent.
+    /// Returns how many bytes of earlier messages to this peer are still queued.
     fn queued_bytes(&self, to: NodeId) -> usize;
 }
 
@@ -83,9 +83,9 @@ pub struct Snapshots {
     jobs: Sender<Job>,
     done: Receiver<Done>,
     metrics: Arc<Metrics>,
-    /// The complete snapshot files. The key is the first slot that the file does not cover.
+    /// The complete snapshot files, keyed by the first slot that each does not cover.
     kept: BTreeMap<Slot, CompleteFile>,
-    /// Unreadable snapshot files. They stay on the disk until a new snapshot is complete.
+    /// Unreadable snapshot files. They stay on disk until a new snapshot is complete.
     unreadable: Vec<Slot>,
     /// The store version at the first slot of the log.
     first_store_version: Option<u32>,
@@ -93,19 +93,19 @@ pub struct Snapshots {
     renewed_below: Option<Slot>,
     schedule: Schedule,
     writing: Option<Writing>,
-    /// A received file that is loaded when the data thread has dropped the old store.
+    /// A received file, to be loaded once the data thread has dropped the old store.
     to_load: Option<FileId>,
     /// Whether the disk was full at the last tick.
     is_full: bool,
-    /// Whether the memory was too full for more log entries at the last tick.
+    /// Whether memory was too full for more log entries at the last tick.
     is_overfull: bool,
     lagging: BTreeMap<NodeId, LaggingPeer>,
     pub log_share: LogShare,
     incoming: Option<Incoming>,
     last_copy: LastCopy,
-    /// This node ignores the offers of a peer until this time, because a transfer has failed.
+    /// After a failed transfer, the peer's offers are ignored until this time.
     paused_until_us: BTreeMap<NodeId, u64>,
-    /// Why the node must stop: a sync failed, or a received snapshot could not be loaded.
+    /// Why the node must stop: an fsync failed, or a received snapshot could not be loaded.
     pub failure: Option<String>,
 }
 
@@ -113,15 +113,15 @@ pub struct Snapshots {
 struct CompleteFile {
     bytes: u64,
     check: Check,
-    /// `None` if the head of the file cannot be read.
+    /// `None` if the file's header cannot be read.
     store_version: Option<u32>,
 }
 
-/// A file is checked before it is offered to a peer.
+/// A file is verified before it is offered to a peer.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Check {
     Missing,
-    /// This peer gets an offer when the check has passed.
+    /// The file is offered to this peer once it passes verification.
     Running(NodeId),
     Passed(FileId),
 }
@@ -129,22 +129,22 @@ enum Check {
 struct Writing {
     below: Slot,
     store_version: u32,
-    /// The statistics of the copy of the store that the snapshot thread writes.
+    /// Statistics for the copy of the store that the snapshot thread is writing.
     copy: StoreStats,
     /// See [`NewSnapshot::written_bytes`].
     written_bytes: Arc<AtomicUsize>,
 }
 
 impl Writing {
-    /// Returns the progress from 0 to 1. At 1, the copy of the store is dropped.
+    /// Returns the progress, from 0 to 1. At 1, the copy of the store has been dropped.
     fn part_written(&self) -> f64 {
         (self.written_bytes.load(Ordering::Relaxed) as f64 / self.copy.memory_bytes as f64).min(1.0)
     }
 }
 
 impl Snapshots {
-    /// `found` are the files that [`load_newest`] has returned. The caller must execute the
-    /// returned [`Jobs`]: in a thread with [`Jobs::start_thread`], or one by one with
+    /// `found` lists the files returned by [`load_newest`]. The caller must drive the returned
+    /// [`Jobs`]: either on a thread with [`Jobs::start_thread`], or one task at a time with
     /// [`Files::work`].
     pub fn new(
         disk: Arc<dyn Disk>,
@@ -189,9 +189,9 @@ impl Snapshots {
         let _ = self.jobs.send(job);
     }
 
-    /// `found_bytes` is the size of the journal that no snapshot covered at the start. These bytes
-    /// count for the next snapshot, which is therefore due earlier. Otherwise a node that restarts
-    /// often would never write any.
+    /// `found_bytes` is the size of the journal that no snapshot covered at startup. It counts
+    /// toward the next snapshot, which is therefore due earlier. Otherwise a node that restarts
+    /// often would never write one.
     pub fn behind(mut self, found_bytes: u64) -> Snapshots {
         self.schedule.grown_bytes = found_bytes;
         self
@@ -228,8 +228,8 @@ impl Snapshots {
         self.writing.is_some() || self.is_installing() || self.served().next().is_some()
     }
 
-    /// Does the next short step of all snapshot work. `journal_bytes` counts from the start of the
-    /// process.
+    /// Advances all snapshot work by one short step. `journal_bytes` is the total written since
+    /// process start.
     pub fn tick(
         &mut self,
         now: Now,
@@ -247,8 +247,8 @@ impl Snapshots {
         }
         self.tick_last_copy(now, consensus, links);
         self.follow_data_thread(now, consensus);
-        // Begin no snapshot while a peer sends one. The received file covers more slots, and the
-        // snapshot thread must be free to write its parts.
+        // Do not start a snapshot while receiving one from a peer. The received file covers more
+        // slots, and the snapshot thread must be free to write its parts.
         if !self.receives(now) && !self.last_copy.awaits_store() {
             self.begin_if_due(now, consensus);
         }
@@ -295,8 +295,9 @@ impl Snapshots {
             copy.map_or(0, |writing| consensus.report.store.kept_by_copy_bytes(&writing.copy));
         let written = self.writing.as_ref().map(Writing::part_written);
         let pace = self.log_share.pace(now.mono_us, log_bytes + copy_bytes, written, peers_room);
-        // One short command, such as `FLUSHALL`, can make the copies of all nodes large at once. If
-        // they all ignored entries, the leader would step down. So they ask it to wait instead.
+        // A single short command, such as `FLUSHALL`, can inflate the store copies on all nodes at
+        // once. If they all ignored entries, the leader would step down, so they ask it to wait
+        // instead.
         consensus.waits_for_memory = self.frees_memory_soon(consensus)
             && (self.log_share.is_exceeded(0) || log_bytes > self.log_share.share_bytes());
         let is_needed = !consensus.replica.other_stores_keep_up(now);
@@ -304,16 +305,16 @@ impl Snapshots {
         pace
     }
 
-    /// Returns true if the log's memory will shrink without further Accepts: a snapshot is under way,
-    /// or the store is behind the slots that are known to be chosen.
+    /// Returns true if the log's memory use will shrink without further `Accept` messages: a
+    /// snapshot is in progress, or the store is behind the slots known to be chosen.
     fn frees_memory_soon(&self, consensus: &Consensus) -> bool {
         self.writing.is_some()
             || self.is_installing()
             || consensus.first_unapplied() < consensus.replica.known_chosen_below()
     }
 
-    /// Returns false if the node must ignore `message`, because the log already uses too much
-    /// memory and will soon shrink. The sender repeats the message.
+    /// Returns false if the node must ignore `message` because the log already uses too much memory
+    /// and will soon shrink. The sender will resend it.
     pub fn takes_in(&self, message: &Message, consensus: &Consensus) -> bool {
         if !self.is_overfull || !self.frees_memory_soon(consensus) {
             return true;
@@ -323,7 +324,8 @@ impl Snapshots {
             Message::Accept { slot, .. } => {
                 *slot == replica.first_unchosen() && self.writing.is_none()
             }
-            // If an entry is missing before most of the log, the node needs it to apply the log.
+            // If the gap comes before most of the log, the node needs the missing entry in order to
+            // apply the log.
             Message::Chosen { .. } => {
                 let is_most =
                     replica.log_bytes(replica.first_unchosen()) >= replica.log_memory_bytes() / 2;
@@ -342,13 +344,13 @@ impl Snapshots {
                 self.keep(below, bytes, consensus);
             }
             Done::WriteFailed { below, error } => {
-                tracing::error!(%below, %error, "cannot write a snapshot; trying again soon");
+                tracing::error!(%below, %error, "cannot write a snapshot; retrying shortly");
                 self.metrics.observe_snapshot(SnapshotKind::Write, Duration::ZERO, false);
                 if self.writing.take_if(|writing| writing.below == below).is_some() {
                     self.schedule.retry_us = Some(now.mono_us + RETRY_US);
                 }
                 // The disk may be full, and the next attempt may need the space of an old file.
-                // Such a file remains if its transfer to a peer has failed.
+                // Such a file is left over if its transfer to a peer failed.
                 self.forget_old();
             }
             Done::Checked { below, result: Ok(file) } => {
@@ -361,7 +363,7 @@ impl Snapshots {
                 self.on_receive_failed(now, file, bad, links);
             }
             Done::SyncFailed { error } | Done::LoadFailed { error } => {
-                tracing::error!(error, "cannot sync or load a snapshot: this node stops");
+                tracing::error!(error, "cannot fsync or load a snapshot; stopping this node");
                 self.failure = Some(error);
             }
             Done::LastCopy(outcome) => self.on_last_copy_done(now, outcome, consensus, links),
@@ -381,25 +383,26 @@ impl Snapshots {
         }
     }
 
-    /// Gives the snapshot thread the jobs that have waited for the data thread.
+    /// Submits the snapshot tasks that were waiting for the data thread.
     fn follow_data_thread(&mut self, now: Now, consensus: &mut Consensus) {
         if let Some(state) = consensus.take_snapshot() {
-            let writing = self.writing.as_mut().expect("this node has asked for the copy");
+            let writing = self.writing.as_mut().expect("this node requested the copy");
             tracing::info!(below = %state.below, records = state.store.len(), "writing a snapshot");
             writing.copy = state.store.stats();
             let (started_us, written_bytes) = (now.mono_us, Arc::clone(&writing.written_bytes));
             let snapshot = NewSnapshot { state, started_us, written_bytes };
             self.order(Job::Write(Box::new(snapshot)));
         }
-        // The memory may be too small for both stores.
+        // Memory may not suffice for both stores.
         if let Some(file) = self.to_load.take_if(|_| consensus.has_dropped_store()) {
-            // This job also ends this node's own snapshot, which is older than the received one.
+            // This task also cancels this node's own snapshot, which is older than the received
+            // one.
             self.writing = None;
             self.order(Job::Load(file));
         }
     }
 
-    /// Ends a transfer from a peer: the store now holds everything that this snapshot covers.
+    /// Completes a transfer from a peer: the store now holds everything that this snapshot covers.
     fn has_arrived(&mut self, now: Now, file: FileId, store_version: u32) {
         let FileId { below, bytes, .. } = file;
         if let Some(peer) = self.end_incoming(now, file, true) {
@@ -410,8 +413,8 @@ impl Snapshots {
         self.forget_old();
     }
 
-    /// Registers a complete snapshot. Then trims the log entries that the second newest snapshot
-    /// covers, except entries that a lagging peer still needs.
+    /// Registers a complete snapshot, then trims the log entries covered by the second newest
+    /// snapshot, except those that a lagging peer still needs.
     fn keep(&mut self, below: Slot, bytes: u64, consensus: &mut Consensus) {
         let store_version = match self.writing.take_if(|writing| writing.below == below) {
             Some(writing) => Some(writing.store_version),
@@ -421,7 +424,7 @@ impl Snapshots {
         // If an unreadable file had the same name, the new file has replaced it.
         self.unreadable.retain(|bad| !self.kept.contains_key(bad));
         for below in std::mem::take(&mut self.unreadable) {
-            tracing::info!(%below, "removing a damaged snapshot, because a new one is complete");
+            tracing::info!(%below, "removing a corrupt snapshot now that a new one is complete");
             self.order(Job::Remove { below: Some(below) });
         }
         self.order(Job::Forget { below });
@@ -433,7 +436,7 @@ impl Snapshots {
         self.order(Job::Free(replica.trim(first_kept, output)));
     }
 
-    /// Removes all snapshot files except the two newest ones and files that are being sent.
+    /// Removes all snapshot files except the two newest and any that are being sent.
     fn forget_old(&mut self) {
         let newest_bytes = self.kept.last_key_value().map_or(0, |(_, newest)| newest.bytes);
         let is_sent = |below: &Slot| self.served().any(|peer| peer.fetched_below() == Some(*below));
@@ -456,11 +459,11 @@ impl Snapshots {
         }
     }
 
-    /// Begins a snapshot if one is due. A full disk is a reason too: the journal then hardly grows,
-    /// but only a new snapshot allows the node to trim it.
+    /// Starts a snapshot if one is due. A full disk also triggers one: the journal then barely
+    /// grows, but only a new snapshot lets the node trim it.
     fn begin_if_due(&mut self, now: Now, consensus: &mut Consensus) {
-        // If the next log entry needs a newer program, this node is about to stop. It must not
-        // begin a snapshot.
+        // If the next log entry requires a newer release, this node is about to stop and must not
+        // start a snapshot.
         if self.writing.is_some()
             || consensus.unsupported_store_version().is_some()
             || !consensus.replica.has_store()
@@ -487,8 +490,8 @@ impl Snapshots {
             return;
         }
         if consensus.first_unpassed() <= self.newest_below() {
-            // One more snapshot may allow the node to trim the journal, but this snapshot must
-            // cover at least one new slot. So request a time mark (a log entry without commands).
+            // One more snapshot may let the node trim the journal, but it must cover at least one
+            // new slot, so request a time mark (a log entry without commands).
             if is_full && first_available < self.newest_below() {
                 consensus.want_mark();
             }

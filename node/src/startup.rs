@@ -1,6 +1,6 @@
-//! Starts a node from its settings. The ports are reserved before the node reads its disk,
-//! which may take long. So if a port is in use, the start fails immediately. Connections are
-//! refused until the node can serve them, so that clients and load balancers use another node.
+//! Starts a node from its settings. Ports are reserved before the node reads its disk, which can be
+//! slow, so startup fails immediately if a port is in use. Connections are refused until the node
+//! can serve them, so that clients and load balancers use another node.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -41,14 +41,14 @@ use crate::status::metrics::Metrics;
 use crate::wire::Versions;
 use store::commands::split_address;
 
-/// Creates the node's identity, its key and an empty journal. Run this only once for each node.
-/// After an error, for example on a disk that is too small, it can be run again.
+/// Creates the node's identity, its key and an empty journal. Run this only once per node. It can
+/// be retried after an error, such as a disk that is too small.
 pub fn format(config: &NodeConfig) -> Result<identity::Public> {
     let public = identity::format(config)?;
     let (dir, journal_dir) = (&config.data_dir, config.data_dir.join(JOURNAL_DIR));
     let owner = identity::load(config)?.owner();
-    // A node may start as soon as the identity exists. Never remove the files of such a node: it
-    // needs the journal's folder, locks it, and counts its start before it promises anything.
+    // A node may start as soon as the identity exists, and its files must never be removed. Such a
+    // node needs the journal directory, locks it, and counts its start before it makes any promise.
     let disk = RealDisk::create(&journal_dir).inspect_err(|_| {
         if !journal_dir.exists() {
             identity::undo_format(dir);
@@ -63,7 +63,7 @@ pub fn format(config: &NodeConfig) -> Result<identity::Public> {
         let _ = std::fs::remove_dir_all(&journal_dir);
     }
     created.context(
-        "cannot create the journal: free disk space or correct the cause, then format again",
+        "cannot create the journal: free disk space or fix the cause, then format again",
     )?;
     Ok(public)
 }
@@ -80,28 +80,29 @@ pub(crate) fn check_journal_exists(config: &NodeConfig, owner: Owner) -> Result<
     let has_begun = identity::next_process(&config.data_dir, owner)?.starts > 1;
     if has_begun && matches!(path.try_exists(), Ok(false)) {
         bail!(Damaged::corrupt(format!(
-            "the journal's folder {} is gone. If it was moved or is on another volume, put it back",
+            "the journal directory {} is missing. If it was moved or is on another volume, put it \
+             back",
             path.display()
         )));
     }
     Ok(has_begun)
 }
 
-/// Opens and locks the journal's folder. Creates the folder at the first start if an interrupted
-/// `paxos-node format` has not created it.
+/// Opens and locks the journal directory. On the first start, creates it if an interrupted
+/// `paxos-node format` did not.
 fn journal_disk(config: &NodeConfig, owner: Owner) -> Result<Arc<dyn Disk>> {
     let path = config.data_dir.join(JOURNAL_DIR);
     let has_begun = check_journal_exists(config, owner)?;
     let disk = if has_begun { RealDisk::open(path) } else { RealDisk::create(path) };
-    Ok(Arc::new(disk.context("cannot open the journal's folder")?.owned_by(owner)))
+    Ok(Arc::new(disk.context("cannot open the journal directory")?.owned_by(owner)))
 }
 
 pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let tls = ClientTls::of(&config)?;
     descriptors::raise_limit()?;
     crate::os::program::find_installation(config_path, &config.data_dir);
-    // The kernel needs up to 4 ms to provide a huge page of 2 MiB. The event loop would wait for
-    // it. If the call fails, the node is only slower.
+    // The kernel can take up to 4 ms to provide a 2 MiB huge page, which would stall the event
+    // loop. If the call fails, the node is merely slower.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     let log_bytes_max = memory::share_out(&mut config.behaviour, memory::available_bytes());
     memory::start_purging()?;
@@ -126,17 +127,18 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
         Arc::new(RealDisk::create_in(&config.data_dir, SNAPSHOT_DIR)?.owned_by(owner));
     if let Some(outvoted) = &outvoted {
         snapshot::set_aside_after(&*snapshot_disk, outvoted.confirmed)
-            .context("cannot rename the snapshots of the outvoted release")?;
+            .context("cannot rename the snapshots written by the release that diverged")?;
     }
     let metrics = Arc::new(Metrics::new(crate::VERSION, &crate::BUILD));
-    // Set the counter before the first scrape. Prometheus would take a jump from 0 for new changes.
+    // Set the counter before the first scrape, or Prometheus would count the jump from 0 as new
+    // leader changes.
     let stored_changes = leader_changes::read(&config.data_dir, &identity.cluster.to_string());
     metrics.exposition.counter(&LEADER_CHANGES).inc_by(stored_changes.count);
     let latest_status = Arc::new(LatestStatus::new(Arc::clone(&metrics)));
     let scrape_from = http::ScrapeFrom::default();
     scrape_from.set(&config.security.scrape_from)?;
     let listen = config.listen.http;
-    let failure = || format!("cannot serve HTTP pages on {listen} (listen.http in node.toml)");
+    let failure = || format!("cannot serve HTTP on {listen} (listen.http in node.toml)");
     let own = members.members.get(&identity.id);
     let own_name = own.map(|own| split_address(&own.http_address).0.to_owned());
     let own_names = own_name.into_iter().collect();
@@ -161,16 +163,16 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
             let _ = send.send(start);
         }
     };
-    // Do not load on a thread of the async runtime: such a thread may stay alive afterwards, and
-    // the allocator would then keep the memory that the thread has freed.
-    threads::start("loading", work).context("cannot start a loading thread")?;
+    // Do not load on an async runtime thread: it may stay alive afterwards, and the allocator would
+    // then hold on to the memory that the thread freed.
+    threads::start("loading", work).context("cannot start the loading thread")?;
     let start = while_loading(loaded, &mut admin, &latest_status).await;
     let Start { journal, log, engine, snapshots, uncovered_bytes, peer_disks, mut damaged, .. } =
-        start.context("the thread that reads the data from disk ended unexpectedly")??;
+        start.context("the thread that loads the data from disk exited unexpectedly")??;
     if let Some(outvoted) = outvoted {
         outvoted.remove(&config.data_dir)?;
     } else if damaged.is_empty() && engine.replica.lacks_trimmed() {
-        tracing::error!("the start has found damage: a snapshot is missing");
+        tracing::error!("found corruption at startup: a snapshot is missing");
         damaged.push(SNAPSHOT_DIR.to_owned());
     }
     identity::count_process(&config.data_dir, owner, &process)?;
@@ -240,13 +242,13 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     thread.stats = ClusterStats::new(stored_changes, changes_file);
     data_thread::start(of_data, orders, listener)?;
     stop_on_signals(admin_requests)?;
-    // Do not run the event loop as the main future of the runtime. Before each run of the main
-    // future, the runtime asks the kernel for events, which would slow down every iteration.
+    // Do not run the event loop as the runtime's main future. The runtime polls the kernel for
+    // events before each poll of the main future, which would slow down every iteration.
     let event_loop = tokio::task::spawn_local(consensus_thread::run(thread, link_events, admin));
     event_loop.await.context("the event loop failed")?
 }
 
-/// Waits for `work`, and tells administrators meanwhile to try again.
+/// Waits for `work`, telling admin clients to try again in the meantime.
 async fn while_loading<T>(
     work: impl Future<Output = T>,
     admin: &mut mpsc::Receiver<admin::AdminRequest>,
@@ -267,13 +269,13 @@ async fn while_loading<T>(
 
 pub struct InitialMembers {
     pub members: Members,
-    /// Why the copy in the data folder was not used.
+    /// Why the copy in the data directory was not used.
     copy_error: Option<anyhow::Error>,
 }
 
-/// Returns the initial configuration, and changes nothing. It comes from the copy in the data folder,
-/// so that an edited file cannot change the voters. Without a whole copy, it comes from `members.toml`
-/// beside the settings.
+/// Returns the initial configuration, without changing anything. It is read from the copy in the
+/// data directory, so that an edited file cannot change the voters. If there is no intact copy, it
+/// is read from `members.toml` next to the settings file.
 pub fn initial_members(
     config: &NodeConfig,
     config_path: &Path,
@@ -296,18 +298,18 @@ pub fn initial_members(
 }
 
 fn warn_if_edited(path: &Path, copy: &Members) {
-    // Do not compare the cluster settings, because `members.toml` may lack them.
+    // Do not compare the cluster settings, because `members.toml` may omit them.
     let differs = |it: Members| it.cluster_uuid != copy.cluster_uuid || it.members != copy.members;
     if Members::load(path).is_ok_and(differs) {
         tracing::warn!(
             file = %path.display(),
-            "ignoring this file, because its list of members was changed after the first start of this \
-             node. To change the members, use `paxosctl member`"
+            "ignoring this file, because its list of members changed after this node's first \
+             start. To change the membership, use `paxosctl member`"
         );
     }
 }
 
-/// Reads `members.toml` beside the settings, and adds the cluster settings that it lacks.
+/// Reads `members.toml` next to the settings file, and fills in any missing cluster settings.
 fn installed_members(config: &NodeConfig, path: &Path) -> Result<Members> {
     let mut members = Members::load(path).context("cannot load the list of members")?;
     let (theirs, ours, path) = (&members.cluster_uuid, &config.cluster_uuid, path.display());
@@ -325,8 +327,8 @@ fn installed_members(config: &NodeConfig, path: &Path) -> Result<Members> {
     Ok(members)
 }
 
-/// Returns the store versions at which a start may begin its replay. The journal may raise the newest one.
-/// `None` before the first start. Changes nothing.
+/// Returns the range of store versions at which a replay may begin at startup. The journal may
+/// raise the newest one. `None` before the first start. Changes nothing.
 pub fn stored_versions(config: &NodeConfig, config_path: &Path) -> Result<Option<StoreVersions>> {
     let folder = config.data_dir.join(SNAPSHOT_DIR);
     if !folder.exists() {
@@ -337,7 +339,7 @@ pub fn stored_versions(config: &NodeConfig, config_path: &Path) -> Result<Option
         snapshot::store_versions_on(&RealDisk::open_to_read(&folder)?.owned_by(owner))?;
     if versions.is_empty() {
         let first = configuration(&initial_members(config, config_path, owner)?.members);
-        // A new member of an old cluster waits for a snapshot, and never needs the first version.
+        // A new member of an old cluster waits for a snapshot, and never needs the initial version.
         versions.push(first.store_version.max(store_versions().oldest));
     }
     versions.sort_unstable();
@@ -361,7 +363,7 @@ fn load(
     let (granted_us, was_damaged) = repaired_longest_lease_us(&config.data_dir, by_file_us)?;
     let (initial, is_first_start) = (configuration(&members), process.starts == 1);
     if is_first_start {
-        // The copy comes first, because its store version may be that of the backup.
+        // Write the copy first, because its store version may come from the backup.
         first_members::write(&config.data_dir, owner, &members)?;
         backup::install(
             &config.data_dir,
@@ -391,18 +393,18 @@ fn load(
         metrics.loading_bytes.inc_by(bytes as u64);
     })?;
     start.damaged.extend(was_damaged.then(|| LONGEST_LEASE.name.to_owned()));
-    // The members agree with the journal, so they may replace a damaged copy, or one without a checksum.
+    // The members match the journal, so they may replace a corrupt copy, or one without a checksum.
     if let Some(error) = copy_error.filter(|_| !is_first_start) {
-        tracing::error!("the start has found damage: {error:#}");
+        tracing::error!("found corruption at startup: {error:#}");
         start.damaged.push(MEMBERS_COPY.to_owned());
     }
-    // A node must start on a full disk too.
+    // Only warn, because a node must be able to start on a full disk.
     if let Err(error) = first_members::write(&config.data_dir, owner, &members) {
-        tracing::warn!("{error:#}; the next start tries again");
+        tracing::warn!("{error:#}; will retry at the next startup");
     }
     let engine = &start.engine;
-    // Store the lease length before the node grants leases, because it must respect them after a
-    // restart.
+    // Persist the lease duration before the node grants any lease, because it must honor its leases
+    // after a restart.
     let in_effect_us = if takes_part { engine.replica.lease_terms().lease_us } else { 0 };
     longest_lease_us(&config.data_dir, in_effect_us)?;
     tracing::info!(
@@ -416,7 +418,7 @@ fn load(
     Ok(start)
 }
 
-/// A signal has the same effect as `paxos-node admin stop`.
+/// Makes SIGTERM and SIGINT act like `paxos-node admin stop`.
 fn stop_on_signals(requests: mpsc::Sender<admin::AdminRequest>) -> Result<()> {
     use tokio::signal::unix::{SignalKind, signal};
     let mut terminate = signal(SignalKind::terminate())?;

@@ -1,4 +1,4 @@
-//! What the node tells operators about itself: status pages, metrics and log files.
+//! Observability: HTTP endpoints, metrics and log files.
 
 pub(crate) mod backup_files;
 pub mod http;

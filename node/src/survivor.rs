@@ -1,14 +1,14 @@
-//! Reads the disk of a stopped node after a majority of the disks was lost, for `paxosctl recover`.
-//! Nothing on the disk changes, apart from temporary files.
+//! Disaster recovery for `paxosctl recover`: reads a stopped node's disk after a majority of the
+//! disks was lost. Nothing on the disk is changed, apart from temporary files.
 //!
-//! Like a new leader in phase 1, this module takes the chosen value of each slot, or else the value
-//! with the highest ballot, although the remaining disks are no majority. So a write survives if
-//! any of these disks holds it. The result is a backup, from which a new cluster begins. Its nodes
-//! must never connect to nodes of the old cluster, because these may have other values for the same
-//! slots.
+//! Like a new leader in phase 1, this module takes each slot's chosen value, or failing that the
+//! value with the highest ballot, even though the surviving disks are not a majority. A write
+//! therefore survives if any of those disks holds it. The result is a backup from which a new
+//! cluster starts. Its nodes must never connect to nodes of the old cluster, which may have
+//! different values for the same slots.
 //!
-//! A journal may be larger than the memory. So consecutive chosen slots are sent or applied while it
-//! is read. Only the entries after the first slot that is not known to be chosen stay in memory.
+//! A journal may not fit in memory, so consecutive chosen slots are sent or applied as it is read.
+//! Only the entries after the first slot not known to be chosen are kept in memory.
 
 mod evidence;
 
@@ -48,12 +48,13 @@ const PIECE_BYTES: u64 = 1 << 20;
 #[derive(Default)]
 struct Log {
     entries: BTreeMap<Slot, (Evidence, Value)>,
-    /// All slots below this one were in a snapshot, which may be lost or damaged.
+    /// All slots below this one were in a snapshot, which may be lost or corrupt.
     trimmed_below: Slot,
 }
 
 impl Log {
-    /// Adds a record. Keeps the chosen value of each slot, or else the one with the highest ballot.
+    /// Adds a record. Keeps each slot's chosen value, or failing that the one with the highest
+    /// ballot.
     fn add(&mut self, record: Record) {
         match record {
             Record::Accepted { slot, ballot, value } => {
@@ -65,8 +66,8 @@ impl Log {
                     *evidence = Evidence::Chosen;
                 }
             }
-            // Create the log entry of this configuration again from this record, because the
-            // original entry may already be deleted on all disks.
+            // Recreate the configuration's log entry from this record, because the original entry
+            // may already have been deleted on all disks.
             Record::Configuration(configuration) => {
                 let (slot, id) = (configuration.slot, BatchId::default());
                 self.put(slot, Evidence::Chosen, Value::Configuration { id, configuration });
@@ -97,9 +98,9 @@ impl Log {
         self.entries.range(from..).map(record).chain(trimmed).collect()
     }
 
-    /// Decides the value of each slot from `from` on. The configuration `number` is in effect at
+    /// Decides the value of each slot from `from` onward. Configuration `number` is in effect at
     /// `from`. Returns only slots that have a value, because billions of slots may have none. Skips
-    /// entries of an unknown configuration: without its store version, they cannot be applied.
+    /// entries from an unknown configuration, which cannot be applied without its store version.
     fn decide(mut self, from: Slot, mut number: u32) -> (Vec<(Slot, Value)>, Merged) {
         let mut merged = Merged { below: self.trimmed_below.max(from).0, ..Merged::default() };
         let mut decided = Vec::new();
@@ -114,7 +115,7 @@ impl Log {
             let (ballot, is_configuration_known) = match evidence {
                 Evidence::Accepted(ballot) if ballot < lowest_ballot => continue,
                 Evidence::Accepted(ballot) => (Some(ballot), ballot.configuration <= number),
-                // The configuration is also known if the slot before is decided. A missing slot
+                // The configuration is also known if the previous slot is decided. A missing slot
                 // may have held a new configuration.
                 Evidence::Salvaged(accepted_in) => {
                     (None, accepted_in <= AcceptedIn::Configuration(number) || slot == end)
@@ -140,12 +141,14 @@ impl Log {
     }
 }
 
-/// Collects records, and passes the consecutive chosen entries from a slot on to `take`, in pieces.
+/// Collects records, and passes consecutive chosen entries to `take` in pieces, starting at a given
+/// slot.
 struct Stream<F> {
-    /// The entries from the slot `next` on.
+    /// The entries from slot `next` onward.
     rest: Log,
     next: Slot,
-    /// The [`fingerprint`] of each value that was passed on. The last one is that of the slot before `next`.
+    /// The [`fingerprint`] of each value passed to `take`. The last one is for the slot before
+    /// `next`.
     passed: Vec<u32>,
     piece: Vec<(Slot, Value)>,
     piece_bytes: u64,
@@ -169,8 +172,8 @@ impl<F: FnMut(Vec<(Slot, Value)>) -> Result<()>> Stream<F> {
             && self.contradicts(*slot, value)
         {
             bail!(
-                "the disks hold two histories, because they have different chosen values in slot {slot}. \
-                 Choose one with `paxosctl recover --from NODE`"
+                "the disks hold two different histories: they have different chosen values in slot \
+                 {slot}. Choose one with `paxosctl recover --from NODE`"
             );
         }
         self.rest.add(record);
@@ -194,21 +197,22 @@ impl<F: FnMut(Vec<(Slot, Value)>) -> Result<()>> Stream<F> {
         Ok(())
     }
 
-    /// Whether another value was passed on for this slot.
+    /// Whether a different value was already passed to `take` for this slot.
     fn contradicts(&self, slot: Slot, value: &Value) -> bool {
         let first = self.next.0 - self.passed.len() as u64;
         let passed = slot.0.checked_sub(first).and_then(|index| self.passed.get(index as usize));
         rules::rule!(HistoriesAreNotMixed, passed.is_some_and(|it| *it != fingerprint(value)))
     }
 
-    /// Passes on the last piece. Returns the entries after it.
+    /// Flushes the last piece, and returns the entries after it.
     fn finish(mut self) -> Result<Log> {
         (self.take)(self.piece)?;
         Ok(self.rest)
     }
 }
 
-/// Distinguishes batches by their ids, because `paxosctl skip` may have changed a payload on only one disk.
+/// Identifies a batch by its id rather than its payload, because `paxosctl skip` may have changed
+/// the payload on only one disk.
 fn fingerprint(value: &Value) -> u32 {
     let Value::Batch { id, .. } = value else { return 0 };
     crc32fast::hash([id.incarnation, id.counter].map(u64::to_le_bytes).as_flattened())
@@ -216,7 +220,7 @@ fn fingerprint(value: &Value) -> u32 {
 
 struct StoppedJournal {
     disk: RealDisk,
-    /// The requests that an operator has left out.
+    /// The requests that an operator has skipped.
     skipped: Vec<Position>,
 }
 
@@ -246,13 +250,13 @@ struct JournalFindings {
     confirmed: Slot,
 }
 
-/// Calls `add` with each record of the log that can be read.
+/// Calls `add` with every readable log record.
 fn read_journal(
     journal: &StoppedJournal,
     mut add: impl FnMut(Record) -> Result<()>,
 ) -> Result<JournalFindings> {
     let mut confirmed = Slot::ZERO;
-    // An error of `add` is no damage of the journal.
+    // An error from `add` is not journal corruption.
     let mut added = Ok(());
     let mut visit = |entry: Entry<'_>, usable: fn(Record) -> Option<Record>| {
         let (Entry::Checkpoint(bytes) | Entry::Record { bytes, .. }) = entry;
@@ -271,18 +275,18 @@ fn read_journal(
     };
     let damage = journal::read(&journal.disk, &mut |entry| visit(entry, Some)).err();
     if damage.is_some() {
-        // Also use the entries after the damaged part of the journal.
+        // Also use the entries after the corrupt part of the journal.
         journal::salvage(&journal.disk, &mut |entry| drop(visit(entry, salvaged)))?;
     }
     added.map(|()| JournalFindings { damage: damage.map(|error| error.to_string()), confirmed })
 }
 
-/// Returns what a record proves if it may come after the damaged part of a journal.
+/// Returns what a record still proves, given that it may come after a corrupt part of the journal.
 fn salvaged(record: Record) -> Option<Record> {
     match record {
-        // This record says that the last accepted values of some slots are chosen. If these values
-        // are in the damaged part, the record could wrongly confirm older values. Like a trim, it
-        // still proves that these slots had values, so that their loss is counted.
+        // This record says that the last accepted values of some slots are chosen. If those values
+        // are in the corrupt part, it could wrongly confirm older values. Like a trim, it still
+        // proves that the slots had values, so that their loss is counted.
         Record::ChosenRange { below, .. } => Some(Record::TrimmedBelow(below)),
         Record::Chosen { slot, value } => {
             Some(Evidence::Salvaged(AcceptedIn::Unknown).record(slot, value))
@@ -300,7 +304,7 @@ pub fn survey(config: &NodeConfig, path: &Path) -> Result<Survey> {
             .map(|entry| entry.head.stamp_ms.saturating_add_signed(entry.head.behind_ms)),
         _ => None,
     };
-    // This log gets only the slots in which a configuration was accepted.
+    // This log collects only the slots in which a configuration was accepted.
     let mut log = Log::default();
     let mut last_slot = Slot::ZERO;
     let mut last_stamp = None;
@@ -338,7 +342,7 @@ pub fn survey(config: &NodeConfig, path: &Path) -> Result<Survey> {
 
 pub fn send_log(config: &NodeConfig, from: Slot, out: &mut impl Write) -> Result<()> {
     let journal = open_journal(config)?;
-    // The length comes first, so the journal is read twice.
+    // The length is sent first, so the journal is read twice.
     let mut bytes = 0;
     encode_log(&journal, from, &mut |piece| {
         bytes += piece.len();
@@ -347,7 +351,7 @@ pub fn send_log(config: &NodeConfig, from: Slot, out: &mut impl Write) -> Result
     backup::stream_pieces(&json!({"bytes": bytes}), out, |write| encode_log(&journal, from, write))
 }
 
-/// Calls `write` with the encoded entries from the slot `from` on, in the order of their slots.
+/// Calls `write` with the encoded entries from slot `from` onward, in slot order.
 fn encode_log(
     journal: &StoppedJournal,
     from: Slot,
@@ -364,7 +368,8 @@ fn encode_log(
     Ok(())
 }
 
-/// Combines this disk with the log entries in `logs`. Writes a snapshot into the new folder `into`.
+/// Merges this disk with the log entries in `logs`, and writes a snapshot to the new directory
+/// `into`.
 pub fn merge(config: &NodeConfig, path: &Path, logs: &[PathBuf], into: &Path) -> Result<Merged> {
     let journal = open_journal(config)?;
     let (mut loaded, _) = load_snapshot(config, path)?;
@@ -393,7 +398,7 @@ pub fn merge(config: &NodeConfig, path: &Path, logs: &[PathBuf], into: &Path) ->
     Ok(merged)
 }
 
-/// Applies chosen entries as a node does after a restart. The log continues at the slot `below`.
+/// Applies chosen entries as a node does after a restart. The log continues at slot `below`.
 fn apply(
     (id, behaviour): (NodeId, &Behaviour),
     mut loaded: RestoredState,
@@ -413,7 +418,7 @@ fn apply(
             clock::now(),
         )
     };
-    // A node applies only consecutive slots, so begin again after each gap.
+    // A node applies only consecutive slots, so start a new engine after each gap.
     for run in entries.chunk_by(|(slot, _), (next, _)| slot.next() == *next) {
         let (from, end) = (run[0].0, run[run.len() - 1].0.next());
         if from != loaded.below {

@@ -1,8 +1,8 @@
-//! Node keys, and TLS 1.3 between nodes with raw public keys (RFC 7250).
+//! Node keys, and TLS 1.3 between nodes using raw public keys (RFC 7250).
 //!
-//! The nodes use no certificates. Each node has one Ed25519 key, and the configuration in the log
-//! lists the public keys of the members. A handshake succeeds only with the key of a current
-//! member. After the handshake, each peer also says which *member* it is: see `peers/handshake.rs`.
+//! Nodes do not use certificates. Each node has an Ed25519 key, and the replicated configuration
+//! lists the members' public keys. A TLS handshake succeeds only with a current member's key.
+//! Afterward, each peer also states which *member* it is: see `peers/handshake.rs`.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -31,7 +31,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 /// The protocol name that both sides send in a TLS handshake (ALPN).
 pub const ALPN: &[u8] = b"paxos-peer/1";
 
-/// Start of a DER-encoded public key (SubjectPublicKeyInfo, RFC 8410). The 32 key bytes follow.
+/// Prefix of a DER-encoded public key (SubjectPublicKeyInfo, RFC 8410). The 32 key bytes follow.
 const SPKI_HEAD: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0];
 
 const NO_RANDOMNESS: &str = "cannot get random bytes from the operating system";
@@ -53,7 +53,7 @@ impl NodeKey {
 
     pub fn from_pkcs8(pkcs8: Vec<u8>) -> Result<NodeKey> {
         let der = PrivatePkcs8KeyDer::from(pkcs8.as_slice());
-        let not_a_key = "the private key of this node is not an Ed25519 key in PKCS#8 form";
+        let not_a_key = "this node's private key is not an Ed25519 key in PKCS#8 format";
         let signing = rustls::crypto::ring::sign::any_eddsa_type(&der).context(not_a_key)?;
         let public = signing.public_key().and_then(|spki| raw_key(&spki)).context(not_a_key)?;
         Ok(NodeKey { pkcs8, signing, public })
@@ -75,8 +75,8 @@ impl fmt::Debug for NodeKey {
     }
 }
 
-/// The TLS settings for connections between nodes. In both directions, this node presents its own
-/// key and requires the key of a member.
+/// TLS configuration for peer connections. In both directions, this node presents its own key and
+/// requires a member's key.
 pub struct PeerTls {
     client: TlsConnector,
     server: TlsAcceptor,
@@ -84,10 +84,10 @@ pub struct PeerTls {
 }
 
 impl PeerTls {
-    /// The new settings accept no key until [`PeerTls::replace_members`] is called.
+    /// No key is accepted until [`PeerTls::replace_members`] is called.
     pub fn new(key: &NodeKey) -> Result<PeerTls> {
         let mut provider = rustls::crypto::ring::default_provider();
-        // An unauthenticated client would choose the key exchange that takes the most time.
+        // Offer only one group, because an attacker would choose the most expensive key exchange.
         provider.kx_groups = vec![rustls::crypto::ring::kx_group::X25519];
         let provider = Arc::new(provider);
         let spki = CertificateDer::from([&SPKI_HEAD[..], &key.public].concat());
@@ -102,7 +102,7 @@ impl PeerTls {
             .with_custom_certificate_verifier(verifier.clone())
             .with_client_cert_resolver(resolver);
         client.alpn_protocols = vec![ALPN.to_vec()];
-        // A resumed session would skip the check of the key, so a removed member could connect.
+        // A resumed session would skip key verification, which would let a removed member connect.
         client.resumption = Resumption::disabled();
         client.enable_sni = false;
 
@@ -117,10 +117,10 @@ impl PeerTls {
     }
 
     pub fn replace_members(&self, keys: BTreeSet<PublicKey>) {
-        *self.verifier.members.write().expect("no holder of this lock panics") = keys;
+        *self.verifier.members.write().expect("lock is not poisoned") = keys;
     }
 
-    /// Does the TLS handshake on a connection. `dials` is true if this node has opened it.
+    /// Performs the TLS handshake on a connection. `dials` is true if this node opened it.
     pub async fn secure<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         socket: S,
@@ -135,7 +135,7 @@ impl PeerTls {
     }
 }
 
-/// Returns the key that the peer has proven to own in the TLS handshake.
+/// Returns the public key that the peer authenticated with in the TLS handshake.
 pub fn peer_key(session: &CommonState) -> Option<PublicKey> {
     raw_key(session.peer_certificates()?.first()?)
 }
@@ -144,7 +144,7 @@ fn raw_key(spki: &[u8]) -> Option<PublicKey> {
     spki.strip_prefix(&SPKI_HEAD)?.try_into().ok()
 }
 
-/// Accepts a peer if it holds the key of a current member.
+/// Accepts a peer only if it holds a current member's key.
 #[derive(Debug)]
 struct MemberVerifier {
     members: RwLock<BTreeSet<PublicKey>>,
@@ -153,18 +153,18 @@ struct MemberVerifier {
 
 impl MemberVerifier {
     fn check(&self, spki: &[u8]) -> Result<(), Error> {
-        let members = self.members.read().expect("no holder of this lock panics");
+        let members = self.members.read().expect("lock is not poisoned");
         let refused = match raw_key(spki) {
             None => "the peer's key is not a raw Ed25519 key".to_owned(),
             Some(key) if members.contains(&key) => return Ok(()),
-            Some(key) => format!("key {} belongs to no current member", hex::encode(key)),
+            Some(key) => format!("key {} does not belong to any current member", hex::encode(key)),
         };
         let refused: Box<dyn std::error::Error + Send + Sync> = refused.into();
         Err(Error::InvalidCertificate(CertificateError::Other(OtherError(refused.into()))))
     }
 }
 
-/// The methods that rustls requires for checking both servers and clients.
+/// The methods that rustls requires of both server and client verifiers.
 macro_rules! verify_signatures {
     () => {
         fn verify_tls12_signature(

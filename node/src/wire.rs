@@ -1,23 +1,23 @@
-//! Encodes and decodes the messages to other nodes and the records of the journal.
+//! The wire format: encodes and decodes peer messages and journal records.
 //!
-//! The crate `borsh` encodes the fields: in the order of their declaration, with little-endian
-//! numbers. An enum begins with one byte for its variant, so add new variants at the end.
+//! Fields are encoded with `borsh`, in declaration order and with little-endian integers. An enum
+//! starts with a one-byte variant index, so add new variants at the end.
 //!
 //! Nodes exchange *frames*:
 //! ```text
 //! 0  u32 length of everything from byte 8 on   8  u8  version
 //! 4  u32 crc32 of the length and of the rest   9  the `Frame`
 //! ```
-//! A *payload* is a log entry, a batch or a part of a snapshot. Payloads are empty in the encoded
-//! [`Frame`]. Their lengths follow it (u32 each), and then their bytes. So a long payload is not
-//! copied, neither into the send buffer nor out of the receive buffer.
+//! A *payload* is a log entry, a batch or a snapshot part. Payloads are left empty in the encoded
+//! [`Frame`], which is followed by their lengths (u32 each) and then their bytes. This way a large
+//! payload is copied neither into the send buffer nor out of the receive buffer.
 //!
-//! Tests compare all formats with the files in `tests/formats`, so that no format changes by
-//! accident. A release that adds a version must also read and write the previous one, so that a
-//! cluster can be updated node by node.
+//! Tests compare every format with the files in `tests/formats` to catch accidental changes. A
+//! release that adds a version must still read and write the previous one, to allow rolling
+//! upgrades.
 //!
-//! The received bytes may come from an attacker. So the decoder never panics, and it limits the
-//! memory that a frame can use.
+//! Received bytes may come from an attacker, so the decoder never panics and limits the memory that
+//! a frame can use.
 
 mod hello;
 mod record;
@@ -37,8 +37,8 @@ pub use self::stats::{LeaderChanges, Stats};
 pub use self::transfer::{FileId, TransferMessage};
 
 pub const WIRE_VERSION: u8 = 11;
-/// The oldest frame version that this release reads. If a release raises [`WIRE_VERSION`], it must
-/// still read the version of the release before it.
+/// The oldest frame version that this release reads. A release that raises [`WIRE_VERSION`] must
+/// still read the previous release's version.
 pub const WIRE_VERSION_OLDEST: u8 = 10;
 /// The first frame version in which a heartbeat ends with its [`Pace`].
 pub const PACE_SINCE: u8 = 11;
@@ -53,12 +53,12 @@ pub struct Versions {
 impl Versions {
     pub const OURS: Versions = Versions { oldest: WIRE_VERSION_OLDEST, newest: WIRE_VERSION };
 
-    /// The range of a format that has only one version.
+    /// The version range for a format that has only one version.
     pub(crate) const fn only(version: u8) -> Versions {
         Versions { oldest: version, newest: version }
     }
 
-    /// Returns an error if the format `what` has a version outside this range.
+    /// Returns an error if version `found` of the format `what` is outside this range.
     pub(crate) fn check(self, what: &'static str, found: u8) -> Result<(), WireError> {
         match self {
             Versions { newest, .. } if found > newest => {
@@ -78,21 +78,21 @@ impl Versions {
 }
 
 /// The version of the handshake frames. It never changes, because any two releases must understand
-/// each other's handshake. New fields are added at the end, and older releases ignore them.
+/// each other's handshake. New fields are appended, and older releases ignore them.
 const HANDSHAKE_VERSION: u8 = 3;
 
-/// Maximum size of a log value, in bytes. A value of this size fits into every kind of message that
-/// contains values.
+/// Maximum size of a log value, in bytes. A value of this size fits in every message type that
+/// carries values.
 pub const VALUE_BYTES_MAX: usize = 16 << 20;
 /// Maximum length of a frame in bytes, including its header.
 pub const FRAME_BYTES_MAX: usize = VALUE_BYTES_MAX + (1 << 20);
-/// Maximum length of a frame in bytes while its sender is not authenticated yet.
+/// Maximum length of a frame in bytes until its sender is authenticated.
 pub const HANDSHAKE_FRAME_BYTES_MAX: usize = 1 << 10;
 
 const FRAME_HEAD_LEN: usize = 8;
-/// Payloads up to this size are copied out of the receive buffer. The log keeps payloads for a long
-/// time. Without the copy, a short payload would keep its whole receive buffer of at least 64 KiB
-/// in memory. Copying 16 KiB takes less than a microsecond.
+/// Payloads up to this size are copied out of the receive buffer. The log retains payloads for a
+/// long time, and without the copy a small payload would pin its entire receive buffer (at least 64
+/// KiB). Copying 16 KiB takes less than a microsecond.
 const COPY_BYTES_MAX: usize = 16 << 10;
 /// Maximum capacity of an empty receive buffer in bytes. A larger empty buffer is freed.
 const KEEP_BYTES_MAX: usize = 4 * READ_BYTES;
@@ -110,37 +110,38 @@ const _: () = assert!(COPY_BYTES_MAX < READ_BYTES);
 pub enum Frame {
     /// A protocol message.
     Paxos(Message),
-    /// A message about the transfer of a snapshot.
+    /// A snapshot transfer message.
     Snapshot(TransferMessage),
-    /// Pairs of a slot and the hash of the sender's state after this slot was applied.
+    /// Slots, each with the sender's state hash after applying it.
     States(Vec<(Slot, u128)>),
-    /// Shows that the sender is alive if it has sent no other frame for a while.
+    /// Sent on an otherwise idle connection to show that the sender is alive.
     KeepAlive,
-    /// The sender's highest promise and its last log slot, as synced to its disk.
+    /// The sender's highest promise and last log slot, as fsynced to its disk.
     Durable { promised: Ballot, last_slot: Slot },
-    /// Sent with each heartbeat, to detect that a member runs twice (`peers/duplicates.rs`).
+    /// Sent with each heartbeat to detect a member that is running twice (`peers/duplicates.rs`).
     Pulse { own: Pulse, heard: Vec<Pulse> },
-    /// What the sender knows about the whole cluster, for monitoring.
+    /// Cluster-wide statistics as known to the sender, for monitoring.
     Stats(Stats),
     /// The first frame on a connection, from the node that opened it.
     Hello(Hello) = 16,
-    /// The answer to a `Hello`, with the same fields.
+    /// The reply that accepts a `Hello`. It has the same fields.
     Welcome(Hello),
-    /// The answer to a `Hello` if the connection is refused.
+    /// The reply that rejects a `Hello`.
     Refused(Refusal),
 }
 
-/// Frame kinds from this number on belong to the handshake.
+/// Frame kinds from this number upward are handshake frames.
 const HANDSHAKE_KIND_MIN: u8 = 16;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
-    #[error("the fields cannot be decoded: {0}")]
+    #[error("cannot decode the fields: {0}")]
     Fields(String),
     #[error("the message has {length} bytes, but at most {limit} are allowed")]
     TooLong { length: usize, limit: usize },
     #[error(
-        "the message is damaged: its checksum is {computed:08x}, but its header says {stated:08x}"
+        "the message is corrupt: its checksum is {computed:08x}, but its header specifies \
+         {stated:08x}"
     )]
     Checksum { stated: u32, computed: u32 },
     #[error("{what} version {found} is newer than {newest}, the newest that this release reads")]
@@ -155,18 +156,18 @@ impl From<io::Error> for WireError {
     }
 }
 
-/// A frame whose payloads are not copied yet.
+/// An encoded frame whose payloads are still held by reference.
 pub struct EncodedFrame {
     /// All bytes before the payloads. [`EncodedFrame::finish`] fills in the header.
     head: Vec<u8>,
-    /// The length of `head` in a version before [`PACE_SINCE`].
+    /// The length of `head` in versions before [`PACE_SINCE`].
     older_head_len: usize,
     payloads: SmallVec<[Bytes; 1]>,
     is_handshake: bool,
 }
 
 impl Frame {
-    /// Encodes this frame. Returns an error if a peer would refuse it as too long.
+    /// Encodes this frame. Returns an error if a peer would reject it as too long.
     pub fn encode(mut self) -> Result<EncodedFrame, WireError> {
         let payloads: SmallVec<_> = self.payloads().into_iter().map(std::mem::take).collect();
         let mut head = Vec::with_capacity(256);
@@ -184,7 +185,7 @@ impl Frame {
         }
     }
 
-    /// Returns this frame in one piece. It must not be too long.
+    /// Encodes this frame into one contiguous buffer. Panics if the frame is too long.
     pub fn into_bytes(self, version: u8) -> Vec<u8> {
         let (mut bytes, payloads) =
             self.encode().expect("the frame is not too long").finish(version);
@@ -192,7 +193,8 @@ impl Frame {
         bytes
     }
 
-    /// Returns the payloads in this frame. A field that is missing here still arrives, as a copy.
+    /// Returns the payloads in this frame. A field that is not listed here is still transmitted,
+    /// but is copied.
     fn payloads(&mut self) -> SmallVec<[&mut Bytes; 1]> {
         fn of(value: &mut Value) -> Option<&mut Bytes> {
             if let Value::Batch { payload, .. } = value { Some(payload) } else { None }
@@ -213,7 +215,7 @@ impl Frame {
 }
 
 impl EncodedFrame {
-    /// The length in the newest version. It may be shorter in an older one.
+    /// The frame's length in the newest version. It may be shorter in an older one.
     pub fn len_bytes(&self) -> usize {
         self.head.len() + self.payloads.iter().map(Bytes::len).sum::<usize>()
     }
@@ -243,27 +245,27 @@ fn checksum(length: u32, body: &[u8], payloads: &[Bytes]) -> u32 {
 /// Returns the first byte of an encoded enum.
 fn variant_number(value: &impl BorshSerialize) -> u8 {
     let mut number = [0];
-    // The encoding ends with an error as soon as this one byte is written.
+    // Serialization stops with an error as soon as this one byte is written.
     let _ = value.serialize(&mut &mut number[..]);
     number[0]
 }
 
-/// Returns the position of the message's kind in [`Message::KINDS`].
+/// Returns the index of the message's kind in [`Message::KINDS`].
 pub fn kind_index(message: &Message) -> usize {
     variant_number(message).into()
 }
 
-/// Splits the bytes that arrive on a connection into frames. The caller appends the bytes to the
-/// buffer that [`FrameDecoder::spare`] returns. After an error, the caller must close the
-/// connection, because the start of the next frame is unknown.
+/// Splits a connection's byte stream into frames. The caller appends received bytes to the buffer
+/// returned by [`FrameDecoder::spare`]. After an error, the caller must close the connection,
+/// because the next frame boundary is unknown.
 ///
-/// When the first 32 KB of a long frame have arrived, memory for the whole frame is reserved, up to
-/// `limit`. A false length in the header costs little, because the kernel provides memory only when
-/// it is used.
+/// Once the first 32 KB of a large frame have arrived, memory is reserved for the whole frame, up
+/// to `limit`. A forged length in the header costs little, because the kernel commits memory only
+/// when it is used.
 #[derive(Debug)]
 pub struct FrameDecoder {
     buffer: BytesMut,
-    /// Maximum length of a frame. It is raised when the sender is authenticated.
+    /// Maximum frame length in bytes. Raised once the sender is authenticated.
     pub(crate) limit: usize,
     pub(crate) versions: Versions,
 }
@@ -277,7 +279,7 @@ impl FrameDecoder {
     pub fn spare(&mut self) -> &mut BytesMut {
         let room = self.buffer.capacity() - self.buffer.len();
         if room < READ_BYTES / 16 {
-            // Reserve memory for all of a long frame, so that it is copied only once.
+            // Reserve memory for the whole of a large frame, so that it is copied only once.
             let length = self.buffer.first_chunk().map_or(0, |length| u32::from_le_bytes(*length));
             let missing = (length as usize).min(self.limit).saturating_sub(self.buffer.len());
             let is_long = self.buffer.len() >= READ_BYTES / 2;
@@ -314,8 +316,8 @@ impl FrameDecoder {
         if computed != stated {
             return Err(WireError::Checksum { stated, computed });
         }
-        // The frame is a slice that keeps the whole receive buffer in memory. If the buffer is much
-        // larger than the frame, copy the frame.
+        // The frame is a slice that pins the entire receive buffer. If the buffer is much larger
+        // than the frame, copy the frame.
         let wasted_bytes = buffer_bytes - frame_len;
         if frame_len > COPY_BYTES_MAX && wasted_bytes > frame_len / 8 {
             body = Bytes::copy_from_slice(&body);
@@ -344,15 +346,18 @@ fn decode_body(body: &Bytes, versions: Versions) -> Result<Frame, WireError> {
     {
         heartbeat.pace = Pace::deserialize(rest)?;
     }
-    // A handshake frame may have more fields at its end, which later releases have added.
+    // A handshake frame may have trailing fields added by later releases.
     if !is_handshake && !rest.is_empty() {
-        return Err(WireError::Fields(format!("{} bytes follow the last one", rest.len())));
+        return Err(WireError::Fields(format!(
+            "{} trailing bytes after the last field",
+            rest.len()
+        )));
     }
     Ok(frame)
 }
 
 fn take<'a>(rest: &mut &'a [u8], len: usize) -> Result<&'a [u8], WireError> {
-    rest.split_off(..len).ok_or_else(|| WireError::Fields("a payload is cut off".to_owned()))
+    rest.split_off(..len).ok_or_else(|| WireError::Fields("a payload is truncated".to_owned()))
 }
 
 #[cfg(test)]

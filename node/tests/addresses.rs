@@ -1,17 +1,18 @@
-//! Loopback addresses for the servers of tests. The tests of the node and of the store share this file.
+//! Loopback addresses for test servers. Shared by the node and store tests.
 
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, UdpSocket};
 use std::sync::Mutex;
 
-/// A process owns an address while it holds this UDP port there.
+/// A process owns an address for as long as it has this UDP port bound on it.
 const CLAIM_PORT: u16 = 7377;
 
-/// Returns an address that no other test uses until this process ends. With a shared address, another
-/// process could take the port of a server before the server starts.
+/// Returns an address that no other test uses until this process exits. With a shared address,
+/// another process could take a server's port before the server starts.
 pub(crate) fn own_address() -> Ipv4Addr {
     static CLAIMS: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
-    // Each process begins at another place in 127.128.0.0/9, so it rarely gets a recently used address.
+    // Each process starts at a different offset in 127.128.0.0/9, so it rarely gets a recently used
+    // address.
     let mut number = 0x7f80_0000 + ((std::process::id() % (1 << 13)) << 10);
     loop {
         let address = Ipv4Addr::from(number);

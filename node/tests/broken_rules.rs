@@ -1,9 +1,9 @@
-//! Proves that the tests of the node can fail. A debug build can break single rules in the
-//! code of the node. For each rule, the test that is listed here must fail when the rule is broken.
-//! `paxos/tests/mutants.rs` does the same for the rules of the protocol.
+//! Mutation tests, which prove that the node's tests can fail. A debug build can disable individual
+//! rules in the node's code. For each rule, the test listed here must fail when the rule is broken.
+//! `paxos/tests/mutants.rs` does the same for the protocol's rules.
 //!
-//! This command prints a table of the rules and the failed tests: `cargo test -p node
-//! --test node mutant -- --ignored --nocapture`
+//! To print a table of the rules and the tests that catch them, run: `cargo test -p node --test
+//! node mutant -- --ignored --nocapture`
 
 #[cfg(debug_assertions)]
 #[macro_use]

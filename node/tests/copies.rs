@@ -1,5 +1,5 @@
-//! Tests with real nodes whose data directories were copied. An operator puts an older copy back, a
-//! copy runs beside the original node, or two nodes have different histories.
+//! Tests with real nodes whose data directories were copied: an operator restores a stale copy, a
+//! copy runs alongside the original node, or two nodes have different histories.
 
 use std::net::SocketAddr;
 
@@ -15,24 +15,26 @@ fn write(site: &Site, name: &str, count: usize) {
     }
 }
 
-/// Waits until each of these nodes has executed a write. Other writes need only a quorum.
+/// Waits until each of these nodes has executed a write. An ordinary write only needs to reach a
+/// quorum.
 fn write_at(site: &Site, ids: &[u32]) {
     for id in ids {
-        until(&format!("a write at n{id}"), || site.answers(*id, "SET k v\r\n", "+OK"));
+        until(&format!("a write on n{id}"), || site.answers(*id, "SET k v\r\n", "+OK"));
     }
 }
 
-/// Waits until node `to` gets new heartbeats of node `from`.
+/// Waits until node `to` receives new heartbeats from node `from`.
 fn wait_for_heartbeats(site: &Site, from: u32, to: u32) {
     let labels = format!(r#"direction="in",peer="n{from}",type="heartbeat""#);
     let count = || {
         let page = String::from_utf8(site.ask(to, &["get", "/metrics"]).stdout).unwrap();
         metric_value(&page, &format!("paxos_peer_messages_total{{{labels}}}"))
     };
-    // The page is updated only from time to time, so its first change may count older heartbeats.
+    // The metrics are only refreshed periodically, so the first increase may count older
+    // heartbeats.
     for _ in 0..2 {
         let before = count();
-        until(&format!("a heartbeat of n{from} at n{to}"), || count() > before);
+        until(&format!("a heartbeat from n{from} to n{to}"), || count() > before);
     }
 }
 
@@ -42,7 +44,7 @@ fn assert_fenced(process: Process) {
     assert!(said.contains("n1 is fenced") && said.contains("member rebuild n1"), "{said}");
 }
 
-/// Only n2 knows of the newest writes. n1 and n3 would be a quorum without them.
+/// Only n2 has the latest writes. n1 and n3 could form a quorum without them.
 #[test]
 #[ignore = "slow"]
 fn only_witness_fences_an_older_copy_for_good() {
@@ -60,24 +62,24 @@ fn only_witness_fences_an_older_copy_for_good() {
 
     let [one, _three] = [1, 3].map(|id| site.start(id, &[]));
     assert_fenced(one);
-    until("all writes at n3", || site.answers(3, "DBSIZE\r\n", ":101"));
+    until("all writes on n3", || site.answers(3, "DBSIZE\r\n", ":101"));
     drop(two);
     assert_fenced(site.start(1, &[]));
 
     std::fs::remove_dir_all(data_dir).unwrap();
     std::fs::rename(right, data_dir).unwrap();
     let _one = site.start(1, &[]);
-    until("all writes at n1", || site.answers(1, "DBSIZE\r\n", ":101"));
+    until("all writes on n1", || site.answers(1, "DBSIZE\r\n", ":101"));
 }
 
-/// Kills all processes, like a power cut of all machines.
+/// Kills all processes, as in a power failure on all machines.
 fn kill_all<const N: usize>(processes: [Process; N]) {
     drop(processes);
 }
 
-/// All nodes are killed right after the last write. So only the journals of the peers show what the
-/// copied node has accepted since the copy was made. After the restart, the peers must recognize
-/// the older copy from their journals.
+/// All nodes are killed right after the last write, so only the peers' journals show what the
+/// copied node accepted after the copy was made. After the restart, the peers must detect the stale
+/// copy from their journals.
 #[test]
 #[ignore = "slow"]
 fn older_copy_is_refused_after_all_nodes_were_killed() {
@@ -87,7 +89,7 @@ fn older_copy_is_refused_after_all_nodes_were_killed() {
     write_at(&site, &[1, 2, 3]);
     let copy = site.copy_of(&running[0], 1);
     write(&site, "after", 100);
-    // The heartbeats of n1 report its disk. The peers store this report with their next records.
+    // n1's heartbeats report its disk state. The peers persist this report with their next records.
     write_at(&site, &[1]);
     wait_for_heartbeats(&site, 1, 2);
     wait_for_heartbeats(&site, 1, 3);
@@ -98,12 +100,13 @@ fn older_copy_is_refused_after_all_nodes_were_killed() {
     let older = site.start(1, &[]);
     let _others = [2, 3].map(|id| site.start(id, &[]));
     assert_fenced(older);
-    until("a leader without the older copy", || site.has("after99"));
+    until("a leader without the stale copy", || site.has("after99"));
 }
 
-/// An operator replaces the data of n1 by an older copy. n3 still accepts n1, because only n2 knows
-/// the newer data, and n2 is down. So n1 and n3 choose other values for some slots. When n2 comes
-/// back, it fences n1. Its history differs from that of n3, so an operator must choose one.
+/// An operator replaces n1's data with a stale copy. n3 still accepts n1, because only n2 knows
+/// about the newer data, and n2 is down. As a result, n1 and n3 choose different values for some
+/// slots. When n2 returns, it fences n1. Its history differs from n3's, so an operator must choose
+/// between them.
 #[test]
 #[ignore = "slow"]
 fn a_node_with_another_history_stops() {
@@ -119,28 +122,31 @@ fn a_node_with_another_history_stops() {
     site.put_back(&copy, 1);
     let [one, _three] = [1, 3].map(|id| site.start(id, &[]));
     write(&site, "again", 10);
-    assert!(!site.has("lost39"), "the copy was not older");
+    assert!(!site.has("lost39"), "the copy was not stale");
 
     let (code, said) = site.start(2, &[]).ended();
     assert_eq!(code, Some(74), "{said}");
-    for words in ["the nodes hold different data", "older copy of a disk", "member replace n2"] {
+    for words in
+        ["the nodes hold different data", "continued from a stale disk", "member replace n2"]
+    {
         assert!(said.contains(words), "`{words}` is missing: {said}");
     }
     assert_fenced(one);
-    // n2 has the only copy of the lost writes, so no snapshot of n3 must replace its data.
+    // n2 has the only copy of the lost writes, so a snapshot from n3 must never replace its data.
     let (code, said) = site.start(2, &[]).ended();
-    assert!(code == Some(74) && said.contains("n1 has run on an older copy"), "{said}");
+    assert!(code == Some(74) && said.contains("n1 ran on a stale disk"), "{said}");
     assert!(!site.ask(2, &["backup", "survey"]).status.success());
     assert!(site.ask(2, &["backup", "survey", "--even-if-outvoted"]).status.success());
 }
 
-/// If the original sends no heartbeat for 300 ms, the copy is rightly accepted.
+/// These tests are timing-sensitive: if the original sends no heartbeat for 300 ms, the copy is
+/// legitimately accepted.
 mod alone_on_machine {
     use super::*;
 
-    /// A machine was cloned with its address. n2 reaches the original, n3 reaches the copy, and n2 and
-    /// n3 reach each other. The copy must be refused, because it could become a second leader with its
-    /// own vote and the vote of n3.
+    /// A machine was cloned along with its address. n2 reaches the original, n3 reaches the copy,
+    /// and n2 and n3 reach each other. The copy must be rejected, because it could become a second
+    /// leader with its own vote and n3's.
     #[test]
     #[ignore = "needs an idle machine"]
     fn copy_of_a_running_node_is_refused() {
@@ -154,11 +160,11 @@ mod alone_on_machine {
         wait_for_heartbeats(&site, 1, 2);
 
         let copy = site.copy_of(&running[0], 1);
-        // n3 must have learned from n2 that the original runs again after its pause.
+        // n3 must first hear from n2 that the original has resumed after its pause.
         wait_for_heartbeats(&site, 1, 2);
         wait_for_heartbeats(&site, 2, 3);
         let copied = site.start_copy(&copy, 1);
-        until("a refusal of the copy", || {
+        until("the copy to be rejected", || {
             let said = copied.said();
             said.contains("two processes claim to be") && said.contains("connected to n2")
         });

@@ -1,4 +1,5 @@
-//! Real nodes that end during a request. `PAXOS_CRASH` needs a debug build.
+//! Tests with real nodes that crash while executing a request. `PAXOS_CRASH` requires a debug
+//! build.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -16,7 +17,7 @@ fn report(site: &Site, id: u32) -> CrashReport {
     serde_json::from_slice(&site.ask(id, &["crashes"]).stdout).unwrap()
 }
 
-/// Returns the error of `paxos-node skip`, or an empty text.
+/// Runs `paxos-node skip` and returns its error message, which is empty on success.
 fn skip(site: &Site, id: u32, position: &str) -> String {
     String::from_utf8(site.ask(id, &["skip", position]).stderr).unwrap()
 }
@@ -39,12 +40,12 @@ fn killed_request_is_left_out_also_by_a_node_that_joins_later() {
     let mut client =
         eventually("a port", || TcpStream::connect(site.configs[0].listen.client).ok());
     client.write_all(b"SET before 1\r\nAPPEND bad 1\r\nSET after 1\r\n").unwrap();
-    // Each of these replies shows that the connections have had another turn.
+    // Each reply proves that the node has served its connections once more.
     for _ in 0..3 {
         until("a reply", || site.answers(1, "SELECT 0\r\n", "+OK"));
     }
     let mut nodes = [first, start(2)];
-    let crash = eventually("a node blames the request", || {
+    let crash = eventually("a crash attributed to the request", || {
         for (node, id) in nodes.iter_mut().zip(1..) {
             if !node.is_running() {
                 *node = start(id);
@@ -65,13 +66,13 @@ fn killed_request_is_left_out_also_by_a_node_that_joins_later() {
     let recovered = load_newest(&journal::RealDisk::open(into).unwrap()).unwrap().newest.unwrap();
     assert_eq!(recovered.store.len(), 2, "`recover` must save all keys except `bad`");
 
-    // These writes push the entry out of the log in memory, but cause no snapshot.
+    // These writes evict the entry from the in-memory log, but do not trigger a snapshot.
     let _nodes = [1, 2].map(start);
     let filler = format!("SET filler {}\r\n", "x".repeat(40_000));
     for _ in 0..16 {
         until("a write", || site.answers(1, &filler, "+OK"));
     }
-    // Node 3 has never run, and was told nothing.
+    // Node 3 has never run, and was not told to skip the request.
     let _third = start(3);
     for id in 1..=3 {
         until("the other writes", || site.answers(id, "EXISTS before after\r\n", ":2"));
@@ -81,7 +82,8 @@ fn killed_request_is_left_out_also_by_a_node_that_joins_later() {
     assert!(skip(&site, 3, "999.1.1.0.0").contains("stop the node first"));
 }
 
-/// Sends a request and a command on a new link to node 1. Returns the kind of the first frame.
+/// Sends a gateway request and a command on a new upstream connection to node 1. Returns the kind
+/// of the first frame in the reply.
 fn ask_on_link(site: &Site, request: &Request, command: &str) -> Option<u8> {
     let (config, mut bytes) = (&site.configs[0], Vec::new());
     Request::Link {
@@ -109,7 +111,7 @@ fn crash_in_a_chunk_names_its_command_and_no_gateway_repeats_it_after_the_skip()
     chunk.push(CommandBuf::of(["APPEND", "bad", "1"]).as_command());
     let crash = std::thread::scope(|scope| {
         scope.spawn(|| assert_eq!(ask_on_link(&site, &Request::Chunk(chunk), "SET k v\r\n"), None));
-        let crash = eventually("a node blames the request", || {
+        let crash = eventually("a crash attributed to the request", || {
             for (node, id) in nodes.iter_mut().zip(1..) {
                 if !node.is_running() {
                     *node = start(id);
@@ -126,7 +128,7 @@ fn crash_in_a_chunk_names_its_command_and_no_gateway_repeats_it_after_the_skip()
     }
     let _nodes = [1, 2].map(start);
     until("no skipped write", || site.answers(1, "EXISTS k bad\r\n", ":0"));
-    let answer = eventually("an answer", || ask_on_link(&site, &Request::Settle(id), ""));
+    let answer = eventually("a reply", || ask_on_link(&site, &Request::Settle(id), ""));
     assert_eq!(answer, kind::UNKNOWN);
 }
 
@@ -151,13 +153,13 @@ fn crashes_in_a_replay_name_their_cause_but_allow_no_skip() {
         assert_eq!(report(&site, 1).crash.map(|crash| crash.cause), cause, "{how}");
     }
     let position = report(&site, 1).crash.unwrap().position.to_string();
-    assert!(skip(&site, 1, &position).contains("has applied slot"));
+    assert!(skip(&site, 1, &position).contains("has already applied slot"));
 
     let first = site.start(1, &[]);
     until("the write", || site.answers(1, "EXISTS k\r\n", ":1"));
     assert_eq!(report(&site, 1).crash, None);
 
-    // A snapshot proves the execution, even if the other record is lost.
+    // A snapshot proves that the request was executed, even if the `applying` file is lost.
     let below = (report(&site, 1).applied_slot + 1).to_string();
     let data_dir = &site.configs[0].data_dir;
     std::fs::remove_file(data_dir.join("applying")).unwrap();
@@ -167,5 +169,5 @@ fn crashes_in_a_replay_name_their_cause_but_allow_no_skip() {
         report(&site, 1).applied_slot > 0
     });
     drop(first);
-    assert!(skip(&site, 1, &position).contains("has applied slot"));
+    assert!(skip(&site, 1, &position).contains("has already applied slot"));
 }

@@ -1,5 +1,6 @@
-//! `paxos-node diagnose` names the reason of each failed start, and forgets it after a repair.
-//! `ctl/e2e/tests/full/scenarios/failed_starts.rs` covers the reasons that need another account or a mount.
+//! Tests that `paxos-node diagnose` reports the reason for each failed start, and stops reporting
+//! it after a repair. `ctl/e2e/tests/full/scenarios/failed_starts.rs` covers the reasons that need
+//! another account or a mount.
 
 use std::fs;
 use std::net::TcpListener;
@@ -39,7 +40,7 @@ fn each_broken_data_directory_has_its_reason() {
         let site = Site::format();
         assert_eq!(site.diagnose(1), None);
         accident(&site);
-        assert_eq!(site.diagnose(1), Some(reason), "before a start");
+        assert_eq!(site.diagnose(1), Some(reason), "before starting");
         let (code, said) = site.start(1, &[]).ended();
         assert_ne!(code, Some(0), "{said}");
         assert_eq!(site.diagnose(1), Some(reason), "{said}");
@@ -65,7 +66,7 @@ fn error_of_the_last_process_is_reported_until_a_start_succeeds() {
 
     drop(other_process);
     let node = site.start(1, &[]);
-    eventually("the start", || node.said().contains("node started").then_some(()));
+    eventually("node startup", || node.said().contains("node started").then_some(()));
     assert_eq!(site.diagnose(1), None);
 }
 

@@ -1,5 +1,5 @@
-//! A journal that is much longer than the log in memory: the bytes that snapshots write, peers that
-//! lag, and restarts.
+//! Tests with a journal that is much longer than the in-memory log: write amplification from
+//! snapshots, lagging peers, and restarts.
 
 use journal::Disk;
 use node::log::entry::Head;
@@ -21,14 +21,14 @@ fn ballot(round: u64) -> Ballot {
     Ballot { configuration: 0, round, node: NodeId(3) }
 }
 
-/// Lets the node accept a value, and learn that it is chosen.
+/// Makes the node accept a value and learn that it is chosen.
 fn choose(follower: &mut Follower, slot: u64, value: Value) {
     let (ballot, slot) = (ballot(2), Slot(slot));
     follower.receive(Message::Accept { ballot, slot, value, chosen_below: slot.next() });
     follower.turn();
 }
 
-/// Lets the node accept a value that will not be chosen.
+/// Makes the node accept a value that will not be chosen.
 fn accept_loser(follower: &mut Follower, slot: u64) {
     let (ballot, slot, value) = (ballot(1), Slot(slot), Value::Noop);
     follower.receive(Message::Accept { ballot, slot, value, chosen_below: Slot::FIRST });
@@ -50,8 +50,8 @@ fn catch_up(follower: &mut Follower) -> Vec<Value> {
     }
 }
 
-/// Writes each of `keys` keys five times. Returns the number of snapshots, and the highest ratio
-/// between the bytes that the node has written so far and the bytes of the values.
+/// Writes each of `keys` keys five times. Returns the number of snapshots and the peak write
+/// amplification (bytes written so far, divided by the bytes of the values).
 fn overwrite(follower: &mut Follower, keys: u64) -> (u64, f64) {
     let (mut count, mut snapshot_bytes, mut ratio_max) = (0, 0, 0.0_f64);
     for slot in 1..=5 * keys {
@@ -65,7 +65,8 @@ fn overwrite(follower: &mut Follower, keys: u64) -> (u64, f64) {
             snapshot_bytes += follower.snapshot_disk.contents(&name).len() as u64;
             count += 1;
         }
-        // The tiny segments of this test have large headers. So count only the values in the journal.
+        // This test's tiny segments have disproportionately large headers, so count only the values
+        // in the journal.
         let value_bytes = slot * VALUE_BYTES as u64;
         ratio_max = ratio_max.max((value_bytes + snapshot_bytes) as f64 / value_bytes as f64);
         assert!(follower.node.replica.log_memory_bytes() < 2 * TAIL_BYTES);
@@ -92,7 +93,7 @@ fn snapshots_come_early_if_disk_space_is_short() {
     assert!(short > 2 * plenty, "{short} snapshots, and {plenty} with enough space");
 }
 
-/// The journal also has older values of some slots, which were not chosen.
+/// For some slots, the journal also holds older values that were not chosen.
 #[test]
 fn lagging_peer_gets_the_chosen_values_from_the_journal_also_after_a_power_cut() {
     let mut follower = Follower::new();
@@ -109,14 +110,14 @@ fn lagging_peer_gets_the_chosen_values_from_the_journal_also_after_a_power_cut()
     let mut follower = follower.restart();
     assert!(catch_up(&mut follower)[..evicted] == values[..evicted]);
     assert_eq!(follower.node.replica.last_slot(), Some(Slot(200)));
-    // The acceptor must not take an evicted slot for an empty one.
+    // The acceptor must not mistake an evicted slot for an empty one.
     let (ballot, slot) = (ballot(2), Slot(90));
     follower.receive(Message::Accept { ballot, slot, value: Value::Noop, chosen_below: slot });
     follower.turn();
     assert!(matches!(follower.sent[..], [Message::Behind { .. }]), "{:?}", follower.sent);
 }
 
-/// Otherwise the peer would execute the request, and its data would differ.
+/// Otherwise the peer would execute the request and diverge.
 #[test]
 fn skipped_request_is_left_out_of_evicted_entries_for_the_store_and_for_peers() {
     let mut follower = Follower::new();
@@ -132,7 +133,7 @@ fn skipped_request_is_left_out_of_evicted_entries_for_the_store_and_for_peers() 
     assert_eq!(peer.state(), follower.state());
 }
 
-/// Until the sync, the journal has only a value that was not chosen.
+/// Until the fsync, the journal holds only a value that was not chosen.
 #[test]
 fn entry_is_not_evicted_before_its_sync() {
     let mut follower = Follower::new();
@@ -164,7 +165,7 @@ fn damaged_journal_is_replaced_by_a_new_snapshot_for_the_peer() {
     assert_eq!(follower.snapshots.newest_below(), Slot(50));
 }
 
-/// The newest snapshot is damaged, so the node applies 8 MB of its journal.
+/// The newest snapshot is corrupt, so the node replays 8 MB of its journal.
 #[test]
 #[ignore = "slow"]
 fn restart_replays_a_long_journal_in_little_memory() {
@@ -184,8 +185,9 @@ fn restart_replays_a_long_journal_in_little_memory() {
     assert!(peak < 3 << 20, "{peak} bytes of memory");
 }
 
-/// The node has lost the snapshot that it got from a peer. It may be the only node that knows the
-/// later slots to be chosen. So it must apply them from its journal when it has the earlier ones.
+/// The node has lost the snapshot that it received from a peer. It may be the only node that knows
+/// that the later slots are chosen, so it must apply them from its journal once it has the earlier
+/// ones.
 #[test]
 fn evicted_entries_after_a_gap_are_applied_when_the_gap_is_filled() {
     let mut follower = Follower::new();

@@ -1,5 +1,5 @@
-//! Writes, transactions, chunks and key expiry across changes of the leader, restarts and
-//! snapshots. The nodes have no sockets, so each test is one exact sequence of events.
+//! Tests of writes, transactions, chunks and key expiry across leader changes, restarts and
+//! snapshots. The nodes run without sockets, so every test is a deterministic sequence of events.
 
 mod answering;
 pub(crate) mod blocks;
@@ -38,8 +38,8 @@ use store::Applying;
 
 const HOUR_MS: i64 = 3_600_000;
 
-/// PITFALLS 36: the replies of a pipeline come in order, even if a read must wait for an earlier
-/// write.
+/// PITFALLS 36: the replies of a pipeline arrive in order, even if a read has to wait for an
+/// earlier write.
 #[test]
 pub(crate) fn pipeline_sees_its_own_writes_and_gets_replies_in_order() {
     let (mut cluster, leader, client) = Cluster::with_client(3);
@@ -56,9 +56,16 @@ pub(crate) fn pipeline_sees_its_own_writes_and_gets_replies_in_order() {
 pub(crate) fn request_behind_a_queued_select_uses_the_new_database() {
     let (mut cluster, leader, client) = Cluster::with_client(3);
     cluster.send(leader, client, "MULTI; SELECT 1; INCR k; EXEC");
-    // A real node reads the next request as soon as the connection has room.
+    // A real node reads the next request as soon as the connection has room for it.
     for _ in 0..1_000 {
-        if cluster.nodes[leader].data.clients.table.get(client).expect("it is open").has_room() {
+        if cluster.nodes[leader]
+            .data
+            .clients
+            .table
+            .get(client)
+            .expect("the client is connected")
+            .has_room()
+        {
             break;
         }
         cluster.step();
@@ -68,7 +75,7 @@ pub(crate) fn request_behind_a_queued_select_uses_the_new_database() {
     cluster.assert_equal();
 }
 
-/// `FLUSHALL` costs a script many steps, but little time.
+/// `FLUSHALL` uses many of a script's steps but takes little time.
 #[test]
 #[ignore = "slow"]
 pub(crate) fn long_write_behind_endless_scripts_is_stopped() {
@@ -80,7 +87,7 @@ pub(crate) fn long_write_behind_endless_scripts_is_stopped() {
     let replies = cluster.ask(leader, client, &pipeline);
     assert_eq!(replies.matches("-BUSY").count(), 3, "{replies}");
     assert!(replies.ends_with(":1"), "a short write still has enough steps: {replies}");
-    assert_eq!(cluster.ask(leader, client, long), "+OK", "the next entry has new steps");
+    assert_eq!(cluster.ask(leader, client, long), "+OK", "the next entry has a fresh step budget");
     cluster.assert_equal();
 }
 
@@ -103,7 +110,7 @@ pub(crate) fn write_or_expiry_of_a_watched_key_aborts_the_transaction() {
     let (one, other) = (cluster.client(leader), cluster.client(leader));
     cluster.ask(leader, one, "SET k v");
     assert_eq!(cluster.ask(leader, one, "WATCH k j; MULTI; SET a 1"), "+OK +OK +QUEUED");
-    // Another client writes a watched key, in the same batch as the `EXEC` but before it. So the
+    // Another client writes a watched key in the same batch as the `EXEC`, but ahead of it. The
     // transaction must abort.
     cluster.send(leader, other, "SET j x");
     assert_eq!(cluster.ask(leader, one, "EXEC"), "*-1");
@@ -134,19 +141,19 @@ fn follower_with_the_setting_redirect_names_the_leader() {
     assert_eq!(replies, format!("+OK +QUEUED +QUEUED {moved}"));
     let replies = cluster.ask(follower, client, "WATCH k; MULTI; SET k 1; EXEC");
     assert_eq!(replies, format!("{moved} +OK +QUEUED *-1"));
-    // This transaction needs no data from the store, so the follower executes it itself.
+    // This transaction needs no data from the store, so the follower executes it locally.
     assert_eq!(cluster.ask(follower, client, "MULTI; PING; EXEC"), "+OK +QUEUED *1 +PONG");
     assert_eq!(cluster.ask(leader, at_leader, "INCR k; GET k"), ":1 $1");
 
-    // PITFALLS 39: clients are not sent to a dead leader.
+    // PITFALLS 39: clients are not redirected to a dead leader.
     (0..3).for_each(|place| cluster.cut_off(place));
     cluster.wait(500);
     let reply = cluster.ask(follower, client, "GET k");
     assert!(reply.starts_with("-CLUSTERDOWN This node reaches no leader"), "{reply}");
 }
 
-/// The leader is replaced while a client watches a key. The next leader changes the key. This must
-/// abort the `EXEC`, no matter which leader executes it.
+/// The leader is replaced while a client is watching a key, and the key is then written under the
+/// next leader. The `EXEC` must abort, no matter which leader executes it.
 #[test]
 fn watched_key_changed_under_the_next_leader_aborts_the_transaction() {
     let (mut cluster, old, watching) = Cluster::with_client(3);
@@ -156,8 +163,8 @@ fn watched_key_changed_under_the_next_leader_aborts_the_transaction() {
     assert_ne!(new, old);
     let other = cluster.client(new);
     assert_eq!(cluster.ask(new, other, "SET k theirs"), "+OK");
-    // Reconnect the old leader, and wait until it has caught up. Then isolate the new leader, so
-    // that the old one leads again.
+    // Reconnect the old leader and let it catch up. Then isolate the new leader so that the old one
+    // is re-elected.
     cluster.heal();
     cluster.wait(1_000);
     cluster.cut_off(new);
@@ -178,9 +185,9 @@ fn watched_key_changed_under_the_next_leader_aborts_the_transaction() {
     cluster.assert_equal();
 }
 
-/// PITFALLS 37: a client watches a key, and its leader is deposed. The old leader gets the missed
-/// writes as a snapshot, and leads again. It must abort the `EXEC` if the key has changed. It knows
-/// this from the snapshot, which contains the slot of each key's last change.
+/// PITFALLS 37: a client watches a key, and its leader is deposed. The old leader receives the
+/// writes it missed in a snapshot and is later re-elected. It must abort the `EXEC` if the key
+/// changed, which it can tell because the snapshot records the slot of each key's last change.
 #[test]
 pub(crate) fn watched_key_changed_in_a_snapshot_aborts_the_transaction() {
     let (mut cluster, old, watching) = Cluster::with_client(3);
@@ -212,8 +219,8 @@ pub(crate) fn failed_command_does_not_stop_its_transaction() {
     cluster.assert_equal();
 }
 
-/// A leader was deposed before its `EXEC` was chosen. It sends the transaction to the new leader,
-/// and the client gets the true answer.
+/// A leader is deposed before its `EXEC` is chosen. It forwards the transaction to the new leader,
+/// and the client receives the actual result.
 #[test]
 fn exec_that_a_deposed_leader_lost_is_executed_once() {
     let (mut cluster, old, client) = Cluster::with_client(3);
@@ -231,15 +238,15 @@ fn exec_that_a_deposed_leader_lost_is_executed_once() {
     cluster.assert_equal();
 }
 
-/// Changes the store of one node without a log entry, so that its state differs from the others.
+/// Modifies one node's store without going through the log, so that it diverges from the others.
 fn alter_store(cluster: &mut Cluster, place: usize) {
     let store = &mut cluster.nodes[place].data.store;
     let applying = Applying { slot: 1, time_ms: store.time_ms(), seed: 0 };
     store.apply(applying, &[b"SET", b"altered", b"x"]);
 }
 
-/// All nodes must compute the same state from the same log. If one node computes another state than
-/// the two others, this node must notice that the majority differs from it.
+/// All nodes must compute the same state from the same log. A node whose state differs from that of
+/// the other two must detect that it has diverged from the majority.
 #[test]
 pub(crate) fn node_with_a_different_state_is_outvoted() {
     let (mut cluster, leader, client) = Cluster::with_client(3);
@@ -293,8 +300,8 @@ pub(crate) fn node_serves_no_client_before_its_last_recorded_hash() {
     }
 }
 
-/// Two nodes differ, and the third member is down. So it is unknown which state is right, and both
-/// nodes must stop.
+/// Two nodes disagree and the third is down. There is no way to tell which state is correct, so
+/// both nodes must stop.
 #[test]
 pub(crate) fn two_nodes_with_different_states_stop_without_a_majority() {
     let (mut cluster, leader, client) = Cluster::with_client(3);
@@ -308,15 +315,15 @@ pub(crate) fn two_nodes_with_different_states_stop_without_a_majority() {
     cluster.exchange_states();
     for node in [leader, altered] {
         let divergence = &mut cluster.nodes[node].divergence;
-        assert!(divergence.divided(0).is_none(), "the third one may still come");
-        assert!(divergence.divided(DISPUTE_US).is_some(), "node {} does not stop", node + 1);
+        assert!(divergence.divided(0).is_none(), "the third node may still come back");
+        assert!(divergence.divided(DISPUTE_US).is_some(), "node {} did not stop", node + 1);
         assert!(divergence.outvoted().is_none());
     }
 }
 
-/// A node with a wrong state applies the slots later than the others. The others have already
-/// reported their states, and no client writes after that. The slow node must still notice that the
-/// majority has another state.
+/// A diverged node applies the slots later than the others. By then they have already reported
+/// their state hashes, and there are no further writes. The slow node must still detect that it has
+/// diverged.
 #[test]
 fn late_node_with_a_different_state_is_outvoted_without_new_writes() {
     let (mut cluster, leader, client) = Cluster::with_client(3);
@@ -332,10 +339,10 @@ fn late_node_with_a_different_state_is_outvoted_without_new_writes() {
     assert_eq!(
         cluster.nodes[altered].divergence.own().count(),
         0,
-        "it knows nothing to compare yet"
+        "the node has no hashes to compare yet"
     );
     cluster.wait(2_000);
     cluster.exchange_states();
-    assert!(cluster.nodes[altered].divergence.own().count() > 0, "it has caught up");
+    assert!(cluster.nodes[altered].divergence.own().count() > 0, "the node has caught up");
     assert!(cluster.nodes[altered].divergence.outvoted().is_some());
 }

@@ -1,5 +1,5 @@
-//! Tests of reads at followers. The nodes have no sockets. In some tests the leader changes, and
-//! the linearizability checker of the crate `proof` checks all replies.
+//! Tests follower reads, using nodes without sockets. In some tests the leader changes, and the
+//! linearizability checker from the `workload` crate verifies all replies.
 
 use crate::exactly_once::cluster::Cluster;
 use bytes::Bytes;
@@ -57,7 +57,7 @@ fn watch_at_a_follower_notices_only_later_writes() {
     assert_eq!(cluster.ask(follower, watcher, "MULTI; INCR k; EXEC"), "+OK +QUEUED *-1");
 }
 
-/// The log has no new time stamp for two seconds, and the follower's own clock is wrong.
+/// The log gets no new timestamp for two seconds, and the follower's clock is wrong.
 #[test]
 fn time_to_live_at_a_follower_follows_the_clock_of_the_leader() {
     let (mut cluster, _, follower) = Cluster::with_follower();
@@ -95,8 +95,9 @@ pub(crate) fn follower_never_returns_a_key_that_is_due_at_the_leader() {
     }
 }
 
-/// A client renews a key just before its deadline. A follower finds the key due before the renewal
-/// is chosen. The leader then needs no time mark, so the read must not wait for one.
+/// A client renews a key just before it expires. A follower sees the key as expired before the
+/// renewal is chosen. The leader then has no reason to propose a time mark, so the read must not
+/// wait for one.
 #[test]
 fn read_of_a_due_key_continues_when_the_key_is_renewed() {
     for (line, reply) in [("GET k", "$v"), ("KEYS *", "*1 $k")] {
@@ -122,8 +123,8 @@ fn follower_read_without_a_leader_is_held_and_then_refused() {
     let (at_leader, reader) = (cluster.client(leader), cluster.client(follower));
     cluster.ask(leader, at_leader, "SET k v");
     cluster.cut_off(follower);
-    // Send the reads twice. First the isolated node still believes that it has a leader. Later it
-    // knows that it has none.
+    // Send the reads twice: first while the isolated node still believes that it has a leader, then
+    // once it knows that it has none.
     for _ in 0..2 {
         cluster.send(follower, reader, "GET k; GET k");
         cluster.wait(Behaviour::default().hold_ms - 100);
@@ -132,7 +133,7 @@ fn follower_read_without_a_leader_is_held_and_then_refused() {
         let refused = "-CLUSTERDOWN This node reaches no leader, the command was not executed: use another node";
         assert_eq!(cluster.replies(follower, reader), format!("{refused} {refused}"));
     }
-    // A read is served if the node reaches its leader again before the time limit.
+    // A read is served if the node reconnects to its leader before the timeout.
     cluster.ask(leader, at_leader, "SET k w");
     cluster.send(follower, reader, "GET k");
     cluster.wait(300);
@@ -141,8 +142,9 @@ fn follower_read_without_a_leader_is_held_and_then_refused() {
     assert_eq!(cluster.replies(follower, reader), "$w");
 }
 
-/// Reads wait at a node while it is elected. A quorum may confirm its leadership before the first
-/// slot of this leadership is chosen. The node must not serve the reads before that slot is chosen.
+/// Reads are waiting on a node while it is being elected. A quorum may confirm its leadership
+/// before its first slot as leader is chosen. The node must not serve the reads until that slot is
+/// chosen.
 #[test]
 fn new_leader_serves_waiting_reads_after_its_first_slot_is_chosen() {
     let (mut cluster, leader, next) = Cluster::with_follower();
@@ -150,7 +152,7 @@ fn new_leader_serves_waiting_reads_after_its_first_slot_is_chosen() {
     cluster.ask(leader, at_leader, "SET k v");
     let id = cluster.nodes[next].replica.id();
     let now = cluster.now(leader);
-    cluster.nodes[leader].hand_over(now, Some(id)).expect("it could lead");
+    cluster.nodes[leader].hand_over(now, Some(id)).expect("the follower is eligible to lead");
     let mut asked = 0;
     cluster.one_by_one(|cluster, envelope| {
         if envelope.to == id && matches!(envelope.message, Message::Promise { .. }) {
@@ -189,7 +191,7 @@ struct Client {
     place: usize,
     session: ClientId,
     reads_only: bool,
-    /// The request that has no reply yet, as an index into `Run::history`.
+    /// The outstanding request, as an index into `Run::history`.
     asked: Option<usize>,
 }
 
@@ -198,12 +200,12 @@ struct Run {
     random: SmallRng,
     clients: Vec<Client>,
     history: History,
-    /// The time of the last request or reply in the history. This is a counter, so wrong clocks in
-    /// the cluster do not affect it.
+    /// The time of the last request or reply in the history. This is a logical clock, so wrong
+    /// clocks in the cluster do not affect it.
     clock_ns: u64,
     value: u64,
     reads_followed: u64,
-    /// Whether reads take their value from the store at once, without a read index.
+    /// Whether reads go directly to the store, without a read index.
     is_stale: bool,
     leaders: Vec<usize>,
 }
@@ -268,7 +270,7 @@ impl Run {
     fn restart(&mut self, place: usize) {
         self.reads_followed += self.cluster.nodes[place].data.counts.reads_followed;
         self.cluster.restart(place);
-        // If a request has no reply yet, its outcome stays unknown.
+        // The outcome of an outstanding request stays unknown.
         for client in self.clients.iter_mut().filter(|client| client.place == place) {
             (client.session, client.asked) = (self.cluster.client(place), None);
         }
@@ -278,7 +280,7 @@ impl Run {
         if self.clients[index].asked.is_some() || self.random.random_range(0..3) > 0 {
             return;
         }
-        let key = ["a", "b"].choose(&mut self.random).expect("there are some");
+        let key = ["a", "b"].choose(&mut self.random).expect("the list is not empty");
         let (line, action) = match self.clients[index].reads_only {
             true => (format!("GET {key}"), Action::Get),
             false => {
@@ -341,13 +343,13 @@ fn reads_at_followers_are_linearizable_through_changes_of_the_leader() {
         followed += run.reads_followed;
         changes += run.leaders.len() - 1;
     }
-    println!("{followed} reads at followers, {changes} changes of the leader");
-    assert!(followed > 5_000, "{followed} reads at followers");
-    assert!(changes > 12, "{changes} changes of the leader");
+    println!("{followed} follower reads, {changes} leader changes");
+    assert!(followed > 5_000, "{followed} follower reads");
+    assert!(changes > 12, "{changes} leader changes");
 }
 
-/// Followers return old data on purpose. The linearizability checker must report an error. If it
-/// did not, its success in the other tests would prove nothing.
+/// Followers deliberately return stale data, and the linearizability checker must report it.
+/// Otherwise, passing the check in the other tests would prove nothing.
 #[test]
 #[ignore = "slow"]
 fn checker_detects_stale_reads() {

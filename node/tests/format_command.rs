@@ -1,4 +1,4 @@
-//! Tests the command `paxos-node format` on a disk that is too small.
+//! Tests `paxos-node format` on a disk that is too small.
 
 use std::process::Command;
 
@@ -6,8 +6,8 @@ use config::Listen;
 
 use crate::processes::{open_node, program};
 
-/// A limit for the size of files stands for the small disk. It is reached at the first file of the
-/// identity, or at the journal.
+/// A file size limit simulates the small disk. The limit is hit either by the first identity file
+/// or by the journal.
 #[test]
 fn format_can_be_repeated_after_the_disk_was_too_small() {
     for blocks in [0, 1_000] {

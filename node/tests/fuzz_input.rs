@@ -1,13 +1,12 @@
-//! Tests of all parsers with damaged input. A parser must return a value or an error. It must not
-//! panic, and its memory must stay within a limit that depends on the size of the input.
+//! Tests all parsers with corrupt input. A parser must return a value or an error. It must not
+//! panic, and its memory use must stay within a limit that depends on the input size.
 //!
-//! The inputs are valid files and messages, damaged at random places that depend on a seed. In most
-//! inputs the checksums are corrected afterwards, so that the code behind the checksum test runs
-//! too.
+//! The inputs are valid files and messages, corrupted at positions derived from a seed. In most
+//! inputs the checksums are then recomputed, so that the code after the checksum check runs too.
 //!
 //! The fuzzer uses the same parsers: `cargo xtask fuzz wire`.
 
-#![expect(clippy::print_stderr, reason = "statistics are shown")]
+#![expect(clippy::print_stderr, reason = "the tests print statistics")]
 #![allow(unreachable_pub, reason = "the fuzzer uses these modules as a library")]
 
 pub(crate) mod memory;
@@ -19,8 +18,8 @@ use crate::repeat::RepeatHint;
 use mutation::{Dice, mutated};
 use parsers::{PARSERS, Parser};
 
-/// Returns the number of inputs to test. Journals and snapshots get fewer inputs, because each of
-/// these inputs is a whole disk and takes longer.
+/// Returns the number of inputs to test. Journals and snapshots get fewer, because each of their
+/// inputs is an entire disk and takes longer.
 fn rounds(parser: &Parser) -> u64 {
     match parser.name {
         "journal" | "snapshot" | "part" => 1_500,
@@ -29,8 +28,8 @@ fn rounds(parser: &Parser) -> u64 {
     }
 }
 
-/// Returns the first seed. Set the environment variable `FROM`, for example to 100000, to test
-/// other inputs than before.
+/// Returns the first seed. To test different inputs, set the environment variable `FROM`, for
+/// example to 100000.
 fn from() -> u64 {
     std::env::var("FROM").ok().and_then(|number| number.parse().ok()).unwrap_or(0)
 }
@@ -40,7 +39,7 @@ fn enter_with_fuzz_input(name: &str) {
     let seeds = seeds::of(name);
     for seed in &seeds {
         let (good, _) = parser.enter(seed);
-        assert!(good, "a sample is refused: {}", seed.escape_ascii());
+        assert!(good, "a valid sample was rejected: {}", seed.escape_ascii());
     }
     let _hint = RepeatHint { variables: format!("FROM={}", from()) };
     let (mut good, mut peak) = (0, 0);
@@ -56,18 +55,18 @@ fn enter_with_fuzz_input(name: &str) {
     }
     let rounds = rounds(parser);
     eprintln!(
-        "{name}: {rounds} inputs, {good} of them good in part; at most {peak} bytes of memory"
+        "{name}: {rounds} inputs, {good} of them partly valid; at most {peak} bytes of memory"
     );
-    // Most damaged inputs of the TOML parsers are not valid TOML at all. So the test expects fewer
-    // valid inputs there.
+    // Most corrupted TOML inputs are not valid TOML at all, so the test expects fewer valid inputs
+    // there.
     let enough = if name.ends_with("toml") { rounds / 300 } else { rounds / 100 };
     assert!(
         good > enough,
-        "only {good} of {rounds} inputs were valid in part: most stopped at the first check"
+        "only {good} of {rounds} inputs were partly valid: most failed the first check"
     );
     assert!(
         good < rounds * 99 / 100,
-        "{good} of {rounds} inputs were valid: they are not damaged enough"
+        "{good} of {rounds} inputs were valid: the mutations are too weak"
     );
 }
 
@@ -121,8 +120,8 @@ fn damaged_lists_of_members_cause_no_panic() {
     enter_with_fuzz_input("members_toml");
 }
 
-/// Checks that the other tests would notice a parser that uses too much memory. The parser of this
-/// test allocates as many bytes as a header in the input says.
+/// Checks that the other tests would detect a parser that uses too much memory. This test's parser
+/// allocates as many bytes as a header in the input specifies.
 #[test]
 fn parser_above_its_memory_limit_is_detected() {
     let taken = memory::peak_of(|| drop(std::hint::black_box(vec![0_u8; 100_000])));
@@ -139,8 +138,7 @@ fn parser_above_its_memory_limit_is_detected() {
     );
 }
 
-/// Writes the sample inputs for the fuzzer to the folder that the environment variable `FUZZ_SEEDS`
-/// names.
+/// Writes the fuzzer's seed corpus to the directory in the environment variable `FUZZ_SEEDS`.
 #[test]
 fn seeds_for_the_fuzzer() {
     let Some(folder) = std::env::var_os("FUZZ_SEEDS") else { return };

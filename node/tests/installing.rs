@@ -1,6 +1,6 @@
-//! A node replaces its store by a peer's snapshot of the same size. It drops the old store before
-//! it loads the new one. The tests check what the node does between these two steps, and how much
-//! memory the replacement takes.
+//! Tests a node that replaces its store with a peer's snapshot of the same size. The node drops the
+//! old store before it loads the new one. The tests check its behavior between these two steps, and
+//! how much memory the replacement takes.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -23,7 +23,7 @@ use store::{Applying, Store};
 // ---------------------------------------------------------------------------
 
 /// Returns a cluster whose last node is behind the leader's snapshot. This node has already dropped
-/// its store to make space for the snapshot.
+/// its store to make room for the snapshot.
 fn without_a_store() -> (Cluster, usize, RestoredState) {
     let mut cluster = Cluster::new(3);
     cluster.make_lead(0);
@@ -97,9 +97,9 @@ fn node_without_a_store_accepts_but_does_not_lead() {
     install(&mut cluster, place, loaded);
 }
 
-/// A leader is isolated and deposed, and then installs a snapshot of the new leader. The snapshot
-/// shows that the write of one client was not executed, so the node sends it to the new leader.
-/// Another client watches a key that the snapshot changes, so its transaction aborts.
+/// A leader is isolated and deposed, and then installs a snapshot from the new leader. The snapshot
+/// shows that one client's write was not executed, so the node forwards it to the new leader.
+/// Another client is watching a key that the snapshot changes, so its transaction aborts.
 #[test]
 fn former_leader_continues_its_requests_with_its_new_store() {
     let mut cluster = Cluster::new(3);
@@ -127,8 +127,7 @@ const KEYS: usize = 60_000;
 const OWN_BELOW: Slot = Slot(50);
 const BELOW: Slot = Slot(100);
 
-/// A node that was started from the newest snapshot in its folder. It runs in the thread of the
-/// test.
+/// A node started from the newest snapshot in its directory. It runs on the test's thread.
 struct Machine {
     id: NodeId,
     node: Engine,
@@ -137,8 +136,8 @@ struct Machine {
 
 impl Machine {
     fn start(id: NodeId, folder: &Path) -> Machine {
-        let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(folder).expect("a folder"));
-        let found = load_newest(&*disk).expect("good files");
+        let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(folder).expect("a directory"));
+        let found = load_newest(&*disk).expect("intact files");
         let (loaded, behaviour) = (found.newest.expect("a file"), Behaviour::default());
         let on_disk = OnDisk { snapshot_below: loaded.below, ..OnDisk::default() };
         let mut output = Output::default();
@@ -166,7 +165,7 @@ fn members() -> Configuration {
     Configuration { members, ..Configuration::default() }
 }
 
-/// Writes a snapshot with many keys to a new folder. Returns the memory that the keys take, in
+/// Writes a snapshot with many keys to a new directory. Returns the memory that the keys use, in
 /// bytes.
 fn write_snapshot(folder: &Path, below: Slot, value: &str) -> usize {
     let mut store = Store::new();
@@ -176,7 +175,7 @@ fn write_snapshot(folder: &Path, below: Slot, value: &str) -> usize {
         store.apply(applying, &[b"SET", format!("key{number}").as_bytes(), value.as_bytes()]);
     }
     let bytes = store.memory_bytes();
-    let mut files = Files::new(Arc::new(RealDisk::create(folder).expect("a folder")));
+    let mut files = Files::new(Arc::new(RealDisk::create(folder).expect("a directory")));
     assert!(matches!(
         files.work(Job::write(RestoredState { below, store, ..RestoredState::nothing(members()) })),
         Some(Done::Written { .. })
@@ -184,13 +183,13 @@ fn write_snapshot(folder: &Path, below: Slot, value: &str) -> usize {
     bytes
 }
 
-/// The data of a node may take half of the machine's memory. If the node needed memory for a second
-/// store while it installs a snapshot, the kernel would kill it. The received file is still
-/// complete after the restart, so the node would install it again, and be killed again.
+/// A node's data may use half of the machine's memory. If the node needed memory for a second store
+/// while installing a snapshot, the kernel would kill it. The received file would still be complete
+/// after the restart, so the node would try to install it again and be killed again.
 #[test]
 #[ignore = "slow"]
 fn two_stores_are_never_in_memory_at_once() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let folders = ["ahead", "behind"].map(|name| folder.path().join(name));
     let store_bytes = write_snapshot(&folders[0], BELOW, "new");
     write_snapshot(&folders[1], OWN_BELOW, "old");
@@ -201,7 +200,7 @@ fn two_stores_are_never_in_memory_at_once() {
     let peak = crate::fuzz_input::memory::peak_of(|| {
         while behind.node.first_unapplied() < BELOW {
             ticks += 1;
-            assert!(ticks < 10_000, "it is not installed");
+            assert!(ticks < 10_000, "the snapshot was not installed");
             let now = now(ticks);
             let message = Message::Learned { first_unchosen: OWN_BELOW };
             let (from, to) = (behind.id, ahead.id);
@@ -213,5 +212,5 @@ fn two_stores_are_never_in_memory_at_once() {
         }
     });
     assert_eq!(behind.node.data.store.state_hash(), ahead.node.data.store.state_hash());
-    assert!(peak < store_bytes * 6 / 10, "{peak} bytes more, for data of {store_bytes} bytes");
+    assert!(peak < store_bytes * 6 / 10, "{peak} extra bytes for {store_bytes} bytes of data");
 }

@@ -1,6 +1,6 @@
-//! The tests of the node, except the simulator. They are one program, because building and linking
-//! one program for each file would take longer than many of the tests. `cargo test -p node --test
-//! node pages` runs the tests of `pages.rs`.
+//! The node's integration tests, except the simulator. They share one binary, because building and
+//! linking a binary per file would take longer than many of the tests.
+//! `cargo test -p node --test node peers` runs the tests in `peers.rs`.
 
 mod addresses;
 mod broken_rules;

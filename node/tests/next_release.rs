@@ -1,9 +1,9 @@
-//! Real processes of two releases. The newer one supports one more store version (in a debug build:
-//! `PAXOS_STORE_VERSION`).
+//! Tests with real processes from two releases. The newer release supports one more store version
+//! (simulated with `PAXOS_STORE_VERSION` in a debug build).
 //!
-//! The store version defines how a command changes the data, so all members must use the same one.
-//! A cluster uses a new version only when every member supports it. A program that does not support
-//! it stops before the first slot with the new version.
+//! The store version defines how commands change the data, so all members must use the same one. A
+//! cluster switches to a new version only when every member supports it. A binary that does not
+//! support it stops before the first slot with the new version.
 //!
 //! Run these tests with `cargo test -p node --test node next_release`.
 
@@ -14,7 +14,7 @@ const CURRENT: u64 = store::STORE_VERSION_NEWEST as u64;
 const NEXT: u64 = CURRENT + 1;
 
 /// Sends the request to raise the store version to every node, because only the leader executes it.
-/// Repeats this until a node replies with `wanted`.
+/// Retries until a node replies with `wanted`.
 #[track_caller]
 fn raise(site: &Site, wanted: &str) {
     let words = ["admin", "member", "settings", "--store-version", &NEXT.to_string()];
@@ -28,7 +28,7 @@ fn raise(site: &Site, wanted: &str) {
     });
 }
 
-/// Returns the store version in effect, as the node's status page shows it.
+/// Returns the store version in effect, as reported by the node's `/status` endpoint.
 fn in_effect(site: &Site, id: u32) -> Option<u64> {
     let page = site.ask(id, &["get", "/status"]).stdout;
     let page: serde_json::Value = serde_json::from_slice(&page).ok()?;
@@ -58,13 +58,13 @@ fn store_version_is_raised_when_all_members_support_it() {
     until("the new command", || site.ask_all("SETNEXT next\r\n", "+OK"));
     until("its effect", || site.has("next"));
 
-    // An operator starts n3 with the older release again. It must stop, because it does not support
-    // the new store version.
+    // An operator restarts n3 with the older release. It must exit, because it does not support the
+    // new store version.
     drop(upgraded);
     let (code, said) = site.start(3, &[]).ended();
     assert_eq!(code, Some(1), "{said}");
     let words =
-        format!("needs store version {NEXT}, but this release supports only up to {CURRENT}");
+        format!("requires store version {NEXT}, but this release supports only up to {CURRENT}");
     assert!(said.contains(&words), "{said}");
     let _upgraded = site.start(3, &newer);
     until("n3 again", || in_effect(&site, 3) == Some(NEXT));

@@ -1,6 +1,6 @@
-//! Tests with real nodes that must no longer take part in the cluster: a node whose state differs
-//! from that of the two others, a node that runs twice, a removed node, and a node with an empty
-//! directory. Each of them exits with a code that tells its supervisor not to start it again.
+//! Tests with real nodes that must no longer participate in the cluster: a node that has diverged
+//! from the other two, a node that is running twice, a removed node, and a node with an empty
+//! directory. Each exits with a code that tells its supervisor not to restart it.
 
 use std::sync::Arc;
 
@@ -17,17 +17,17 @@ use node::wire;
 use paxos::{Ballot, BatchId, NodeId, Record, Slot, Value};
 use test_support::wait::blocking::until;
 
-/// Exit code for damaged data. The supervisor does not start the node again after this code.
+/// Exit code for corrupt data. The supervisor does not restart the node after this code.
 const EXIT_DATA: i32 = 74;
 /// Exit code for a directory that was not formatted.
 const EXIT_NO_NODE: i32 = 4;
-/// The nodes compare their states each time they have applied this number of slots.
+/// The nodes compare their states at this interval, in slots.
 const SLOTS: u64 = 64;
-/// A node that has written to the log, and no longer runs.
+/// A node that wrote to the log and is no longer running.
 const FORMER_MEMBER: NodeId = NodeId(9);
 
-/// Simulates a node whose memory had a wrong byte when the node wrote its log. The files of this
-/// node are valid, but its state differs from the state of the two other nodes.
+/// Simulates a node that had a corrupt byte in memory when it wrote its log. Its files are valid,
+/// but its state differs from that of the other two nodes.
 #[test]
 #[ignore = "slow"]
 fn outvoted_node_stops_and_does_not_start_again() {
@@ -36,10 +36,11 @@ fn outvoted_node_stops_and_does_not_start_again() {
         write_log(config, FORMER_MEMBER, if config.id == 3 { b"wrong" } else { b"right" });
     }
     let _others = [site.start(1, &[]), site.start(2, &[])];
-    // Both nodes must run, because n3 waits only one second for a majority with the same state.
+    // Both nodes must be running, because n3 waits only one second for a majority with the same
+    // state.
     until("a write without n3", || site.set("before"));
     // Start the node twice, because an operator, or a supervisor that ignores the exit code, may
-    // start it again.
+    // restart it.
     for starts in 1..=2 {
         let (code, said) = site.start(3, &[]).ended();
         assert_eq!(code, Some(EXIT_DATA), "{said}");
@@ -52,7 +53,7 @@ fn outvoted_node_stops_and_does_not_start_again() {
         assert_eq!(said.contains("node started"), starts == 1, "{said}");
         assert_eq!(site.diagnose(3), Some(Reason::Diverged));
     }
-    // The log itself is wrong, so another release does not get to the peers.
+    // The log itself is wrong, so even a different release fails before it contacts the peers.
     blame_another_release(&site.configs[2]);
     expect_refused_replay(&site, 3);
 }
@@ -66,12 +67,13 @@ fn expect_refused_replay(site: &Site, id: u32) {
     let (code, said) = site.start(id, &[]).ended();
     assert_eq!(code, Some(EXIT_DATA), "{said}");
     assert!(!said.contains("node started"), "{said}");
-    // A failed rollback is still recognised by its text.
+    // A failed rollback is still recognized by its message.
     assert_eq!(api::node_texts::reason_in(&said), Reason::ReplayMismatch, "{said}");
     assert_eq!(site.diagnose(id), Some(Reason::ReplayMismatch));
 }
 
-/// Lets a node leave out the first write of `node` in any of the first slots, like a bad release.
+/// Simulates a buggy release: makes a node skip the first write from `node`, in whichever of the
+/// first slots it appears.
 fn skip_first_write(config: &NodeConfig, node: NodeId) {
     for slot in 1..=SLOTS {
         let position = Position { slot, node: node.0.into(), start: 1, batch: 0, index: 0 };
@@ -94,7 +96,7 @@ fn another_release_does_not_load_the_wrong_snapshot_of_an_outvoted_node() {
     let config = &site.configs[2];
     skip_first_write(config, FORMER_MEMBER);
     let alone = site.start(3, &[]);
-    until("a snapshot begins", || site.ask(3, &["admin", "snapshot", "65"]).status.success());
+    until("a snapshot starts", || site.ask(3, &["admin", "snapshot", "65"]).status.success());
     until("a wrong snapshot", || alone.said().contains("snapshot written"));
     drop(alone);
     let _others = [site.start(1, &[]), site.start(2, &[])];
@@ -108,7 +110,7 @@ fn another_release_does_not_load_the_wrong_snapshot_of_an_outvoted_node() {
     assert!(!config.data_dir.join("outvoted").exists());
 }
 
-/// A stopping node waits only one second for its peers.
+/// These tests are timing-sensitive: a stopping node waits only one second for its peers.
 mod alone_on_machine {
     use super::*;
 
@@ -133,8 +135,8 @@ mod alone_on_machine {
     }
 }
 
-/// The log holds a write from another process of n3, which had the same number of starts as the
-/// process that starts now. So the data directory of n3 is a copy.
+/// The log holds a write from another n3 process that had the same start count as the process now
+/// starting. This proves that n3's data directory is a copy.
 #[test]
 #[ignore = "slow"]
 fn node_that_finds_writes_of_its_clone_stops() {

@@ -1,5 +1,5 @@
-//! Tests of the read-only pages over real sockets. They check the pages that Prometheus and curl
-//! request, and how the server treats careless or hostile clients.
+//! Tests the read-only HTTP endpoints over real sockets: the responses that Prometheus and curl
+//! get, and how the server handles misbehaving or hostile clients.
 
 use std::fs::File;
 use std::io::{ErrorKind, Read, Write};
@@ -56,7 +56,7 @@ fn connect(address: SocketAddr) -> TcpStream {
     stream
 }
 
-/// Sends bytes unchanged, and reads until the server closes the connection.
+/// Sends raw bytes, and reads until the server closes the connection.
 fn raw(address: SocketAddr, request: &[u8]) -> String {
     read_answer(send(address, request))
 }
@@ -71,7 +71,7 @@ fn send(address: SocketAddr, request: &[u8]) -> TcpStream {
 fn read_answer(mut stream: TcpStream) -> String {
     let mut answer = Vec::new();
     if let Err(error) = stream.read_to_end(&mut answer) {
-        assert_ne!(error.kind(), ErrorKind::WouldBlock, "the server keeps the connection open");
+        assert_ne!(error.kind(), ErrorKind::WouldBlock, "the server kept the connection open");
     }
     String::from_utf8_lossy(&answer).into_owned()
 }
@@ -79,7 +79,7 @@ fn read_answer(mut stream: TcpStream) -> String {
 fn get(address: SocketAddr, path: &str) -> (String, String) {
     let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     let answer = raw(address, request.as_bytes());
-    let (head, body) = answer.split_once("\r\n\r\n").expect("an answer has a head");
+    let (head, body) = answer.split_once("\r\n\r\n").expect("a response has headers");
     (head.to_owned(), body.to_owned())
 }
 
@@ -121,8 +121,8 @@ fn status_page_contains_the_published_status() {
     assert_eq!(read, published);
 }
 
-/// The page for people contains everything that it needs. The browser refuses scripts and styles
-/// that are not the original ones.
+/// The HTML pages are self-contained, and their content security policy makes the browser reject
+/// any other scripts and styles.
 #[test]
 fn html_pages_are_self_contained_and_protected() {
     let (address, _) = start(HEADER_TIMEOUT);
@@ -142,7 +142,7 @@ fn html_pages_are_self_contained_and_protected() {
     assert!(runbook.contains(heading), "{runbook}");
 }
 
-/// A node that cannot reach the others answers too, and says what it sees.
+/// A node that cannot reach the others still responds, and reports its own view of the cluster.
 #[test]
 fn cluster_page_shows_a_node_that_is_alone() {
     let (address, latest_status) = start(HEADER_TIMEOUT);
@@ -166,7 +166,7 @@ fn cluster_page_shows_a_node_that_is_alone() {
         ..status()
     };
     let mut overview = Value::Null;
-    until("the node has read the others", || {
+    until("the node has queried the others", || {
         latest_status.store(alone.clone());
         let (head, page) = get(address, "/cluster");
         overview = serde_json::from_str(&page).unwrap_or_default();
@@ -186,8 +186,8 @@ fn cluster_page_shows_a_node_that_is_alone() {
 #[ignore = "slow"]
 fn pages_report_an_error_when_the_event_loop_stops() {
     let (address, latest_status) = start(HEADER_TIMEOUT);
-    // Publish the status before each request. On a slow machine, the last request may have taken so
-    // long that the old status has expired.
+    // Publish the status before each request. On a slow machine, the previous request may have
+    // taken so long that the old status has expired.
     let is_green = |path: &str| {
         latest_status.store(status());
         get(address, path).0.starts_with("HTTP/1.1 200 ")
@@ -206,11 +206,11 @@ fn malformed_requests_are_closed_and_valid_ones_are_served() {
     let huge = format!("GET /healthz HTTP/1.1\r\nX: {}\r\n\r\n", "a".repeat(64 << 10));
     let requests = [
         b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03".as_slice(), // TLS
-        b"*1\r\n$4\r\nPING\r\n",                                    // a Redis client, lost
-        b"GET /healthz HTTP/1.1\r\nHost",                           // half a head, then silence
+        b"*1\r\n$4\r\nPING\r\n",          // a Redis client on the wrong port
+        b"GET /healthz HTTP/1.1\r\nHost", // partial headers, then silence
         huge.as_bytes(),
     ];
-    // All requests wait for the timeout together.
+    // All requests wait for the timeout concurrently.
     for stream in requests.map(|request| send(address, request)) {
         let answer = read_answer(stream);
         assert!(!answer.starts_with("HTTP/1.1 200"), "{answer}");
@@ -221,7 +221,7 @@ fn malformed_requests_are_closed_and_valid_ones_are_served() {
 }
 
 /// An attacker opens more idle connections than the node keeps open. A load balancer must still get
-/// its answer at once.
+/// its response immediately.
 #[test]
 #[ignore = "slow"]
 fn idle_connections_do_not_block_the_health_pages() {
@@ -241,7 +241,8 @@ fn idle_connections_do_not_block_the_health_pages() {
     });
 }
 
-/// A client sends many requests and reads nothing. Only one answer may wait in the kernel.
+/// A client sends many requests and reads nothing. At most one response may be buffered in the
+/// kernel.
 #[test]
 fn kernel_keeps_few_unread_answers() {
     let (address, _latest_status) = start(HEADER_TIMEOUT);
@@ -257,7 +258,7 @@ fn port_in_use_is_an_error() {
     assert_eq!(again.err().unwrap().kind(), ErrorKind::AddrInUse);
 }
 
-/// A node with a long journal shows the progress of loading from the moment that it starts.
+/// A node with a long journal reports its loading progress from the moment it starts.
 #[test]
 fn pages_show_the_progress_of_a_long_start() {
     const RECORDS: u64 = 20_000;
@@ -268,12 +269,12 @@ fn pages_show_the_progress_of_a_long_start() {
     fill_journal(&config, RECORDS);
     let pipe = hold_loading(&config);
     let at = |name| folder.path().join(name);
-    let _node = processes::start(processes::program(&at("node.toml")), at("said"));
-    until("the pages", || TcpStream::connect(http).is_ok());
+    let _node = processes::start(processes::program(&at("node.toml")), at("stderr"));
+    until("the HTTP port", || TcpStream::connect(http).is_ok());
     let mut records = vec![loaded_records(&config)];
     assert_eq!(records, [0]);
 
-    // The node reads its journal, and then waits for the pipe again.
+    // The node reads its journal, and then blocks on the pipe again.
     std::fs::write(&pipe, LEASE).unwrap();
     until("the end of the journal", || {
         let count = loaded_records(&config);
@@ -282,21 +283,22 @@ fn pages_show_the_progress_of_a_long_start() {
     });
     assert!(records.is_sorted(), "{records:?}");
 
-    // Remove the pipe before the node continues, so that the node never waits for it again.
+    // Remove the pipe before the node continues, so that the node never blocks on it again.
     let mut writer = File::create(&pipe).unwrap();
     std::fs::remove_file(&pipe).unwrap();
     writer.write_all(LEASE).unwrap();
     drop(writer);
-    until("the end of the loading", || !get(http, "/readyz").1.contains("loading for "));
+    until("the end of loading", || !get(http, "/readyz").1.contains("loading for "));
     let page = get(http, "/metrics").1;
     assert!(page.contains("\npaxos_loading 0\n"), "{page}");
     let total = page.lines().find_map(|line| line.strip_prefix("paxos_loading_records_total "));
     assert!(total.unwrap().parse::<u64>().unwrap() >= RECORDS, "{page}");
 }
 
-/// Returns how many records a loading node has read. The node must be healthy, and refuse clients.
+/// Returns how many records a loading node has read. The node must be healthy, and must not accept
+/// clients yet.
 fn loaded_records(config: &NodeConfig) -> u64 {
-    assert!(TcpStream::connect(config.listen.client).is_err(), "a client is accepted too early");
+    assert!(TcpStream::connect(config.listen.client).is_err(), "a client was accepted too early");
     let (head, text) = get(config.listen.http, "/healthz");
     assert!(head.starts_with("HTTP/1.1 200 ") && text.starts_with("ok"), "{head} {text}");
     let (head, text) = get(config.listen.http, "/readyz");
@@ -305,7 +307,7 @@ fn loaded_records(config: &NodeConfig) -> u64 {
     progress.split(' ').nth(2).unwrap().parse().unwrap()
 }
 
-/// Formats a node that is alone in its cluster. Returns its settings.
+/// Formats the node of a single-node cluster. Returns its settings.
 fn formatted(folder: &std::path::Path) -> NodeConfig {
     let address = own_address();
     let [client, peer, http] = [7379, 7380, 7381].map(|port| (address, port).into());
@@ -317,7 +319,7 @@ fn formatted(folder: &std::path::Path) -> NodeConfig {
     config
 }
 
-/// Writes accepted entries of one ballot to the journal. None of them is known to be chosen.
+/// Writes entries accepted under one ballot to the journal. None of them is known to be chosen.
 fn fill_journal(config: &NodeConfig, records: u64) {
     let disk = Arc::new(RealDisk::open(config.data_dir.join("journal")).unwrap());
     let options = Options {

@@ -1,6 +1,6 @@
-//! Tests of the links between nodes: what they guarantee, and which connections they refuse. The
-//! nodes use real sockets on loopback. Each test has its own addresses in 127.0.0.0/8, so the tests
-//! can run in parallel.
+//! Tests peer connections: what they guarantee, and which connections are rejected. The nodes use
+//! real loopback sockets. Each test has its own addresses in 127.0.0.0/8, so the tests can run in
+//! parallel.
 
 mod exchange;
 pub(crate) mod fencing;
@@ -32,9 +32,9 @@ use tokio::net::{TcpListener, TcpStream};
 
 const UUID: &str = "00112233445566778899aabbccddeeff";
 const OTHER_UUID: &str = "ffeeddccbbaa99887766554433221100";
-/// Time limit for one step of a test. Successful tests need much less.
+/// Timeout for one step of a test. Passing tests need much less.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// A formatted disk, and the settings of its node.
+/// A formatted disk and its node's settings.
 struct Disk {
     dir: tempfile::TempDir,
     config: NodeConfig,
@@ -61,9 +61,9 @@ impl Disk {
 
     fn begin_process(&self) -> Process {
         let process = identity::next_process(&self.config.data_dir, self.identity.owner())
-            .expect("its number");
+            .expect("next process number");
         identity::count_process(&self.config.data_dir, self.identity.owner(), &process)
-            .expect("count the start");
+            .expect("record the start");
         process
     }
 
@@ -99,7 +99,7 @@ impl Disk {
         settings: LinkSettings,
     ) -> End {
         let started = self.try_start(process, configuration, settings);
-        let (links, events) = started.expect("start links");
+        let (links, events) = started.expect("start peer connections");
         End { links, events }
     }
 
@@ -114,7 +114,7 @@ impl Disk {
     }
 }
 
-/// The links of one node to its peers, and the events of these links.
+/// One node's peer connections and their events.
 struct End {
     links: Links,
     events: LinkEvents,
@@ -123,7 +123,7 @@ struct End {
 impl End {
     async fn next(&mut self) -> LinkEvent {
         let event = tokio::time::timeout(PATIENCE, self.events.recv()).await;
-        event.expect("no event in time").expect("the links are gone")
+        event.expect("timed out waiting for an event").expect("the event channel was closed")
     }
 
     /// Waits for this event and ignores all others.
@@ -154,7 +154,8 @@ impl End {
         }
     }
 
-    /// Waits until this node has a message from `sender`, whose id is `from`. It then remembers this process.
+    /// Waits until this node receives a message from `sender`, whose id is `from`. From then on, it
+    /// remembers the sender's process.
     async fn hear(&mut self, sender: &End, (from, to): (u32, u32)) {
         while sender.send(NodeId(to), &Message::Ping) != Sent::Queued {
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -162,7 +163,7 @@ impl End {
         assert_eq!(self.until_message(NodeId(from)).await, Message::Ping);
     }
 
-    /// Closes every connection, as the kernel does when a process ends.
+    /// Closes every connection, as the kernel does when a process exits.
     async fn end(self) {
         self.links.close().await;
     }
@@ -173,8 +174,8 @@ impl End {
         sent
     }
 
-    /// Waits until this node reports that the peer is not connected, with a reason that contains
-    /// all these words.
+    /// Waits until this node reports a connection error for the peer that contains all these
+    /// strings.
     async fn until_trouble(&self, peer: NodeId, words: &[&str]) {
         let mut trouble = None;
         for _ in 0..12_000 {
@@ -184,7 +185,7 @@ impl End {
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        panic!("{peer} has trouble {trouble:?}, not with {words:?}");
+        panic!("the last error for {peer} is {trouble:?}, which does not contain {words:?}");
     }
 
     fn disconnects(&self, peer: NodeId) -> u64 {
@@ -221,7 +222,8 @@ fn configuration<'a>(disks: impl IntoIterator<Item = &'a Disk>) -> Configuration
 fn run(test: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.expect("runtime");
-    let bounded = async { tokio::time::timeout(PATIENCE * 3, test).await.expect("out of time") };
+    let bounded =
+        async { tokio::time::timeout(PATIENCE * 3, test).await.expect("the test timed out") };
     tokio::task::LocalSet::new().block_on(&runtime, bounded);
 }
 
@@ -252,8 +254,8 @@ fn hello_of(disk: &Disk, to: NodeId, process: u64) -> Hello {
     }
 }
 
-/// Acts as a member without TLS: accepts connections on the address of `disk`, and answers each
-/// hello with `answer`. Returns the open connections.
+/// Impersonates a member without TLS: accepts connections on the address of `disk`, and replies to
+/// each hello with `answer`. Returns the open connections.
 fn play(disk: &Disk, answer: impl Fn(Hello) -> Frame + 'static) -> Rc<RefCell<Vec<TcpStream>>> {
     let listener = std::net::TcpListener::bind(disk.config.listen.peer).expect("listen");
     listener.set_nonblocking(true).expect("non-blocking");
@@ -270,7 +272,7 @@ fn play(disk: &Disk, answer: impl Fn(Hello) -> Frame + 'static) -> Rc<RefCell<Ve
                     None => assert_ne!(stream.read_buf(decoder.spare()).await.expect("read"), 0),
                 }
             };
-            stream.write_all(&bytes_of(&answer(hello))).await.expect("answer");
+            stream.write_all(&bytes_of(&answer(hello))).await.expect("reply");
             streams.borrow_mut().push(stream);
         }
     });
@@ -280,7 +282,7 @@ fn play(disk: &Disk, answer: impl Fn(Hello) -> Frame + 'static) -> Rc<RefCell<Ve
 /// Connects to the node of `disk` without TLS, sends `hello`, and returns the stream and the reply.
 async fn dial(disk: &Disk, hello: Hello) -> (TcpStream, Frame) {
     let mut stream = TcpStream::connect(disk.config.listen.peer).await.expect("dial");
-    stream.write_all(&bytes_of(&Frame::Hello(hello))).await.expect("say hello");
+    stream.write_all(&bytes_of(&Frame::Hello(hello))).await.expect("send the hello");
     let mut decoder = wire::FrameDecoder::new(wire::HANDSHAKE_FRAME_BYTES_MAX);
     loop {
         match decoder.next_frame().expect("a frame") {
@@ -297,7 +299,7 @@ async fn welcomed(disk: &Disk, hello: Hello) -> TcpStream {
     }
 }
 
-/// Returns a part of a snapshot with this length.
+/// Returns a snapshot part of this length.
 fn part_of(len: usize) -> wire::TransferMessage {
     let file = wire::FileId { below: Slot(9), bytes: 1 << 30, sum: 7 };
     wire::TransferMessage::Part { file, offset: 0, bytes: Bytes::from(vec![0; len]) }

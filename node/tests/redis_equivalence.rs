@@ -1,12 +1,12 @@
-//! Compares our server with a real `redis-server`. Both get the same bytes, and both must reply
-//! with the same bytes.
+//! Differential tests against a real `redis-server`. Both servers get the same bytes, and must
+//! reply with the same bytes.
 //!
 //! Our side is the parser and a single node, without a socket. The other side is the installed
-//! `redis-server`, on its own loopback address, in its own folder.
+//! `redis-server`, with its own loopback address and directory.
 //!
 //! A random generator creates the commands from a seed. They use few keys, so that most commands
-//! find data of earlier ones. Many commands are invalid on purpose. Some replies depend on the
-//! clock, or on an order that Redis does not define. The tests ignore these parts of a reply.
+//! see the data of earlier ones. Many commands are deliberately invalid. The tests ignore the parts
+//! of a reply that depend on the clock, or on an order that Redis does not define.
 
 mod frames;
 mod generate;
@@ -66,7 +66,7 @@ impl Pair {
         let replies = self.ours.raw(&bytes);
         let mut ours = &replies[..];
         for (command, real) in commands.iter().zip(&real) {
-            let (reply, rest) = ours.split_at(frames::length(ours).expect("one reply a command"));
+            let (reply, rest) = ours.split_at(frames::length(ours).expect("one reply per command"));
             assert!(
                 frames::agree(command, reply, real),
                 "{:?}\n{}\n ours: {}\nredis: {}\nin {:?}",
@@ -118,7 +118,7 @@ fn show_command(command: &[Vec<u8>]) -> String {
     words.collect::<Vec<_>>().join(" ")
 }
 
-/// Compares random commands in several rounds. The number of a round is the seed of its commands.
+/// Compares random commands over several rounds. The round number is the seed.
 fn random_rounds(
     rounds: u64,
     commands: usize,
@@ -150,7 +150,7 @@ fn malformed_commands_get_the_replies_of_redis() {
     random_rounds(8, 1_500, Generator::malformed_command);
 }
 
-/// Each block begins with `WATCH` and some commands. Then it has `MULTI`, valid and invalid
+/// Each block starts with `WATCH` and some commands, followed by `MULTI`, valid and invalid
 /// commands, and `EXEC` or `DISCARD`.
 #[test]
 #[ignore = "needs Redis"]
@@ -165,8 +165,8 @@ fn transactions_get_the_replies_of_redis() {
             for _ in 0..150 {
                 let block = generator.transaction();
                 pair.check(&block);
-                // Sends the block again in one write, because a pipeline must give the same replies
-                // as single commands.
+                // Resend the block in one write, because a pipeline must get the same replies as
+                // individual commands.
                 executed[usize::from(pair.check_pipelined(&block))] += 1;
             }
         }
@@ -382,7 +382,8 @@ fn command_sequences_get_the_replies_of_redis() {
     }
 }
 
-/// A harmful pattern must not stop the event loop, although these commands need no store.
+/// A pathological pattern must not stall the event loop, even in commands that do not use the
+/// store.
 #[test]
 fn harmful_patterns_for_names_are_refused() {
     let mut ours = Ours::new();
@@ -424,7 +425,7 @@ fn missing_features_are_named_in_errors_and_are_not_listed() {
     assert_eq!(reply("CONFIG SET maxmemory-policy noeviction"), "+OK\r\n");
 }
 
-/// `paxosctl import` learns from the flag `unsupported` which commands do not work here.
+/// `paxosctl import` uses the `unsupported` flag to find out which commands do not work here.
 #[test]
 fn refused_commands_have_the_flag_unsupported() {
     let is_local = |spec: &&Spec| matches!(spec.handler, Handler::Answer(_));
@@ -437,14 +438,14 @@ fn refused_commands_have_the_flag_unsupported() {
     }
 }
 
-/// Returns all commands and subcommands. It leaves out containers, whose subcommands differ in Redis, and
-/// `SENTINEL`, which a `redis-server` knows only when it runs as a sentinel.
+/// Returns all commands and subcommands. Omits container commands, whose subcommands differ in
+/// Redis, and `SENTINEL`, which `redis-server` supports only in sentinel mode.
 fn specs() -> impl Iterator<Item = &'static Spec> {
     let all = COMMANDS.iter().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands));
     all.filter(|spec| spec.subcommands.is_empty() && !spec.name.starts_with("sentinel"))
 }
 
-/// Commands that Redis 8.0 does not have. Some of them are newer, the others exist only in our server.
+/// Commands that Redis 8.0 does not have. Some are newer, and the others exist only in our server.
 const YOUNGER: &[&str] = &["delex", "delifeq", "msetex", "setnext", "xackdel", "xdelex"];
 
 /// `COMMAND INFO` must reply with the same information as Redis, because client libraries use it to
@@ -501,7 +502,7 @@ fn invalid_requests_get_the_errors_of_redis() {
             show_command(&[stream])
         );
     }
-    // These requests exceed a limit. Our error begins like that of Redis, but then also names the
+    // These requests exceed a limit. Our error starts like the Redis error, and then also names the
     // limit and its setting.
     for stream in [b"*1\r\n$536870913\r\n".to_vec(), big("x")] {
         let theirs = String::from_utf8(real.connect().raw(&stream)).unwrap();

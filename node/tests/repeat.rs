@@ -1,7 +1,6 @@
-//! Tells how to repeat a random test that has failed. The tests of the node, of the store and of the
-//! sandbox share this file.
+//! Prints how to reproduce a failed randomized test. Shared by the node, store and sandbox tests.
 
-/// Prints the command that repeats the current test, if the test panics while this value lives.
+/// Prints the command that reruns the current test, if the test panics while this value is alive.
 #[derive(Default)]
 pub(crate) struct RepeatHint {
     /// The environment variables that select the seed, such as `FROM=7`. Empty if the seeds are fixed.
@@ -15,7 +14,7 @@ impl Drop for RepeatHint {
             return;
         }
         let (package, program) = (env!("CARGO_PKG_NAME"), env!("CARGO_CRATE_NAME"));
-        // The thread of a test has the name of this test, unless all tests run on the main thread.
+        // A test's thread is named after the test, unless all tests run on the main thread.
         let thread = std::thread::current();
         let test = thread.name().filter(|name| *name != "main").unwrap_or_default();
         let command = format!(

@@ -1,7 +1,7 @@
-//! Tests of rules for the data on a node's disk. The rules say how far the log may be trimmed,
-//! which snapshot a node may use, what follows from a failed sync, and what a node must remember
-//! about the disks of its peers. Each test is one exact sequence of events. `broken_rules.rs` shows
-//! that each test fails when its rule is broken.
+//! Tests the rules for the data on a node's disk: how far the log may be trimmed, which snapshots a
+//! node may use, how it handles a failed fsync, and what it must remember about its peers' disks.
+//! Each test is one exact sequence of events. `broken_rules.rs` shows that each test fails when its
+//! rule is broken.
 
 pub(crate) mod follower;
 pub(crate) mod last_copy;
@@ -25,7 +25,7 @@ use paxos::{Ballot, Configuration, NodeId, Position, Slot};
 use store::{Applying, Store};
 
 /// PITFALLS 7: the log is trimmed only below the second newest snapshot. If the newest snapshot is
-/// damaged, the older one and the log after it still contain everything.
+/// corrupt, the older one and the log after it still contain everything.
 #[test]
 pub(crate) fn damaged_newest_snapshot_loses_no_slot() {
     let mut follower = Follower::new();
@@ -41,16 +41,16 @@ pub(crate) fn damaged_newest_snapshot_loses_no_slot() {
     let length = follower.snapshot_disk.contents(&newest).len() as u64;
     follower.snapshot_disk.flip(&newest, length / 2, 1);
     let follower = follower.restart();
-    assert_eq!(follower.node.first_unapplied(), slot, "slots were lost with the damaged snapshot");
+    assert_eq!(follower.node.first_unapplied(), slot, "slots were lost with the corrupt snapshot");
     assert_eq!(follower.node.data.store.state_hash(), hash);
 }
 
 /// PITFALLS 6: the log and the snapshots are on one disk. A node writes a snapshot, or installs one
-/// from a peer, and then trims its log. The test stops the disk after each write, each sync and
+/// from a peer, and then trims its log. The test stops the disk after each write, each fsync and
 /// each new file name.
 ///
-/// A power cut can lose any part of the unsynced data. After each power cut, the node must start
-/// with the state that it had before, or with the state of the installed snapshot.
+/// A power failure can lose any part of the unsynced data. After each one, the node must start with
+/// either its previous state or the state of the installed snapshot.
 #[test]
 #[ignore = "slow"]
 pub(crate) fn state_is_complete_after_a_crash_at_any_step_of_a_snapshot() {
@@ -73,7 +73,7 @@ pub(crate) fn state_is_complete_after_a_crash_at_any_step_of_a_snapshot() {
     let (file, bytes) = file_of(b"of a peer");
     for (installs, reached) in [(false, before.0), (true, Slot(50))] {
         // Runs the node until its disk stops after `changes` disk operations. Returns the number of
-        // operations done, whether the log was trimmed, the state, and the disk.
+        // operations performed, whether the log was trimmed, the state, and the disk.
         let live = |changes: u64| {
             let disk = disk.fork();
             let mut follower = Follower::start(disk.clone(), disk.clone());
@@ -82,7 +82,7 @@ pub(crate) fn state_is_complete_after_a_crash_at_any_step_of_a_snapshot() {
             match installs {
                 true => {
                     let done = receive(&mut follower.files, file, &bytes);
-                    follower.jobs.results.send(done).expect("it listens");
+                    follower.jobs.results.send(done).expect("the receiver exists");
                 }
                 false => follower.journal_bytes += DUE_BYTES,
             }
@@ -114,7 +114,7 @@ pub(crate) fn state_is_complete_after_a_crash_at_any_step_of_a_snapshot() {
     }
 }
 
-/// Returns the job that writes a store with one key as a snapshot.
+/// Returns the task that writes a snapshot of a store with one key.
 fn jobs(below: u64, value: &[u8], configuration: Configuration) -> Vec<Job> {
     let mut store = Store::new();
     store.apply(Applying { slot: 1, time_ms: 1, seed: 0 }, &[b"SET", b"key", value]);
@@ -129,9 +129,8 @@ fn work(files: &mut Files, jobs: Vec<Job>) -> Vec<Done> {
     jobs.into_iter().filter_map(|job| files.work(job)).collect()
 }
 
-/// PITFALLS 6: a node loads each new snapshot file again, and gives it its final name only if the
-/// state is the same. Here the store version differs, although all checksums of the file are
-/// right.
+/// PITFALLS 6: a node reads back each new snapshot file, and gives it its final name only if the
+/// state matches. Here the store version differs, although all of the file's checksums are correct.
 #[test]
 pub(crate) fn snapshot_with_a_wrong_state_hash_gets_no_name() {
     let disk = FaultyDisk::new(1);
@@ -147,19 +146,21 @@ pub(crate) fn snapshot_with_a_wrong_state_hash_gets_no_name() {
     assert_eq!(disk.list().expect("list"), ["snapshot-00000000000000000010"]);
 }
 
-/// Creates a snapshot of a store that contains `value`, and returns the id and the content of the
-/// snapshot file. The tests let a peer send this file. The snapshot covers the slots below 50.
+/// Creates a snapshot of a store that contains `value`, and returns the file's id and content, for
+/// a simulated peer to send. The snapshot covers the slots below 50.
 fn file_of(value: &[u8]) -> (FileId, Bytes) {
     let disk = FaultyDisk::new(1);
     let mut files = Files::new(Arc::new(disk.clone()));
     work(&mut files, jobs(50, value, members()));
     let checked = files.work(Job::Check { below: Slot(50) });
-    let Some(Done::Checked { result: Ok(file), .. }) = checked else { panic!("it is good") };
+    let Some(Done::Checked { result: Ok(file), .. }) = checked else {
+        panic!("the snapshot is invalid")
+    };
     (file, disk.contents("snapshot-00000000000000000050").into())
 }
 
-/// PITFALLS 6: a peer offers one file and sends another one. The other file has the same length and
-/// is valid, but it holds another state. It must not be installed.
+/// PITFALLS 6: a peer offers one file and sends another. The other file is valid and has the same
+/// length, but holds a different state. It must not be installed.
 #[test]
 pub(crate) fn received_file_that_differs_from_the_offer_is_not_installed() {
     let ((offered, good), (other, bytes)) = (file_of(b"this one"), file_of(b"that one"));
@@ -179,9 +180,9 @@ pub(crate) fn received_file_that_differs_from_the_offer_is_not_installed() {
     assert!(matches!(receive(good), Some(Done::Verified { .. })));
 }
 
-/// PITFALLS 2: a failed sync is final. The data that waited for it is never reported as durable,
-/// not even after the next sync. The test simulates kernels that keep the unwritten data after a
-/// failed sync, and kernels that drop it.
+/// PITFALLS 2: a failed fsync is final. The data that was waiting for it is never reported as
+/// durable, not even after the next fsync. The test simulates kernels that keep the dirty pages
+/// after a failed fsync, and kernels that drop them.
 #[test]
 pub(crate) fn data_of_a_failed_sync_is_never_reported_as_durable() {
     for manner in [FailedSync::KeepsDirty, FailedSync::DropsDirty] {
@@ -200,14 +201,14 @@ pub(crate) fn data_of_a_failed_sync_is_never_reported_as_durable() {
             while !appender.sync()? {}
             appender.settle()
         };
-        let settled = write(1).expect("the disk is well");
+        let settled = write(1).expect("the disk is healthy");
         assert_eq!(settled.synced, Some(Position(1)));
         disk.fail_sync_after(0, manner);
         for position in 2..6 {
             match write(position) {
                 Err(error) => assert!(
                     !error.is_full(),
-                    "the failed sync counts as a full disk, so it would be repeated: {error}"
+                    "the failed fsync counts as a full disk, so it would be retried: {error}"
                 ),
                 Ok(settled) => panic!("{:?} is reported as durable, {manner:?}", settled.synced),
             }
@@ -215,24 +216,24 @@ pub(crate) fn data_of_a_failed_sync_is_never_reported_as_durable() {
     }
 }
 
-/// Simulates a peer that offers a snapshot file and sends the part that this node lacks. Returns
-/// the result.
+/// Simulates a peer that offers a snapshot file and sends the part that this node is missing.
+/// Returns the result.
 fn receive(files: &mut Files, file: FileId, bytes: &Bytes) -> Done {
     let offered =
-        files.work(Job::Receive { file, offset: 0, bytes: Bytes::new() }).expect("an answer");
+        files.work(Job::Receive { file, offset: 0, bytes: Bytes::new() }).expect("a result");
     let Done::Received { have: offset, .. } = offered else { return offered };
     let bytes = bytes.slice(offset as usize..);
-    let received = files.work(Job::Receive { file, offset, bytes }).expect("an answer");
+    let received = files.work(Job::Receive { file, offset, bytes }).expect("a result");
     let Done::Received { .. } = received else { return received };
-    files.work(Job::Verify(file)).expect("an answer")
+    files.work(Job::Verify(file)).expect("a result")
 }
 
-/// PITFALLS 2: if any sync of a snapshot fails, the node stops. The next process must not trust
-/// this snapshot file, although it can be read, because a power cut could still destroy it.
+/// PITFALLS 2: if any fsync of a snapshot fails, the node stops. The next process must not trust
+/// this snapshot file even though it is readable, because a power failure could still destroy it.
 #[test]
 pub(crate) fn snapshot_with_a_failed_sync_is_never_trusted() {
-    // A long file is synced several times while it is received, and not only at its end. So the
-    // test also reaches these earlier syncs.
+    // A large file is fsynced several times while it is being received, not only at the end, so the
+    // test also covers these earlier fsyncs.
     let (file, bytes) = file_of(&vec![b'v'; 3 << 20]);
     for manner in [FailedSync::KeepsDirty, FailedSync::DropsDirty] {
         for syncs in 0.. {
@@ -247,27 +248,27 @@ pub(crate) fn snapshot_with_a_failed_sync_is_never_trusted() {
                         assert!(error.contains("sync"), "{error}");
                         stops += 1;
                         disk.kill();
-                        load_newest(&disk).expect("it starts again");
+                        load_newest(&disk).expect("the node restarts");
                         files = Files::new(Arc::new(disk.clone()));
                     }
-                    // This attempt has failed, so the peer sends the file again.
+                    // This attempt failed, so the peer resends the file.
                     _ => {}
                 }
             }
             disk.crash_keeping_nothing();
             let found = load_newest(&disk).expect("it can be read").newest;
             let below = found.map(|loaded| loaded.below);
-            assert_eq!(below, Some(Slot(50)), "{manner:?} of sync {syncs}: the state is gone");
+            assert_eq!(below, Some(Slot(50)), "{manner:?} at fsync {syncs}: the state was lost");
             if stops == 0 {
-                assert!(syncs > 3, "only {syncs} syncs");
+                assert!(syncs > 3, "only {syncs} fsyncs");
                 break;
             }
         }
     }
 }
 
-/// PITFALLS 2: a sync fails while the node writes its own snapshot. The result must say that a sync
-/// has failed.
+/// PITFALLS 2: an fsync fails while the node is writing its own snapshot. The result must report
+/// the failed fsync.
 #[test]
 pub(crate) fn failed_sync_of_an_own_snapshot_is_reported() {
     for syncs in 0.. {
@@ -278,13 +279,13 @@ pub(crate) fn failed_sync_of_an_own_snapshot_is_reported() {
         match &done[..] {
             [Done::SyncFailed { .. }] => assert_eq!(disk.list().expect("list"), [""; 0]),
             [Done::Written { .. }] if syncs > 1 => break,
-            _ => panic!("{} reports, {syncs} syncs", done.len()),
+            _ => panic!("{} results, {syncs} fsyncs", done.len()),
         }
     }
 }
 
-/// PITFALLS 10: a node stores how many processes have started on the disk of each peer. After a
-/// restart, it still refuses an older copy of such a disk.
+/// PITFALLS 10: a node persists how many processes have started on each peer's disk. After a
+/// restart, it still rejects a stale copy of such a disk.
 #[test]
 pub(crate) fn older_copy_is_recognized_after_a_restart() {
     let hello = |starts| Hello {
@@ -306,7 +307,7 @@ pub(crate) fn older_copy_is_recognized_after_a_restart() {
     before.met(&hello(5));
     let journal = for_journal([((NodeId(2), 7), &before)].into_iter()).news;
     journal.iter().for_each(|disk| after.recall(disk));
-    let refusal = after.check(&hello(4), "here").expect_err("it is older");
+    let refusal = after.check(&hello(4), "here").expect_err("the disk is stale");
     assert!(refusal.to_string().contains("has counted 4 starts"), "{refusal}");
-    after.check(&hello(6), "here").expect("the next one");
+    after.check(&hello(6), "here").expect("the next start is accepted");
 }

@@ -1,5 +1,4 @@
-//! Runs the snapshot code of a node in the thread of the test. The test delivers all messages
-//! itself.
+//! Runs a node's snapshot code on the test's thread. The test delivers all messages itself.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -12,7 +11,7 @@ use node::status::metrics::Metrics;
 use node::wire::TransferMessage;
 use paxos::{NodeId, Now, Slot};
 
-/// Messages that were sent and not delivered yet.
+/// Messages that were sent but not yet delivered.
 #[derive(Default)]
 pub(crate) struct Outbox(pub(crate) RefCell<VecDeque<TransferMessage>>);
 
@@ -43,7 +42,7 @@ impl SnapshotDriver {
         SnapshotDriver { snapshots, jobs, files: Files::new(disk), outbox: Outbox::default() }
     }
 
-    /// Begins to send the newest snapshot to a peer.
+    /// Starts sending the newest snapshot to a peer.
     pub(crate) fn wanted(&mut self, now: Now, peer: NodeId, node: &Engine) {
         self.snapshots.wanted(now, peer, &node.replica, &self.outbox);
     }
@@ -52,7 +51,7 @@ impl SnapshotDriver {
         self.snapshots.received(now, from, part, &node.replica, &self.outbox);
     }
 
-    /// Executes all waiting jobs on snapshot files, and continues the transfers to peers.
+    /// Executes all pending snapshot file tasks, and advances the transfers to peers.
     pub(crate) fn tick(&mut self, now: Now, node: &mut Engine, journal_bytes: u64) {
         while let Ok(job) = self.jobs.received.try_recv() {
             if let Some(done) = self.files.work(job) {

@@ -1,4 +1,4 @@
-//! Real nodes behind real sockets. The tests check every byte of the replies. If `redis-server` is
+//! Tests real nodes over real sockets, checking every byte of the replies. If `redis-server` is
 //! installed, some tests also compare them with its replies.
 
 mod diagnostics;
@@ -18,7 +18,7 @@ use test_support::wait::blocking::until;
 
 const WRITE: &[u8] = b"SET leader found\r\n";
 
-/// Three running nodes, and the id of the leader.
+/// Three running nodes and the leader's id.
 struct Cluster {
     site: Site,
     nodes: [Option<Process>; 3],
@@ -26,8 +26,8 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Starts the nodes with longer timeouts than the default, because other tests use the
-    /// processor too.
+    /// Starts the nodes with longer timeouts than the default, because other tests compete for the
+    /// CPU.
     fn start(site: Site) -> Cluster {
         Cluster::start_with(site, |site, id| site.start(id, &[]))
     }
@@ -41,10 +41,11 @@ impl Cluster {
         let nodes = [1, 2, 3].map(|id| Some(start(&site, id)));
         for config in &site.configs {
             let has_leader = |reply: String| reply == "+OK\r\n" || reply.starts_with("-MOVED ");
-            until("a leader at each node", || {
+            until("a leader on each node", || {
                 ask(config.listen.client, WRITE).is_some_and(has_leader)
             });
-            // A node describes the cluster by its last status, which may be older than this write.
+            // A node describes the cluster from its last published status, which may be older than
+            // this write.
             until("a status with the leader and all peers", || {
                 let status = text(config.listen.client, "CLUSTER INFO\r\nCLUSTER NODES");
                 status.contains("cluster_state:ok") && !status.contains("disconnected")
@@ -62,7 +63,7 @@ impl Cluster {
         self.client_address(self.leader)
     }
 
-    /// Returns a follower's reply to a client that closes its sending side.
+    /// Returns a follower's reply to a client that half-closes its connection.
     fn half_closed(&self, bytes: &[u8]) -> Vec<u8> {
         half_closed(self.client_address(self.follower()), bytes)
     }
@@ -72,7 +73,7 @@ impl Cluster {
     }
 }
 
-/// Waits until a node executes a write and calls itself the master. Returns the id of this node.
+/// Waits until a node executes a write and reports itself as the master. Returns that node's id.
 fn wait_for_leader(site: &Site) -> u32 {
     let mut leader = 0;
     until("a leader", || {
@@ -93,7 +94,7 @@ fn connect(address: SocketAddr) -> TcpStream {
     stream
 }
 
-/// Sends one line, and returns one line of the reply. Returns `None` if no node listens yet.
+/// Sends one line, and returns one line of the reply. Returns `None` if no node is listening yet.
 fn ask(address: SocketAddr, line: &[u8]) -> Option<String> {
     let mut stream = TcpStream::connect(address).ok()?;
     stream.set_read_timeout(Some(SOON)).ok()?;
@@ -110,7 +111,7 @@ fn read_line(stream: &mut TcpStream) -> String {
     String::from_utf8(line).unwrap()
 }
 
-/// Sends `bytes`, closes the sending side like `nc -N`, and reads to the end.
+/// Sends `bytes`, half-closes the connection like `nc -N`, and reads until EOF.
 fn half_closed(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {
     let mut stream = connect(address);
     stream.write_all(bytes).unwrap();
@@ -120,7 +121,7 @@ fn half_closed(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {
     answer
 }
 
-/// Returns the whole reply to one command.
+/// Returns the complete reply to one command.
 fn text(address: SocketAddr, command: &str) -> String {
     String::from_utf8(half_closed(address, format!("{command}\r\n").as_bytes())).unwrap()
 }

@@ -1,4 +1,4 @@
-//! Reads the disks that are left after a majority of the disks was lost, as `paxosctl recover`
+//! Tests reading the surviving disks after a majority of the disks was lost, as `paxosctl recover`
 //! does.
 
 use std::fs;
@@ -61,7 +61,7 @@ fn long_journals_are_combined_in_little_memory() {
     assert_eq!(found.newest.unwrap().store.peek(b"n"), b"600");
 }
 
-/// All snapshots of the disk are damaged, so the node cannot start. The entries in its journal must
+/// All snapshots on the disk are corrupt, so the node cannot start. The entries in its journal must
 /// be saved, because other copies of them may be lost.
 #[test]
 fn journal_of_a_disk_with_damaged_snapshots_is_saved() {
@@ -75,7 +75,7 @@ fn journal_of_a_disk_with_damaged_snapshots_is_saved() {
     );
     let snapshots = config.data_dir.join(SNAPSHOT_DIR);
     fs::create_dir_all(&snapshots).unwrap();
-    fs::write(snapshots.join(format!("snapshot-{:020}", 40)), "damaged").unwrap();
+    fs::write(snapshots.join(format!("snapshot-{:020}", 40)), "corrupt").unwrap();
 
     let found = survivor::survey(config, &path).unwrap();
     assert_eq!((found.snapshot_below, found.last_slot), (1, 2));

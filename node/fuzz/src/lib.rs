@@ -1,18 +1,18 @@
-//! The parsers of `node/tests/fuzz_input`, as targets for a fuzzer.
+//! Exposes the parsers in `node/tests/fuzz_input` as fuzz targets.
 
 #[path = "../../tests/fuzz_input/memory.rs"]
 pub mod memory;
 #[path = "../../tests/fuzz_input/parsers.rs"]
 pub mod parsers;
-/// `parsers.rs` needs this module of the node's tests, because it sends damaged parts of snapshots
-/// to the `Follower` that the module defines.
+/// `parsers.rs` needs this module from the node's tests, because it sends corrupt snapshot parts to
+/// the `Follower` defined there.
 #[path = "../../tests/rules"]
 pub mod rules {
     pub mod follower;
 }
 
-/// Parses the bytes twice: unchanged, and with correct checksums. Without correct checksums, the
-/// code that comes after the checksum test would not run.
+/// Parses the input twice: as is, and with its checksums fixed up. Otherwise the fuzzer would never
+/// reach the code after checksum verification.
 pub fn enter(name: &str, bytes: &[u8]) {
     let parser = parsers::Parser::named(name);
     parser.enter(bytes);

@@ -1,7 +1,7 @@
-//! One socket, with or without TLS. No function waits, and each makes at most one read or write.
+//! One non-blocking socket, with or without TLS. Each call performs at most one read or write.
 //!
-//! The kernel reports only when a socket becomes ready. So a connection remembers whether it can
-//! still read and write.
+//! Readiness events are edge-triggered, so the connection remembers whether it is still readable
+//! and writable.
 
 use std::io::{self, BufRead, ErrorKind, Read, Write};
 use std::sync::Arc;
@@ -12,14 +12,14 @@ use rustls::{ClientConfig, ClientConnection};
 
 use crate::listener::Stream;
 
-/// Maximum length of one read and of one write, so that a busy socket does not delay the others.
+/// Maximum size of a single read or write, so that a busy socket does not starve the others.
 const READ_BYTES_MAX: usize = 64 << 10;
 const WRITE_BYTES_MAX: usize = 256 << 10;
-/// Maximum number of bytes that are encrypted at once. The next ones wait until the socket has
-/// taken these, so TLS buffers no more.
+/// Maximum number of bytes encrypted at a time. More are encrypted only after the socket has
+/// accepted these, which bounds the TLS buffer.
 const ENCRYPTED_BYTES_MAX: usize = 32 << 10;
 
-/// All connections read into the same buffers.
+/// Read buffers that all connections share.
 pub(crate) struct Buffers {
     received: Vec<u8>,
     decrypted: Vec<u8>,
@@ -43,8 +43,8 @@ pub(crate) struct Connection {
 enum Input {
     Empty,
     Arrived,
-    /// The peer has closed or failed, but unread bytes may remain. Read until the end, because no
-    /// further event will come.
+    /// The peer closed or failed, but unread bytes may remain. Read until EOF, because there will
+    /// be no further event.
     Ending,
     Ended,
 }
@@ -60,7 +60,7 @@ impl Connection {
         }
     }
 
-    /// Turns on TLS. The node's certificate must be valid for the host in `address`.
+    /// Enables TLS. The node's certificate must be valid for the host in `address`.
     pub(crate) fn encrypt(&mut self, config: &Arc<ClientConfig>, address: &str) -> io::Result<()> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let name = ServerName::try_from(host.trim_matches(['[', ']'])).map_err(io::Error::other)?;
@@ -86,7 +86,7 @@ impl Connection {
         matches!(self.input, Input::Arrived | Input::Ending)
     }
 
-    /// Whether TCP has sent a packet again since the last call.
+    /// Whether TCP retransmitted a packet since the last call.
     pub(crate) fn has_retransmitted(&mut self) -> bool {
         let count = crate::os::retransmission_count(&self.stream);
         std::mem::replace(&mut self.retransmission_count, count) != count
@@ -105,7 +105,7 @@ impl Connection {
         self.is_writable && has_bytes
     }
 
-    /// Returns the bytes that have arrived, which may be none. Returns `None` at the end of the input.
+    /// Returns the bytes that were read, possibly none. Returns `None` at EOF.
     pub(crate) fn read<'a>(&mut self, buffers: &'a mut Buffers) -> io::Result<Option<&'a [u8]>> {
         let count = match self.stream.read(&mut buffers.received) {
             Ok(count @ 1..) => count,
@@ -118,8 +118,8 @@ impl Connection {
                 return end.map(|_| None);
             }
         };
-        // After a short read, the socket is empty. Noting this saves a read that would fail with
-        // `WouldBlock`.
+        // A short read means that the socket is drained. Recording that saves a read that would
+        // fail with `WouldBlock`.
         if count < READ_BYTES_MAX && self.input == Input::Arrived {
             self.input = Input::Empty;
         }
@@ -138,7 +138,7 @@ impl Connection {
         Ok(Some(&buffers.decrypted))
     }
 
-    /// Returns how many bytes the connection has taken, which may be 0.
+    /// Returns how many bytes of `unsent` were accepted, possibly 0.
     pub(crate) fn write(&mut self, unsent: &[u8]) -> io::Result<usize> {
         let first = |count: usize| &unsent[..unsent.len().min(count)];
         let mut encrypted_count = 0;

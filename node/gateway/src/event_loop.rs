@@ -1,9 +1,9 @@
-//! Moves bytes between the sockets and the [`Gateway`], on one thread.
+//! The single-threaded event loop that moves bytes between the sockets and the [`Gateway`].
 //!
-//! In each *round*, every socket with work gets one *turn*: one read and one write of limited size.
-//! If a read produces bytes for other sockets, they are written at once. Ticks happen only between
-//! rounds. So a busy gateway reads the answer to a heartbeat before the next tick, and its own load
-//! makes no node look silent.
+//! Each iteration services every ready socket once, with one bounded read and one bounded write. If
+//! a read produces output for other sockets, it is written immediately. Ticks run only between
+//! iterations, so even a busy gateway reads a heartbeat reply before the next tick, and its own
+//! load never makes a node look unresponsive.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
@@ -30,23 +30,26 @@ use crate::report::Report;
 
 const LISTENER: Token = Token(usize::MAX);
 const EVENTS_MAX: usize = 32 << 10;
-/// Maximum number of new clients in one round.
+/// Maximum number of clients accepted per iteration.
 const ACCEPTS_MAX: usize = 64;
-/// The number of open files that are reserved for shared links, heartbeats, refused clients, HTTP and DNS.
+/// File descriptors reserved for shared upstream connections, heartbeats, rejected clients, HTTP
+/// and DNS.
 const RESERVED_FILES: usize = SHARED_LINKS_MAX + 128;
-/// How many connections the gateway accepts above its limit of clients, only to send them an error.
+/// Number of connections that the gateway accepts beyond its client limit, just to send them an
+/// error.
 const REFUSED_MAX: usize = 32;
 const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
-/// The time limit for connecting to a node, and the time between two checks of this connection.
+/// Timeout for connecting to a node, and the interval between liveness checks of that connection.
 const CHECK_TICKS: u64 = 20;
-/// A [`Peer::Closed`] is removed when it has received its replies, and has sent nothing for this
+/// A [`Peer::Closed`] is removed once its replies are delivered and it has sent nothing for this
 /// long.
 const QUIET_TICKS: u64 = 3;
-/// A closed client is removed after this time, even if it still sends. It then gets a reset.
+/// A closed client is removed after this long even if it is still sending. It then gets a TCP
+/// reset.
 const CLOSED_TICKS_MAX: u64 = 100;
 const STOP_WITHIN: Duration = Duration::from_secs(5);
 
-/// What other threads ask of the event loop. It obeys between two ticks.
+/// A request from another thread. The event loop handles it between ticks.
 pub(crate) enum Order {
     Update(Update),
     Accept,
@@ -57,22 +60,22 @@ pub(crate) struct EventLoop {
     gateway: Gateway,
     report: Report,
     poll: Poll,
-    /// Empty while the gateway retires or stops.
+    /// Empty while the gateway is draining or stopping.
     listeners: Vec<Listener>,
-    /// False before [`Order::Accept`].
+    /// False until [`Order::Accept`].
     may_accept: bool,
     own_address: SocketAddr,
     has_new_clients: bool,
     entries: FxHashMap<Socket, Entry>,
-    /// The sockets that wait for a turn.
+    /// The sockets that are waiting to be serviced.
     queue: VecDeque<Socket>,
-    /// The connections for heartbeats that wait for DNS, with their `host:port`.
+    /// Heartbeat connections that are waiting for DNS, with their `host:port`.
     unresolved: FxHashMap<Socket, String>,
     names: Names,
     new_links: NewLinks,
     tls: Option<Arc<rustls::ClientConfig>>,
     buffers: Buffers,
-    /// The number of entries for clients, open or closed: all except [`Peer::Node`].
+    /// Number of client entries, open or closed (everything except [`Peer::Node`]).
     client_count: usize,
     client_count_max: usize,
     began: Instant,
@@ -84,14 +87,14 @@ struct Entry {
     connection: Connection,
     peer: Peer,
     is_queued: bool,
-    /// When [`EventLoop::check`] looks at this socket.
+    /// When [`EventLoop::check`] next runs for this socket.
     check_at_tick: u64,
 }
 
 enum Peer {
     Client,
-    /// A client that the gateway has closed. Its further bytes are read and ignored. Otherwise they would
-    /// cause a reset, and the client could lose its last replies.
+    /// A client that the gateway has closed. Any further input is read and discarded, because
+    /// unread input would cause a TCP reset and the client could lose its last replies.
     Closed {
         at_tick: u64,
     },
@@ -113,7 +116,7 @@ impl EventLoop {
             poll.registry().register(source, LISTENER, Interest::READABLE)?;
         }
         let secret = ring::rand::generate(&ring::rand::SystemRandom::new())
-            .map_err(|_| io::Error::other("the system gives no random numbers"))?;
+            .map_err(|_| io::Error::other("cannot get random numbers from the operating system"))?;
         let settings = Settings {
             seeds: options.seeds,
             hold_us: u64::try_from(options.hold.as_micros()).unwrap_or(u64::MAX),
@@ -136,7 +139,7 @@ impl EventLoop {
             tls: options.tls,
             buffers: Buffers::default(),
             client_count: 0,
-            // Each client needs a second file for its link.
+            // Each client needs a second file descriptor for its upstream connection.
             client_count_max: os::raise_file_limit().saturating_sub(RESERVED_FILES) / 2,
             began: Instant::now(),
             now_us: 0,
@@ -144,8 +147,8 @@ impl EventLoop {
         })
     }
 
-    /// Runs until `must_stop` is set, until the first answers of the seeds show a mistake, or until the
-    /// last client of a retired gateway has left.
+    /// Runs until `must_stop` is set, the seeds' first replies reveal a misconfiguration, or the
+    /// last client of a draining gateway disconnects.
     pub(crate) fn run(
         mut self,
         must_stop: &AtomicBool,
@@ -189,12 +192,13 @@ impl EventLoop {
 
     fn close_listeners(&mut self) {
         for listener in self.listeners.drain(..) {
-            // Closing alone does not end the events of a port that another process shares.
+            // Deregister explicitly: closing a listener that another process shares does not stop
+            // its events.
             let _ = self.poll.registry().deregister(&mut SourceFd(&listener.as_raw_fd()));
         }
     }
 
-    /// Ticks, and then runs rounds until the next tick is due.
+    /// Runs one tick, and then iterates until the next tick is due.
     fn run_one_tick(&mut self, events: &mut Events) {
         self.tick();
         let end_us = self.read_clock() + TICK_US;
@@ -230,7 +234,7 @@ impl EventLoop {
 
     fn wait(&mut self, events: &mut Events, timeout_us: u64) {
         if let Err(error) = self.poll.poll(events, Some(Duration::from_micros(timeout_us))) {
-            assert_eq!(error.kind(), ErrorKind::Interrupted, "cannot wait for sockets: {error}");
+            assert_eq!(error.kind(), ErrorKind::Interrupted, "cannot poll the sockets: {error}");
         }
         self.read_clock();
         for event in &*events {
@@ -238,8 +242,8 @@ impl EventLoop {
             let socket = Socket(event.token().0 as u64);
             let Some(entry) = self.entries.get_mut(&socket) else { continue };
             entry.connection.note(event);
-            // Handle the error of a client here if no read will follow. Otherwise the gateway might
-            // never notice it.
+            // If no read will follow, handle a client's socket error here. Otherwise the gateway
+            // might never notice it.
             let is_read = entry.connection.can_read() && self.gateway.may_read(socket);
             if event.is_error() && !is_read && matches!(entry.peer, Peer::Client) {
                 self.fail(socket, &ErrorKind::ConnectionReset.into());
@@ -260,8 +264,8 @@ impl EventLoop {
         self.follow_outputs();
         self.names.retain(|address| self.gateway.conditions().any(|(known, _)| known == address));
         self.report.tick(&self.gateway);
-        // Try to accept again, because no new event reports the clients that `accept_some` has left
-        // waiting.
+        // Retry accepting, because there will be no new event for the connections that
+        // `accept_some` left in the backlog.
         self.has_new_clients = true;
     }
 
@@ -270,8 +274,8 @@ impl EventLoop {
         wanted.map(|(socket, _)| *socket).collect()
     }
 
-    /// Removes a closed client that is done, and fails a dead connection to a node. Heartbeats find
-    /// only dead nodes, but a firewall can also cut a single link.
+    /// Removes a closed client that is done, and fails a dead connection to a node. Heartbeats
+    /// detect only dead nodes, but a firewall can also drop a single connection.
     fn check(&mut self, socket: Socket) {
         let Some(entry) = self.entries.get_mut(&socket) else { return };
         entry.check_at_tick = self.tick + CHECK_TICKS;
@@ -281,16 +285,16 @@ impl EventLoop {
                 if self.tick < at_tick + CLOSED_TICKS_MAX && os::has_undelivered(stream) => {}
             Peer::Closed { .. } => self.remove(socket),
             Peer::Node { .. } if os::is_connecting(stream) || os::loses_all_packets(stream) => {
-                self.fail(socket, &io::Error::other("its machine does not answer"));
+                self.fail(socket, &io::Error::other("the host is not responding"));
             }
-            // The link is connected, so it no longer counts as new. Its first answer may never be
-            // read if its client does not read.
+            // The connection is established, so it no longer counts as new. Its first reply may
+            // never be read if its client is not reading.
             Peer::Node { .. } => self.new_links.forget(socket),
             Peer::Client => {}
         }
     }
 
-    /// Returns whether the next round should accept further clients.
+    /// Accepts a batch of clients. Returns true if the next iteration should accept more.
     fn accept_some(&mut self, listener_index: usize) -> bool {
         for _ in 0..ACCEPTS_MAX {
             if !self.may_accept
@@ -349,7 +353,7 @@ impl EventLoop {
         if chosen != former {
             let is_unwatched = |entry: &Entry| matches!(&entry.peer, Peer::Node { address: its } if its == address);
             for link in self.sockets_where(is_unwatched) {
-                self.fail(link, &io::Error::other("its name now leads to another address"));
+                self.fail(link, &io::Error::other("its name now resolves to a different address"));
             }
         }
         if os::leads_to(target, self.own_address) {
@@ -371,7 +375,7 @@ impl EventLoop {
         Ok(())
     }
 
-    /// Gives the socket a turn, if it has work.
+    /// Queues the socket for servicing if it has work.
     fn enqueue(&mut self, socket: Socket) {
         let Some(entry) = self.entries.get_mut(&socket).filter(|it| !it.is_queued) else { return };
         if entry.must_read(socket, &self.gateway)
@@ -413,8 +417,8 @@ impl EventLoop {
         if entry.connection.can_write(unsent) {
             match entry.connection.write(unsent) {
                 Ok(count) => self.gateway.sent(socket, count),
-                // Ignore the error, because the node's last frames may say why it has closed. The
-                // next reads get these frames, and then the end.
+                // Ignore the error, because the node's last frames may explain why it closed the
+                // connection. Subsequent reads return those frames and then EOF.
                 Err(_) if matches!(entry.peer, Peer::Node { .. }) => {}
                 Err(error) => self.fail(socket, &error),
             }

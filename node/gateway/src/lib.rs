@@ -1,7 +1,8 @@
-//! The sockets, the clock and the pages of a gateway. [`gateway_core`] makes all decisions about clients.
+//! The I/O layer of the gateway: sockets, clock and HTTP endpoints. [`gateway_core`] makes all
+//! decisions about clients.
 //!
-//! [`start`] runs `event_loop.rs` on a thread of its own. No public function is generic or `async`.
-//! The compiler would build such a function as a part of `ctl`, which is not optimised.
+//! [`start`] runs `event_loop.rs` on a dedicated thread. No public function is generic or `async`,
+//! because such a function would be compiled as part of `ctl`, which is built without optimization.
 
 mod connection;
 mod event_loop;

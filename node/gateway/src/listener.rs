@@ -1,4 +1,4 @@
-//! The sockets at which clients connect: a TCP port, and perhaps a Unix socket.
+//! The sockets that clients connect to: a TCP port and, optionally, a Unix socket.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr};
@@ -11,8 +11,8 @@ use mio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
 pub(crate) enum Listener {
     Tcp(TcpListener),
-    /// The file with this path is removed when the listener is dropped. A socket that other processes
-    /// may share has no path here.
+    /// The socket file at this path is removed on drop. The path is `None` for a socket that other
+    /// processes may share.
     Unix(UnixListener, Option<PathBuf>),
 }
 
@@ -21,8 +21,8 @@ pub(crate) enum Stream {
     Unix(UnixStream),
 }
 
-/// Opens a Unix socket that does not block. Replaces a socket file at which no process listens, but no
-/// other file.
+/// Opens a non-blocking Unix socket listener. Replaces a stale socket file that no process is
+/// listening on, but no other file.
 pub fn listen_at_path(path: &Path) -> io::Result<net::UnixListener> {
     let is_socket = path.symlink_metadata().is_ok_and(|file| file.file_type().is_socket());
     let is_refused = |error: io::Error| error.kind() == ErrorKind::ConnectionRefused;

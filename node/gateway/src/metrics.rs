@@ -1,4 +1,4 @@
-//! What the event loop publishes for other threads: its metrics, and whether it is ready.
+//! The metrics and health state that the event loop publishes to other threads.
 
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -7,7 +7,7 @@ use gateway_core::{Gateway, Reason};
 use monitoring::exposition::Exposition;
 use monitoring::metrics::gateway as table;
 
-/// The label `reason` for a client that was refused at the limit of open files.
+/// The `reason` label value for a client that was rejected because of the open file limit.
 pub(crate) const TOO_MANY: &str = "too_many_clients";
 
 pub(crate) struct Metrics {
@@ -18,12 +18,12 @@ pub(crate) struct Metrics {
 #[derive(Clone)]
 pub struct Health {
     published_at: Instant,
-    /// The error says why the gateway cannot serve.
+    /// `Err` holds the reason why the gateway cannot serve.
     pub readiness: Result<(), &'static str>,
     pub client_count: usize,
     /// The addresses of the serving nodes. New clients go to the first one.
     pub nodes: Vec<String>,
-    /// The addresses that clients avoid, because the paths to them lose packets.
+    /// The addresses that clients avoid because of packet loss.
     pub lossy_nodes: Vec<String>,
 }
 
@@ -36,7 +36,7 @@ impl Health {
 
 impl Metrics {
     pub(crate) fn new(memory_bytes_max: usize) -> Metrics {
-        let exposition = Exposition::new(table::TABLE).expect("the table of metrics is valid");
+        let exposition = Exposition::new(table::TABLE).expect("the metrics table is valid");
         exposition.gauge(&table::MEMORY_LIMIT).set(memory_bytes_max as f64);
         exposition.counter(&table::LEFT_IN_DOUBT);
         for was_executed in [true, false] {
@@ -47,7 +47,7 @@ impl Metrics {
         }
         let health = Health {
             published_at: Instant::now(),
-            readiness: Err("the gateway starts"),
+            readiness: Err("the gateway is starting"),
             client_count: 0,
             nodes: Vec::new(),
             lossy_nodes: Vec::new(),

@@ -1,7 +1,8 @@
-//! Turns `host:port` into IP addresses, without waiting for DNS.
+//! Resolves `host:port` to IP addresses without blocking on DNS.
 //!
-//! Only a new connection for heartbeats chooses an IP address, and links use the same one. A name
-//! can have the addresses of several nodes, and heartbeats must watch the node that the links use.
+//! An IP address is chosen only when a heartbeat connection is opened, and upstream connections
+//! then use the same one. A name can resolve to several nodes, and the heartbeats must monitor the
+//! node that the upstream connections use.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,7 +10,7 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// Minimum time between two lookups of one name.
+/// Minimum interval between lookups of the same name.
 const LOOKUP_PAUSE: Duration = Duration::from_secs(1);
 
 pub(crate) struct Names {
@@ -20,7 +21,7 @@ pub(crate) struct Names {
 
 #[derive(Default)]
 struct Name {
-    /// The result of the last successful lookup. It stays in use while DNS fails.
+    /// The result of the last successful lookup. It stays in use while DNS is failing.
     found: Vec<SocketAddr>,
     chosen: Option<SocketAddr>,
     last_error: Option<io::Error>,
@@ -33,7 +34,8 @@ impl Names {
         Names { names: BTreeMap::new(), routes }
     }
 
-    /// Chooses the next address of a name. Returns `None` until its first lookup has ended.
+    /// Picks the next address of a name, round-robin. Returns `None` until the first lookup has
+    /// completed.
     pub(crate) fn choose(&mut self, address: &str) -> io::Result<Option<SocketAddr>> {
         let route = match &self.routes {
             Some(routes) => {
@@ -64,7 +66,7 @@ impl Names {
 }
 
 impl Name {
-    /// Takes the result of the last lookup, and begins the next one.
+    /// Collects the result of the previous lookup and starts the next one.
     fn refresh(&mut self, address: &str) {
         if let Some(lookup) = self.lookup.take_if(|lookup| lookup.is_finished()) {
             match lookup.join().expect("a lookup does not panic") {
@@ -101,7 +103,7 @@ mod tests {
 
     #[test]
     fn heartbeats_try_each_known_address_while_lookups_fail_and_links_follow_them() {
-        // The lookup of a name without a port fails, and sends no packet.
+        // Looking up a name without a port fails without sending a packet.
         let found = ["[::1]:1", "127.0.0.2:1", "127.0.0.1:1"].map(|it| it.parse().unwrap());
         let name = Name { found: found.to_vec(), ..Name::default() };
         let mut names = Names { names: [("db".to_owned(), name)].into(), routes: None };

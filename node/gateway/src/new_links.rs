@@ -1,7 +1,7 @@
-//! Limits how many links to one node are being opened at the same time. After a failure, thousands
-//! of clients move at once. But a node accepts only a thousand connections that have not logged in.
+//! Limits the number of concurrent connection attempts to each node. After a failure, thousands of
+//! clients are rerouted at once, but a node accepts only a thousand unauthenticated connections.
 //!
-//! Urgent links have their own queue and their own limit. So they never wait behind idle clients.
+//! Urgent connections have their own queue and limit, so they never wait behind idle clients.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +10,8 @@ use gateway_core::Socket;
 
 const UNANSWERED_MAX: usize = 128;
 
-/// The links that have received nothing yet, for each `host:port` and for whether they are urgent.
+/// The upstream connections that have not received anything yet, grouped by urgency and
+/// `host:port`.
 #[derive(Default)]
 pub(crate) struct NewLinks(BTreeMap<(Reverse<bool>, String), Links>);
 
@@ -25,7 +26,7 @@ impl NewLinks {
         self.0.entry((Reverse(is_urgent), address)).or_default().waiting.insert(socket);
     }
 
-    /// Returns the oldest link that may connect now. Urgent links come first.
+    /// Returns the oldest upstream connection that may connect now. Urgent ones come first.
     pub(crate) fn take_next(&mut self) -> Option<(Socket, String)> {
         for ((_, address), links) in &mut self.0 {
             if links.unanswered.len() < UNANSWERED_MAX
@@ -38,7 +39,7 @@ impl NewLinks {
         None
     }
 
-    /// Call this when a socket has an answer, or is closed.
+    /// Call this when a socket receives input or is closed.
     pub(crate) fn forget(&mut self, socket: Socket) {
         self.0.retain(|_, Links { waiting, unanswered }| {
             waiting.remove(&socket);

@@ -1,4 +1,4 @@
-//! The settings of a gateway.
+//! Gateway configuration.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -8,22 +8,23 @@ use std::time::Duration;
 
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The `host:port` of some nodes. The gateway learns the other members from them.
+    /// `host:port` addresses of some of the nodes. The gateway discovers the other members through
+    /// them.
     pub seeds: Vec<String>,
     /// Maps the `host:port` of each node to the address at which this machine reaches it. If set,
     /// the gateway uses only these nodes.
     pub routes: Option<BTreeMap<String, String>>,
-    /// The address for clients. With port 0, the system chooses a port.
+    /// The address that clients connect to. With port 0, the operating system picks a port.
     pub listen: SocketAddr,
-    /// The path of a Unix socket for clients, besides `listen`.
+    /// The path of a Unix socket for clients, in addition to `listen`.
     pub socket: Option<PathBuf>,
     /// The address for `/metrics`, `/readyz` and `/healthz`.
     pub http: Option<SocketAddr>,
-    /// Encrypts the connections to the nodes.
+    /// TLS configuration for the connections to the nodes.
     pub tls: Option<Arc<rustls::ClientConfig>>,
     /// How long a client waits for a node that can serve.
     pub hold: Duration,
-    /// Maximum memory for the commands and replies of all clients together.
+    /// Memory limit for the buffered commands and replies of all clients combined.
     pub memory_bytes_max: usize,
 }
 
@@ -44,7 +45,8 @@ impl Options {
     }
 }
 
-/// The options that can change while a gateway runs. They apply to new links.
+/// The options that can be changed while the gateway is running. They apply to new upstream
+/// connections.
 #[derive(Debug)]
 pub struct Update {
     pub seeds: Vec<String>,

@@ -1,4 +1,4 @@
-//! Options of sockets, and the limit of open files.
+//! Socket options, TCP connection state, and the open file limit.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
@@ -9,20 +9,20 @@ use mio::net::TcpStream;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
 
-/// The length of the queue of new connections. The kernel lowers it to `net.core.somaxconn`.
+/// The listen backlog. The kernel caps it at `net.core.somaxconn`.
 const BACKLOG: i32 = 65_535;
-/// Maximum number of unsent bytes that the kernel buffers for one socket. Its default is up to 4 MiB.
+/// Maximum number of unsent bytes that the kernel buffers per socket. The default is up to 4 MiB.
 const UNSENT_BYTES_MAX: u32 = 256 << 10;
-/// The kernel probes a connection that is idle for this long.
+/// Idle time before the kernel sends keepalive probes.
 const LINK_IDLE: Duration = Duration::from_secs(10);
 const CLIENT_IDLE: Duration = Duration::from_secs(60);
-/// A link counts as dead after this many unanswered retransmissions or probes. In a local network,
-/// the retransmissions take three seconds.
+/// A connection is considered dead after this many unacknowledged retransmissions or probes. On a
+/// LAN, the retransmissions take three seconds.
 const UNANSWERED_PACKETS_MAX: u8 = 4;
 /// The length of the kernel's `tcp_info`, up to the end of `tcpi_total_retrans`.
 const TCP_INFO_BYTES: usize = 104;
 
-/// Opens a listener. Its accepted connections inherit its socket options.
+/// Opens a listener. Accepted connections inherit its socket options.
 pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), None)?;
     socket.set_reuse_address(true)?;
@@ -32,25 +32,26 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     Ok(socket.into())
 }
 
-/// Begins to connect to a node.
+/// Starts a non-blocking connect to a node.
 pub(crate) fn connect(address: SocketAddr) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(address)?;
     let socket = SockRef::from(&stream);
     configure(&socket, LINK_IDLE)?;
-    // Close with a reset. Otherwise each short connection of a client would block a local port for a minute.
+    // Close with a reset. Otherwise every short-lived client connection would tie up a local port
+    // in `TIME_WAIT` for a minute.
     socket.set_linger(Some(Duration::ZERO))?;
     Ok(stream)
 }
 
 fn configure(socket: &Socket, idle: Duration) -> io::Result<()> {
     socket.set_tcp_nodelay(true)?;
-    // Some sandboxes for containers lack this option.
+    // Some container sandboxes do not support this option.
     let _ = socket.set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
     socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(idle).with_interval(idle / 10))
 }
 
-/// Whether the other machine has stopped acknowledging data or probes. `TCP_USER_TIMEOUT` cannot
-/// replace this check, because it also ends a connection whose node has only paused reading.
+/// Whether the remote host has stopped acknowledging data or probes. `TCP_USER_TIMEOUT` cannot
+/// replace this check, because it also aborts a connection whose node has merely paused reading.
 pub(crate) fn loses_all_packets(stream: &impl AsRawFd) -> bool {
     let [_, _, retransmissions, probes, ..] = tcp_info(stream);
     retransmissions.max(probes) >= UNANSWERED_PACKETS_MAX
@@ -62,20 +63,21 @@ pub(crate) fn is_connecting(stream: &impl AsRawFd) -> bool {
     state == SYN_SENT
 }
 
-/// Whether the other machine still lacks some bytes, after the sending side was shut down.
+/// Whether some data is still unacknowledged after the sending side was shut down.
 pub(crate) fn has_undelivered(stream: &impl AsRawFd) -> bool {
     const FIN_WAIT_1: u8 = 4;
     let [state, ..] = tcp_info(stream);
     state == FIN_WAIT_1
 }
 
-/// Returns how many packets TCP has sent again on this connection (`tcpi_total_retrans`).
+/// Returns the number of packets that TCP has retransmitted on this connection
+/// (`tcpi_total_retrans`).
 pub(crate) fn retransmission_count(stream: &impl AsRawFd) -> u32 {
     let [.., a, b, c, d] = tcp_info(stream);
     u32::from_ne_bytes([a, b, c, d])
 }
 
-/// Returns zeros for a Unix socket.
+/// Returns the start of the socket's `tcp_info`, or zeros for a Unix socket.
 #[expect(unsafe_code, reason = "no socket library has a function for `TCP_INFO`")]
 fn tcp_info(stream: &impl AsRawFd) -> [u8; TCP_INFO_BYTES] {
     let (fd, mut fields, mut size) =
@@ -87,10 +89,10 @@ fn tcp_info(stream: &impl AsRawFd) -> [u8; TCP_INFO_BYTES] {
     fields
 }
 
-/// Whether a connection to `address` would arrive at the listener at `own`.
+/// Whether a connection to `address` would reach the listener bound to `own`.
 pub(crate) fn leads_to(address: SocketAddr, own: SocketAddr) -> bool {
-    // For an address of this machine, the kernel chooses the same address as the source. Connecting
-    // a UDP socket shows the source, and sends no packet.
+    // For a local address, the kernel uses that same address as the source. Connecting a UDP socket
+    // reveals the source address without sending a packet.
     let source = || {
         let socket = UdpSocket::bind((own.ip(), 0))?;
         socket.connect(address)?;
@@ -100,7 +102,7 @@ pub(crate) fn leads_to(address: SocketAddr, own: SocketAddr) -> bool {
     address == own || (address.port() == own.port() && own.ip().is_unspecified() && is_local())
 }
 
-/// Raises the limit of open files as far as the system allows, and returns it.
+/// Raises the open file limit to the hard limit, and returns the resulting limit.
 pub(crate) fn raise_file_limit() -> usize {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;

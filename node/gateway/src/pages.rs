@@ -1,6 +1,7 @@
-//! Serves `/metrics`, `/readyz` and `/healthz` on a thread of its own. These pages show only
-//! numbers, so any address may read them. As at a node, `/healthz` ignores the state of the
-//! cluster, because restarting the gateway would not repair the cluster.
+//! Serves `/metrics`, `/readyz` and `/healthz` on a dedicated thread.
+//!
+//! These endpoints expose only numbers, so they are open to any address. As on a node, `/healthz`
+//! ignores the state of the cluster, because restarting the gateway would not repair the cluster.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -17,21 +18,22 @@ use crate::metrics::Metrics;
 
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// Maximum number of HTTP connections. At this limit, a new connection closes the oldest one.
+/// Maximum number of HTTP connections. At the limit, a new connection evicts the oldest one.
 const CONNECTIONS_MAX: usize = 32;
 
-/// The pages are served until this value is dropped.
+/// The HTTP server. It runs until this value is dropped.
 pub struct Pages {
     _alive: oneshot::Sender<Infallible>,
 }
 
 impl Pages {
-    /// `listener` comes from [`crate::listen`]. `page` returns the page for a path.
+    /// Starts the server. `listener` comes from [`crate::listen`], and `page` returns the response
+    /// for a path.
     pub fn serve(
         listener: std::net::TcpListener,
         page: impl Fn(&str) -> Answer + Send + Sync + 'static,
     ) -> io::Result<Pages> {
-        tracing::info!("serving HTTP pages at {}", listener.local_addr()?);
+        tracing::info!("serving HTTP endpoints at {}", listener.local_addr()?);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.spawn(serve(listener, Arc::new(page)));
         let (alive, dropped) = oneshot::channel();
@@ -42,7 +44,7 @@ impl Pages {
 }
 
 async fn serve(listener: std::net::TcpListener, page: Arc<dyn Fn(&str) -> Answer + Send + Sync>) {
-    let listener = TcpListener::from_std(listener).expect("the listener does not block");
+    let listener = TcpListener::from_std(listener).expect("the listener is non-blocking");
     let mut tasks: VecDeque<JoinHandle<io::Result<()>>> = VecDeque::new();
     loop {
         let Ok((mut stream, _)) = listener.accept().await else {
@@ -61,7 +63,7 @@ async fn serve(listener: std::net::TcpListener, page: Arc<dyn Fn(&str) -> Answer
             let answer = |request: Request| {
                 std::future::ready(match request.method.as_str() {
                     "GET" | "HEAD" => page(&request.path),
-                    _ => Answer::plain(405, "these pages are read-only: use GET or HEAD\n"),
+                    _ => Answer::plain(405, "these endpoints are read-only: use GET or HEAD\n"),
                 })
             };
             server::serve(&mut stream, HEADER_TIMEOUT, &[], answer).await
@@ -76,13 +78,13 @@ pub(crate) fn answer(path: &str, metrics: &Metrics) -> Answer {
             Answer { status: 200, content_type: prometheus::TEXT_FORMAT, body: metrics.page() }
         }
         "/healthz" | "/readyz" if health.has_stalled() => {
-            Answer::plain(503, "the event loop of the gateway has stalled\n")
+            Answer::plain(503, "the gateway's event loop has stalled\n")
         }
         "/healthz" => Answer::plain(200, "ok\n"),
         "/readyz" => match health.readiness {
             Ok(()) => Answer::plain(200, "ready\n"),
             Err(why) => Answer::plain(503, format!("not ready: {why}\n")),
         },
-        _ => Answer::plain(404, "no such page; use /metrics, /readyz or /healthz\n"),
+        _ => Answer::plain(404, "no such endpoint; use /metrics, /readyz or /healthz\n"),
     }
 }

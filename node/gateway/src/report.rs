@@ -1,4 +1,5 @@
-//! Reports to the user: writes the log, updates the metrics, and ends a start with wrong options.
+//! User-facing reporting: writes the log, updates the metrics, and aborts startup if the gateway is
+//! misconfigured.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,13 +12,14 @@ use tracing::{error, info, warn};
 use crate::metrics::{Metrics, TOO_MANY};
 use crate::mistakes::{Mistake, hint_for_condition, hint_for_error};
 
-/// The events of clients are summed up for this long, so that a thousand moves make one line.
+/// Client events are aggregated for this long, so that a thousand reroutes produce a single log
+/// line.
 const SUMMARY_TICKS: u64 = 50;
-/// Time between two warnings that no node serves. The first warning comes after `ELECTION_TICKS`,
-/// so that a normal election causes none.
+/// Interval between warnings that no node is serving. The first warning comes after
+/// `ELECTION_TICKS`, so that a normal election does not trigger one.
 const REMINDER_TICKS: u64 = 600;
 const ELECTION_TICKS: u64 = 20;
-/// The start fails if every seed has shown a mistake of the user for this long.
+/// Startup fails if every seed has appeared misconfigured for this long.
 const MISTAKE_TICKS: u64 = 10;
 
 pub(crate) struct Report {
@@ -26,7 +28,7 @@ pub(crate) struct Report {
     phase: Phase,
     nodes: BTreeMap<String, Node>,
     summary: Option<Summary>,
-    /// Whether the last log line about readiness has said "ready".
+    /// Whether the last log line about readiness said "ready".
     has_said_ready: bool,
     has_served: bool,
     unready_ticks: u64,
@@ -42,10 +44,10 @@ enum Phase {
 
 #[derive(Default)]
 struct Node {
-    /// The condition of this node that the log has shown last.
+    /// The last condition that was logged for this node.
     logged: Option<Condition>,
-    /// The hint for the user, if the last connection for heartbeats has failed because of a
-    /// mistake.
+    /// The hint for the user, if the last heartbeat connection failed because of a
+    /// misconfiguration.
     hint: Option<&'static str>,
 }
 
@@ -56,7 +58,7 @@ struct Summary {
     settled_count: u64,
     doubt_count: u64,
     last_link_error: Option<String>,
-    /// The number of closed clients for each explanation.
+    /// Number of closed clients, by reason.
     closed: BTreeMap<String, u64>,
 }
 
@@ -75,14 +77,14 @@ impl Report {
         }
     }
 
-    /// Whether a seed has neither answered nor failed yet. Clients must wait meanwhile, because the
-    /// seeds may belong to different clusters.
+    /// Whether some seed has neither replied nor failed yet. Clients must wait until then, because
+    /// the seeds may belong to different clusters.
     pub(crate) fn is_starting(&self) -> bool {
         self.phase == Phase::Starting
     }
 
-    /// Call this after each tick. Fails if the gateway cannot start: all seeds show a mistake of
-    /// the user, or they belong to different clusters.
+    /// Call this after each tick. Fails if the gateway cannot start because all seeds are
+    /// misconfigured or they belong to different clusters.
     pub(crate) fn check_seeds(&mut self, gateway: &Gateway) -> Result<(), Vec<Mistake>> {
         let conditions = || gateway.conditions().map(|(_, condition)| condition);
         let mistakes = Vec::from_iter(gateway.conditions().filter_map(|(address, condition)| {
@@ -113,11 +115,14 @@ impl Report {
         match event {
             Event::NodeChanged { address, condition } => self.log_node(&address, condition),
             Event::PathChanged { address, is_lossy: true } => warn!(
-                "the path to {address} loses packets; leaving this node while another one serves. Check the \
-                 network between the two machines"
+                "the network path to {address} is losing packets; avoiding this node while another \
+                 one is serving. Check the network between the two machines"
             ),
             Event::PathChanged { address, is_lossy: false } => {
-                info!("the path to {address} is no worse than the others now; using it again");
+                info!(
+                    "the network path to {address} is no longer worse than the others; using it \
+                     again"
+                );
             }
             Event::LinkLost => {
                 self.metrics.count_move();
@@ -134,7 +139,8 @@ impl Report {
             }
             Event::ClusterReplaced => {
                 warn!(
-                    "the cluster was restored or created again; closing all clients, and using the new one"
+                    "the cluster was restored or recreated; closing all clients and switching to \
+                     the new cluster"
                 );
             }
         }
@@ -143,8 +149,8 @@ impl Report {
     fn log_node(&mut self, address: &str, condition: Condition) {
         let hint = self.hint(address, &condition);
         let node = self.nodes.entry(address.to_owned()).or_default();
-        // A dead machine alternates between silent and unreachable with each new connection. Log
-        // this only once.
+        // A dead host alternates between unresponsive and unreachable with each connection attempt.
+        // Log that only once.
         let is_still_dead = condition == Condition::Silent
             && matches!(node.logged, Some(Condition::Unreachable(_)));
         if is_still_dead || node.logged.as_ref() == Some(&condition) {
@@ -154,7 +160,7 @@ impl Report {
         self.limiter.log(kind, |more| match hint {
             Some(hint) => error!("{address} {condition}; {hint}{more}"),
             None if condition.serves() => info!("{address} {condition}{more}"),
-            None => warn!("{address} {condition}; trying again{more}"),
+            None => warn!("{address} {condition}; retrying{more}"),
         });
         if condition.serves() {
             node.hint = None;
@@ -178,14 +184,14 @@ impl Report {
 
     pub(crate) fn accept_failed(&self, error: &io::Error) {
         self.limiter.log("accept".to_owned(), |more| {
-            warn!("cannot accept a client: {error}; trying again{more}");
+            warn!("cannot accept a client: {error}; retrying{more}");
         });
     }
 
     pub(crate) fn refused_client(&mut self, count_max: usize) {
         let why = format!(
-            "the limit of open files allows only {count_max} clients; raise it with `ulimit -n`, or with \
-             LimitNOFILE in the systemd unit"
+            "the open file limit allows only {count_max} clients; raise it with `ulimit -n`, or \
+             with LimitNOFILE in the systemd unit"
         );
         self.count_closed(TOO_MANY, why);
     }
@@ -198,10 +204,10 @@ impl Report {
     pub(crate) fn tick(&mut self, gateway: &Gateway) {
         self.nodes.retain(|address, _| gateway.conditions().any(|(known, _)| known == address));
         let readiness = match self.phase {
-            Phase::Starting => Err("the gateway starts"),
-            Phase::Stopping => Err("the gateway stops"),
+            Phase::Starting => Err("the gateway is starting"),
+            Phase::Stopping => Err("the gateway is stopping"),
             Phase::Running if gateway.is_ready() => Ok(()),
-            Phase::Running => Err("no node can serve; the log of the gateway says why"),
+            Phase::Running => Err("no node can serve; see the gateway's log for the reason"),
         };
         self.metrics.publish(gateway, readiness);
         if self.phase == Phase::Running {
@@ -218,10 +224,7 @@ impl Report {
     fn log_readiness(&mut self, gateway: &Gateway) {
         if gateway.is_ready() {
             if !self.has_said_ready {
-                info!(
-                    "ready: serving the cluster {:?}",
-                    gateway.cluster_name().unwrap_or_default()
-                );
+                info!("ready: serving cluster {:?}", gateway.cluster_name().unwrap_or_default());
             }
             self.has_said_ready = true;
             self.unready_ticks = 0;
@@ -232,8 +235,9 @@ impl Report {
             self.has_said_ready = false;
             let nodes = gateway.conditions().map(|(address, it)| format!("{address} {it}"));
             warn!(
-                "no node can serve ({}); trying again. Run `paxosctl status`, and check that these are the \
-                 client ports, that the cluster has TLS if you use --tls or --ca, and that no firewall is between",
+                "no node can serve ({}); retrying. Run `paxosctl status`, and check that these are \
+                 the client ports, that the cluster uses TLS if you pass --tls or --ca, and that \
+                 no firewall blocks the connections",
                 Vec::from_iter(nodes).join("; ")
             );
         }
@@ -246,25 +250,26 @@ impl Report {
                 moves = summary.move_count,
                 settled_writes = summary.settled_count,
                 last_error = summary.last_link_error,
-                "clients have lost their links; moving them to a node that serves"
+                "clients lost their upstream connections; rerouting them to a serving node"
             );
         }
         if summary.doubt_count > 0 {
             warn!(
                 count = summary.doubt_count,
-                "a client has left before the reply to its write; if its library repeats the write, it \
-                 is executed twice. Give such clients a longer timeout"
+                "a client disconnected before it received the reply to its write; if its library \
+                 retries the write, it will be executed twice. Increase the timeout of such \
+                 clients"
             );
         }
         for (why, count) in summary.closed {
-            warn!(count, "closed a client, because {why}");
+            warn!(count, "closed a client because {why}");
         }
     }
 
     pub(crate) fn begin_stop(&mut self, gateway: &Gateway) {
         self.phase = Phase::Stopping;
         let clients = gateway.stats().client_count;
-        info!(clients, "stopping; the commands that have arrived are still answered");
+        info!(clients, "stopping; commands that were already received still get a reply");
     }
 
     pub(crate) fn end_stop(&mut self, gateway: &Gateway) {
@@ -273,7 +278,7 @@ impl Report {
             0 => info!("stopped"),
             clients => warn!(
                 clients,
-                "stopped before all clients had their replies; their writes may be executed"
+                "stopped before all clients had their replies; their writes may still be executed"
             ),
         }
     }

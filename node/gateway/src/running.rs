@@ -1,4 +1,4 @@
-//! Starts and stops the threads of a gateway.
+//! Starts and stops the gateway's threads.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -32,7 +32,7 @@ pub enum StartError {
     System(#[from] io::Error),
 }
 
-/// A gateway on its own thread. Dropping it acts like [`Running::stop`].
+/// A gateway running on its own thread. Dropping it has the same effect as [`Running::stop`].
 pub struct Running {
     address: SocketAddr,
     metrics: Arc<Metrics>,
@@ -42,7 +42,8 @@ pub struct Running {
     _pages: Option<Pages>,
 }
 
-/// Opens the ports, and raises the limit of open files. Clients can connect at once, also if no node runs yet.
+/// Opens the ports, raises the open file limit, and starts the gateway. Clients can connect
+/// immediately, even if no node is running yet.
 pub fn start(options: Options) -> Result<Running, StartError> {
     let listener =
         os::listen(options.listen).map_err(|error| StartError::Listen(options.listen, error))?;
@@ -51,8 +52,9 @@ pub fn start(options: Options) -> Result<Running, StartError> {
     Ok(running)
 }
 
-/// Like [`start`], at a port from [`os::listen`] and a socket from [`crate::listen_at_path`], which another
-/// process may share. The gateway takes no client before [`Running::accept_clients`].
+/// Like [`start`], but with a listener from [`os::listen`] and a socket from
+/// [`crate::listen_at_path`], which another process may share. The gateway accepts no clients until
+/// [`Running::accept_clients`] is called.
 pub fn start_at(
     options: Options,
     listener: TcpListener,
@@ -74,8 +76,8 @@ pub fn start_at(
     }
     if !address.ip().to_canonical().is_loopback() {
         tracing::warn!(
-            "other machines can connect to {address}, and their passwords and data are not encrypted; \
-             prefer a gateway on each machine, at 127.0.0.1"
+            "other machines can connect to {address}, and their passwords and data are sent \
+             unencrypted; prefer running a gateway on each machine, listening on 127.0.0.1"
         );
     }
     let event_loop =
@@ -90,17 +92,17 @@ pub fn start_at(
 }
 
 impl Running {
-    /// The address for clients.
+    /// The address that clients connect to.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Whether a node can serve.
+    /// Whether at least one node can serve.
     pub fn is_ready(&self) -> bool {
         !self.has_ended() && self.metrics.health().readiness.is_ok()
     }
 
-    /// Returns the page `/metrics`.
+    /// Returns the body of the `/metrics` endpoint.
     pub fn metrics(&self) -> String {
         self.metrics.page()
     }
@@ -109,7 +111,8 @@ impl Running {
         self.metrics.health()
     }
 
-    /// Returns the pages by their paths, for a caller that serves them beside its own.
+    /// Returns the handler for the gateway's HTTP endpoints, for a caller that serves them
+    /// alongside its own.
     pub fn pages(&self) -> impl Fn(&str) -> Answer + use<> {
         let metrics = Arc::clone(&self.metrics);
         move |path| pages::answer(path, &metrics)
@@ -123,23 +126,25 @@ impl Running {
         self.order(Order::Accept);
     }
 
-    /// Closes the port. The gateway serves its clients until they leave, and then ends.
+    /// Closes the listeners. The gateway serves its existing clients until they disconnect, and
+    /// then exits.
     pub fn retire(&self) {
         self.order(Order::Retire);
     }
 
     fn order(&self, order: Order) {
-        // This fails only if the gateway has ended.
+        // This fails only if the event loop has exited.
         let _ = self.orders.send(order);
     }
 
-    /// Whether the gateway has finished its retirement, or has given up its start.
-    /// [`Running::stop`] returns the reasons of a failed start.
+    /// Whether the gateway has exited, because it finished draining or its startup failed.
+    /// [`Running::stop`] returns the reasons for a failed startup.
     pub fn has_ended(&self) -> bool {
         self.thread.as_ref().is_none_or(JoinHandle::is_finished)
     }
 
-    /// Answers the commands that have arrived, and closes all clients. Blocks for at most five seconds.
+    /// Replies to the commands already received, and closes all clients. Blocks for at most five
+    /// seconds.
     pub fn stop(mut self) -> Result<(), Vec<Mistake>> {
         self.join()
     }

@@ -1,12 +1,12 @@
-//! The linearizability check. A history is linearizable if a single copy of the data could have
-//! given all the answers, and each operation took effect at one instant between its invocation and
-//! its return (Herlihy and Wing, "Linearizability: A Correctness Condition for Concurrent Objects",
-//! TOPLAS 1990).
+//! The linearizability checker. A history is linearizable if a single copy of the data could have
+//! produced all its responses, with each operation taking effect at one instant between its
+//! invocation and its return (Herlihy and Wing, "Linearizability: A Correctness Condition for
+//! Concurrent Objects", TOPLAS 1990).
 //!
-//! A history is linearizable if the operations on each object are (theorem 1 of Herlihy and Wing).
-//! An object is a single key, or a group of keys that transactions connect. [`search`] checks each
-//! object separately, with the algorithm of Wing and Gong (1993) and Lowe's cache of visited
-//! configurations ("Testing for linearizability", 2017).
+//! Linearizability is local: a history is linearizable if each object's operations are (Herlihy and
+//! Wing, Theorem 1). An object is a single key, or a group of keys connected by transactions.
+//! [`search`] checks each object separately, using the algorithm of Wing and Gong (1993) with
+//! Lowe's cache of visited configurations ("Testing for linearizability", 2017).
 
 mod contradiction;
 mod model;
@@ -26,7 +26,7 @@ pub enum Verdict {
     Holds,
     /// Describes the violation.
     Violated(String),
-    /// The reason why the check could not decide.
+    /// Why the check was inconclusive.
     Unknown(String),
 }
 
@@ -67,11 +67,11 @@ impl Default for Limits {
     }
 }
 
-/// Checks one object after the other, and stops at the first violation.
+/// Checks each object in turn and stops at the first violation.
 pub fn linearizable(history: &History, limits: Limits) -> Verdict {
     let deadline = Instant::now() + limits.time;
-    // Ignore failed operations: the server must not have executed them. If it did execute one, and
-    // a client has read the value, the search finds no write of this value and reports a violation.
+    // Ignore failed operations: the server must not have executed them. If it did execute one and a
+    // client read the value, the search finds no write of that value and reports a violation.
     let done = history.operations.iter().filter(|operation| operation.outcome != Outcome::Failed);
     let is_ok = |operation: &&Operation| matches!(operation.outcome, Outcome::Ok(_));
     let ok_count = history.operations.iter().filter(is_ok).count();

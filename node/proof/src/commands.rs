@@ -1,5 +1,5 @@
-//! Translates the actions of the linearizability checker into Redis commands, and the replies back.
-//! A key holds a string, unless its name ends like one of the [`encodings`].
+//! Translates the linearizability checker's actions into Redis commands, and their replies into
+//! responses. A key holds a string unless its suffix selects one of the [`encodings`].
 
 use bytes::Bytes;
 use redis_client::Command;
@@ -28,7 +28,7 @@ pub fn command(key: &Bytes, action: &Action) -> Command {
     }
 }
 
-/// Translates `reply` into the answer to `action`. Returns `None` for an impossible reply.
+/// Translates `reply` into the response to `action`. Returns `None` for an impossible reply.
 pub fn answer(key: &[u8], action: &Action, reply: &Reply) -> Option<Answer> {
     if let Some(encoding) = encodings::of(key) {
         return encoding.answer(action, reply);

@@ -1,15 +1,18 @@
-//! Blocked clients and subscribers, and the check of what they get. The simulator, the nemesis and
-//! `run --chaos` use the same clients ([`Actor`]) and the same check ([`Record::check`]).
+//! A workload of blocking clients and Pub/Sub subscribers, with a checker for what they receive.
+//! The simulator, the nemesis and `run --chaos` share the clients ([`Actor`]) and the checker
+//! ([`Record::check`]).
 //!
-//! A run has many short *rounds*. Each round has its own keys, and a few pushes and pops. So a lost
-//! connection excuses only an element of its own round, and no later push hides a missed wake-up.
-//! All rounds publish to the same channels.
+//! A run consists of many short *rounds*, each with its own keys and a few pushes and pops. This
+//! way a lost connection can only account for a missing element in its own round, and no later push
+//! can mask a missed wake-up. All rounds publish to the same channels.
 //!
-//! A run ends in these steps, after the last fault:
-//! 1. [`Record::end`]: the actors send no new requests. Waiters and subscribers stay connected.
-//! 2. Read all queues ([`Record::reads`]), and check. Repeat this while the finding is
+//! After the last fault, a run ends as follows:
+//! 1. Call [`Record::end`]. The actors stop sending new requests, but blocked clients and
+//!    subscribers stay connected.
+//! 2. Read all queues ([`Record::reads`]) and run the checker. Repeat while it reports
 //!    [`Finding::Overdue`], up to a time limit.
-//! 3. [`Record::last_producer`] gives something to each waiter and subscriber. Repeat step 2.
+//! 3. Run [`Record::last_producer`], which sends something to every blocked client and subscriber.
+//!    Repeat step 2.
 
 mod actor;
 mod check;
@@ -23,7 +26,7 @@ pub use load::Actors;
 
 use crate::routes::Route;
 
-/// Takes the place of the number of a node, for an actor behind a gateway.
+/// Used in place of a node index for an actor that connects through a gateway.
 pub const GATEWAY: usize = usize::MAX;
 
 const CHANNELS: [&str; 3] = ["w:news:a", "w:news:b", "w:sport"];
@@ -32,7 +35,7 @@ fn route_to(node: usize) -> Route {
     if node == GATEWAY { Route::Gateway } else { Route::Direct }
 }
 
-/// One of the keys of a round.
+/// One of a round's keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Queue {
     /// A list from which `BLMOVE` moves elements to `First`.
@@ -59,12 +62,12 @@ type Message = usize;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outcome<T> {
-    /// The connection is open, and the reply has not come yet.
+    /// The connection is open, and the reply has not arrived yet.
     Waiting,
     Done(T),
     /// The request was not executed.
     Refused,
-    /// The connection has ended without a reply.
+    /// The connection closed without a reply.
     Unknown,
 }
 
@@ -109,9 +112,9 @@ struct Push {
 #[derive(Clone, Debug)]
 struct Pop {
     queues: &'static [Queue],
-    /// 0 for no limit.
+    /// 0 means no timeout.
     timeout_ms: u64,
-    /// The result is `None` if the pop has timed out.
+    /// The result is `None` if the pop timed out.
     request: Attempt<Option<(Queue, Element)>>,
 }
 
@@ -128,12 +131,12 @@ impl Pop {
 struct Round {
     pushes: Vec<Push>,
     pops: Vec<Pop>,
-    /// The elements that were in the queues at the end.
+    /// The elements left in the queues at the end of the run.
     left: Vec<(Queue, Element)>,
 }
 
 impl Round {
-    /// Returns the elements that clients have got from a queue.
+    /// Returns the elements that clients popped from `queue`.
     fn taken_from(&self, queue: Queue) -> impl Iterator<Item = Element> {
         let taken = self.pops.iter().filter_map(Pop::taken);
         taken.filter(move |(from, _)| *from == queue).map(|(_, element)| element)
@@ -154,9 +157,9 @@ struct Publish {
 #[derive(Clone, Copy, Debug)]
 struct Subscription {
     is_pattern: bool,
-    /// The arguments of the command.
+    /// The channels or patterns passed to the command.
     names: &'static str,
-    /// The channels that the names cover.
+    /// The channels that `names` matches.
     channels: &'static [&'static str],
 }
 
@@ -170,20 +173,20 @@ struct Subscriber {
     last_message_ns: u64,
 }
 
-/// Everything that the actors have sent and received. All times come from one clock.
+/// The history of everything the actors sent and received. All times come from one clock.
 #[derive(Clone, Debug, Default)]
 pub struct Record {
     rounds: Vec<Round>,
-    /// In the order in which they were sent.
+    /// In invocation order.
     publishes: Vec<Publish>,
     subscribers: Vec<Subscriber>,
-    /// The first reply that is impossible for its command.
+    /// Describes the first reply that its command cannot produce.
     strange: Option<String>,
     is_ending: bool,
 }
 
 impl Record {
-    /// From now on, the actors send no new requests.
+    /// Stops the actors from sending new requests.
     pub fn end(&mut self) {
         self.is_ending = true;
     }

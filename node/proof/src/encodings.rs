@@ -1,8 +1,8 @@
-//! Counters and registers that are stored in other types than strings, or that scripts change.
+//! Counters and registers that are stored in non-string types or updated by scripts.
 //!
-//! The checker knows only counters and registers. An encoding names the commands that make a list,
-//! a stream or another type behave like one of them. So the same checker finds a lost, doubled or
-//! reordered write of each type. The end of a key names its encoding: `visits@list`.
+//! The checker only models counters and registers. An encoding defines the commands that make a
+//! list, a stream or another type behave like one, so the same checker detects lost, duplicated or
+//! reordered writes for every type. A key's suffix selects its encoding, as in `visits@list`.
 
 use bytes::Bytes;
 use redis_client::Command;
@@ -10,12 +10,13 @@ use redis_client::resp::Reply;
 
 use crate::history::{Action, Answer};
 
-/// The words of a command. `$key`, `$value` and `$expected` stand for the arguments of an action.
+/// A command's arguments. `$key`, `$value` and `$expected` are placeholders for the action's
+/// arguments.
 type Template = &'static [&'static str];
 
 #[derive(Debug)]
 pub struct Encoding {
-    /// The end of each key with this encoding.
+    /// The suffix of keys with this encoding.
     pub suffix: &'static str,
     commands: Commands,
 }
@@ -24,7 +25,7 @@ pub struct Encoding {
 enum Commands {
     /// Both replies end with the count. A count of 0 means that the key does not exist.
     Counter { incr: Template, get: Template },
-    /// The reply to `get` ends with the value. `set_if_eq` answers like `SET … IFEQ`.
+    /// The reply to `get` ends with the value. `set_if_eq` replies like `SET … IFEQ`.
     Register { set: Template, get: Template, set_if_eq: Template },
 }
 
@@ -73,7 +74,7 @@ pub const REGISTERS: &[Encoding] = &[
     },
 ];
 
-/// The count must outlive its own former deadline, and the fields beside it.
+/// The count field must outlive both its own earlier expiration time and the other fields.
 const INCR_AMONG_EXPIRING: &str = "local count = redis.call('HINCRBY', KEYS[1], 'count', 1)
     redis.call('HSETEX', KEYS[1], 'PX', 300, 'FIELDS', 2, 'count', count, count, 'x')
     redis.call('HPERSIST', KEYS[1], 'FIELDS', 1, 'count')
@@ -90,8 +91,9 @@ const PENDING: &str =
     "return redis.call('EXISTS', KEYS[1]) == 1 and redis.call('XPENDING', KEYS[1], 'g')[1]";
 const INCR_IN_9: &str = "redis.call('SELECT', 9) return redis.call('INCR', KEYS[1])";
 const GET_IN_9: &str = "redis.call('SELECT', 9) return redis.call('GET', KEYS[1])";
-/// Needs 4.7 million steps, but less than a millisecond: `loadstring` pays for each byte, and fails at
-/// the first one. The increment comes first, so a postponement must undo it.
+/// Costs 4.7 million steps but takes less than a millisecond, because `loadstring` is charged per
+/// byte and fails on the first one. The increment comes first, so postponing the script must roll
+/// it back.
 const INCR_WITH_MANY_STEPS: &str = "local count = redis.call('INCR', KEYS[1])
     local text = string.rep(string.rep(')', 256), 256)
     for i = 1, 72 do loadstring(text, '') end
@@ -106,13 +108,13 @@ pub fn all() -> impl Iterator<Item = &'static Encoding> {
     COUNTERS.iter().chain(REGISTERS)
 }
 
-/// Returns `None` for a key with a plain string.
+/// Returns the key's encoding, or `None` for a plain string key.
 pub fn of(key: &[u8]) -> Option<&'static Encoding> {
     all().find(|encoding| key.ends_with(encoding.suffix.as_bytes()))
 }
 
 impl Encoding {
-    /// Panics if the action is not one of a counter or of a register, like this encoding.
+    /// Panics if this encoding's model (counter or register) does not support the action.
     pub(crate) fn command(&self, key: &Bytes, action: &Action) -> Command {
         let none = &Bytes::new();
         let (template, expected, value): (Template, _, _) = match (&self.commands, action) {
@@ -163,7 +165,7 @@ fn last_part(reply: &Reply) -> &Reply {
     }
 }
 
-/// Reads an integer, its digits, or the second half of a stream id.
+/// Parses an integer reply, a numeric string, or the sequence part of a stream id.
 fn count(reply: &Reply) -> Option<i64> {
     match reply {
         Reply::Integer(count) => Some(*count),

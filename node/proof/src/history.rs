@@ -1,4 +1,5 @@
-//! The operations of the test clients and their results: the input of the linearizability checker.
+//! The history of the test clients' operations and their results, which is the input to the
+//! linearizability checker.
 
 use bytes::Bytes;
 
@@ -15,17 +16,18 @@ pub enum Action {
     All(Vec<(Bytes, Action)>),
 }
 
-/// The server's answer to an [`Action`].
+/// The server's response to an [`Action`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     Stored,
     Value(Option<Bytes>),
     Number(i64),
-    /// One answer for each action of a transaction, in order.
+    /// One response for each action of a transaction, in order.
     All(Vec<Answer>),
 }
 
-/// The result of an operation, as the client knows it.
+/// The result of an operation as the client sees it. The variants correspond to Jepsen's `:ok`,
+/// `:fail` and `:info`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Ok(Answer),
@@ -44,7 +46,7 @@ pub struct Operation {
     pub action: Action,
     /// When the client sent the operation. All times in a history come from the same clock.
     pub invoked_ns: u64,
-    /// When the client read the answer. Unused if the outcome is unknown.
+    /// When the client received the response. Unused if the outcome is unknown.
     pub returned_ns: u64,
     pub outcome: Outcome,
 }

@@ -1,4 +1,5 @@
-//! A client that hangs up while its long script is on the way. The script must count at most once.
+//! A client that disconnects while its long script is in flight. The script must take effect at
+//! most once.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use redis_client::{Client, CommandResult};
 use crate::commands;
 use crate::history::Action;
 
-/// Increments a counter. Returns `None` if the client has closed its connection before the reply.
+/// Increments a counter. Returns `None` if the client disconnected before the reply arrived.
 pub(crate) async fn increment(
     client: &mut Client,
     key: &Bytes,

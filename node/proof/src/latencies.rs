@@ -1,10 +1,10 @@
-//! Counts many durations in little memory, and computes percentiles.
+//! A compact latency histogram with percentiles.
 
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
 
-/// Maximum duration in the histogram. Longer durations are counted as this duration.
+/// The histogram's upper bound. Longer durations are clamped to it.
 const MAX_US: u64 = 60_000_000;
 /// With two digits, a percentile is at most 1 % too high.
 const SIGNIFICANT_DIGITS: u8 = 2;
@@ -33,8 +33,7 @@ impl Latencies {
         self.0.len()
     }
 
-    /// Returns a percentile: `percent` percent of the durations are not longer than the result.
-    /// Returns 0 if no duration was recorded.
+    /// Returns the given percentile (0 to 100), or 0 if nothing was recorded.
     pub fn percentile(&self, percent: f64) -> Duration {
         Duration::from_micros(self.0.value_at_percentile(percent))
     }

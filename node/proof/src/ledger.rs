@@ -1,13 +1,13 @@
-//! The ledger records the values that each key may hold at the end of a test workload. It needs
-//! little memory, even for a very long workload. No key may hold a value whose write was refused.
-//! There are three kinds of keys:
-//! * A *unique* key is written by one client, each time with a higher number. At the end, it must
-//!   hold the last acknowledged number, or the number of a write with an unknown outcome. Such a
-//!   write may take effect late.
-//! * An *append* key collects tokens (short unique texts) of one client. It must contain each
+//! The ledger tracks the values that each key may hold at the end of a workload. It needs little
+//! memory, even for very long workloads. No key may hold a value whose write was rejected. There
+//! are three kinds of keys:
+//! * A *unique* key is written by one client with increasing numbers. At the end, it must hold the
+//!   last acknowledged number or that of a write with an unknown outcome, since such a write may
+//!   take effect late.
+//! * An *append* key collects one client's tokens (short unique strings). It must contain each
 //!   acknowledged token exactly once, and each token with an unknown outcome at most once.
 //! * A *counter* is shared by all clients. Its value must be at least the number of acknowledged
-//!   increments, and at most this number plus the increments with an unknown outcome.
+//!   increments, and at most that number plus the increments with an unknown outcome.
 
 use std::collections::HashMap;
 
@@ -15,7 +15,7 @@ use bytes::Bytes;
 
 use crate::history::{Action, Outcome};
 
-/// Maximum number of errors with a description. Further errors are only counted.
+/// Maximum number of anomalies to describe. Further ones are only counted.
 const FINDINGS_MAX: usize = 20;
 
 /// The numbers that one client has written to a key: in values with `SET`, or as tokens with
@@ -44,21 +44,21 @@ pub struct Ledger {
     writes_acknowledged: u64,
 }
 
-/// An error in one key: its kind (one of the constants below), and what is wrong with the key.
+/// An anomaly in one key: its kind (one of the constants below) and a description.
 type Finding = (&'static str, String);
 
 /// An acknowledged write is missing.
 const LOST: &str = "lost";
 /// A write was executed more than once.
 const DOUBLED: &str = "executed twice";
-/// The key holds the value of a write that was refused, or a value that no client has written.
+/// The key holds the value of a rejected write, or a value that no client wrote.
 const PHANTOM: &str = "phantom";
 
 /// The result of the final check.
 #[derive(Clone, Debug, Default)]
 pub struct Audit {
     pub keys_checked: u64,
-    /// Number of acknowledged writes, without the writes to registers that clients share.
+    /// Number of acknowledged writes, excluding writes to shared registers.
     pub writes_acknowledged: u64,
     pub findings: Vec<String>,
     pub findings_count: u64,
@@ -93,7 +93,7 @@ impl Ledger {
         }
     }
 
-    /// Adds the results of another client. The two clients may share counters, but no other keys.
+    /// Merges in another client's results. The two clients may share counters, but no other keys.
     pub fn add(&mut self, other: Ledger) {
         self.unique.extend(other.unique);
         self.tokens.extend(other.tokens);
@@ -153,7 +153,7 @@ fn check_unique(numbers: &Numbers, value: Option<&[u8]>) -> Option<Finding> {
         Some(last) if number < *last => {
             Some((LOST, format!("holds {number}, but the later write of {last} was acknowledged")))
         }
-        _ => Some((PHANTOM, format!("holds {number}, but this write was refused or never sent"))),
+        _ => Some((PHANTOM, format!("holds {number}, but this write was rejected or never sent"))),
     }
 }
 
@@ -176,7 +176,7 @@ fn check_tokens(tokens: &Numbers, value: Option<&[u8]>) -> Vec<Finding> {
                 && (tokens.acknowledged.contains(&number) || tokens.unknown.contains(&number))
         });
         if !is_known {
-            let what = format!("contains {token:?}, but this write was refused or never sent");
+            let what = format!("contains {token:?}, but this write was rejected or never sent");
             found.push((PHANTOM, what));
         } else if count > 1 {
             found.push((DOUBLED, format!("contains the token {token} {count} times")));
@@ -210,8 +210,7 @@ mod tests {
     const SET: Action = Action::Set(Bytes::new());
     const APPEND: Action = Action::Append(Bytes::new());
 
-    /// Runs the final check for one key that holds `value`. Returns the kinds of errors that the
-    /// check finds.
+    /// Runs the final check for one key that holds `value`. Returns the kinds of anomalies found.
     fn audit(ledger: &Ledger, value: Option<&str>) -> Vec<String> {
         let value = value.map(|text| Bytes::copy_from_slice(text.as_bytes()));
         let findings = ledger.audit(&HashMap::from([(KEY, value)])).findings;
@@ -262,7 +261,7 @@ mod tests {
     }
 
     /// PITFALLS 34: two increments of a counter were acknowledged, one has an unknown outcome, and
-    /// one was refused. The final value must be 2 or 3. Two clients have sent the increments.
+    /// one was rejected. The final value must be 2 or 3. The increments come from two clients.
     #[test]
     fn counters_stay_between_their_bounds() {
         let mut ledger = Ledger::default();

@@ -1,20 +1,21 @@
-//! Test clients and checkers for the cluster. They show whether acknowledged writes were lost,
-//! executed twice or read out of order. They use [`redis_client`], which never retries a command
-//! with an unknown outcome.
+//! Jepsen-style workloads and consistency checkers for the cluster. They detect acknowledged writes
+//! that were lost, executed twice or read out of order. The clients use [`redis_client`], which
+//! never retries a command with an unknown outcome.
 //!
-//! * [`load`], [`ledger`], [`history`]: the test workload, and two records of the results. The
-//!   ledger holds the values that each key may have at the end, and covers the whole workload. The
-//!   history holds every operation with its times, for short runs.
-//! * [`mixed_load`]: clients that use all kinds of commands, also transactions ([`transactions`]),
-//!   pipelines and reads at followers.
-//! * [`encodings`], [`variety`]: commands of all types, and scripts. The first have results that
-//!   the checker knows. The second are random, and test that all nodes reach the same state.
-//! * [`delivery`]: blocked clients and subscribers, and the check of what they get.
-//! * [`routes`]: some of these clients are behind a gateway, and must notice no single fault.
-//! * [`check`], [`verify`]: the linearizability check, and the final check of all acknowledged
-//!   writes. The verdict is *unknown*, never *holds*, if too few operations succeeded or if the
-//!   search reached its limit.
-//! * [`speed`]: clients that measure throughput and latency, and check nothing.
+//! * [`load`], [`ledger`], [`history`]: the basic workload and two records of its results. The
+//!   ledger tracks the values that each key may hold at the end, and covers the entire workload.
+//!   The history holds every operation with its timestamps, and suits short runs.
+//! * [`mixed_load`]: clients that use all kinds of commands, including transactions
+//!   ([`transactions`]), pipelines and follower reads.
+//! * [`encodings`], [`random_commands`]: scripts and commands on all data types. Encodings have
+//!   results that the checker can model. Random commands test that all nodes reach the same state.
+//! * [`delivery`]: blocking clients and subscribers, with a checker for what they receive.
+//! * [`routes`]: direct and gateway connections. Clients behind a gateway must not notice any
+//!   single fault.
+//! * [`check`], [`verify`]: the linearizability checker, and the final check of all acknowledged
+//!   writes. If too few operations succeeded or the search reached its limit, the verdict is
+//!   *unknown*, never *holds*.
+//! * [`speed`]: load generators that measure throughput and latency without checking results.
 
 pub mod check;
 pub mod commands;

@@ -1,9 +1,10 @@
-//! The test workload. Each client sends commands, waits for the replies, and records the results.
+//! The basic test workload. Each client sends commands, waits for the replies, and records the
+//! results.
 //!
-//! *Recorded* keys are registers and counters that all clients share. The history contains every
-//! operation on them, so that linearizability can be checked. When the history is full, the clients
-//! use only unrecorded keys. The ledger (see [`crate::ledger`]) records the writes to unrecorded
-//! keys and to the recorded counters.
+//! *Recorded* keys are registers and counters shared by all clients. Every operation on them goes
+//! into the history, so that linearizability can be checked. Once the history is full, the clients
+//! only use unrecorded keys. The ledger (see [`crate::ledger`]) tracks writes to unrecorded keys
+//! and to the recorded counters.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -20,15 +21,15 @@ use crate::history::{Action, History, Operation, Outcome};
 use crate::ledger::Ledger;
 use crate::stats::Stats;
 
-/// Pause of a client after a refused command. Without this pause, the clients would retry in a
-/// tight loop while there is no leader.
+/// How long a client backs off after a rejected command. Otherwise, clients would retry in a tight
+/// loop while there is no leader.
 const PAUSE_AFTER_REFUSAL: Duration = Duration::from_millis(5);
 
 /// Number of keys that one client writes with `SET`. No other client writes these keys.
 const UNIQUE_KEYS: u64 = 512;
-/// Number of tokens (short unique texts) that a client appends to one key.
+/// Number of tokens (short unique strings) that a client appends to one key.
 const TOKENS_PER_KEY: u64 = 100;
-/// Maximum number of tokens of a client. After that, the client sends no more APPEND commands.
+/// Maximum number of tokens per client. After that, the client sends no more APPEND commands.
 const TOKENS_MAX: u64 = 64 * TOKENS_PER_KEY;
 
 #[derive(Clone, Debug)]
@@ -38,11 +39,11 @@ pub struct Spec {
     pub mix: Mix,
     /// Number of commands that a client sends before it waits for replies.
     pub pipeline: usize,
-    /// Time between the replies and the next commands of a client. Without it, the load uses all
-    /// processors.
+    /// A client's pause between receiving replies and sending its next commands. Without it, the
+    /// workload saturates all CPUs.
     pub pause: Option<Duration>,
     pub value_bytes: usize,
-    /// First part of every key, so that two workloads have no key in common.
+    /// Prefix of every key, so that two workloads never share a key.
     pub prefix: String,
     /// Maximum number of operations in the history, which is the input of the linearizability
     /// check.
@@ -111,7 +112,7 @@ impl Load {
         assert!(spec.pipeline as u64 <= UNIQUE_KEYS, "a pipeline must not write a key twice");
         let Mix { set, incr, append, get, register } = spec.mix;
         let shares = set + incr + append + get + register;
-        assert!(shares > 0, "at least one share of the mix must not be zero");
+        assert!(shares > 0, "at least one share of the mix must be nonzero");
         let stats = Stats::new(spec.clients);
         let stopping = Arc::new(AtomicBool::new(false));
         let history_left = Arc::new(AtomicU64::new(spec.history_max));
@@ -197,8 +198,8 @@ impl Worker {
         (self.ledger, self.history)
     }
 
-    /// Chooses the next operation. If the client may append no more tokens, or the history is full,
-    /// it sends a `SET` to one of its own keys instead.
+    /// Chooses the next operation. Falls back to a `SET` on one of the client's own keys if it has
+    /// run out of tokens or the history is full.
     fn intend(&mut self) -> Intent {
         let Mix { set, incr, append, get, register } = self.spec.mix;
         let draw = self.rng.random_range(0..incr + append + get + register + set);

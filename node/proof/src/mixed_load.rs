@@ -1,6 +1,6 @@
-//! Clients of all kinds, and the history of their operations. Each key is used for only a few
-//! seconds, and is read once more at the end. So each key has few operations with an unknown
-//! outcome, and the checker needs little time.
+//! A mixed workload of all client kinds, and the history of their operations. Each key is used for
+//! only a few seconds and read once more at the end. This keeps the number of operations with an
+//! unknown outcome per key low, which keeps the checker fast.
 
 use std::collections::{BTreeMap, HashMap};
 use std::iter::repeat_n;
@@ -27,13 +27,13 @@ use crate::variety::Variety;
 /// After this time, the clients switch to new keys.
 const KEYS_LAST: Duration = Duration::from_secs(5);
 const THINKS_MS: u64 = 20;
-/// After the end of a short run, a client sends the commands that are still missing. It gives up after
-/// this many requests, or after this many requests without an answer.
+/// After a short run, a client sends the commands that have not been covered yet. It stops after
+/// `LATE_REQUESTS_MAX` requests, or after `LATE_FAILURES_MAX` requests without a reply.
 const LATE_REQUESTS_MAX: usize = 5_000;
 const LATE_FAILURES_MAX: usize = 10;
-/// Our own word for a transaction that was not executed, because its watched key had changed.
+/// Client-side error code for a transaction that was not executed because its watched key changed.
 const ABORTED: &str = "ABORTED";
-/// Our own word for a request whose client has closed the connection on purpose.
+/// Client-side error code for a request whose client disconnected on purpose.
 const HUNG_UP: &str = "HUNG_UP";
 
 #[derive(Clone, Copy, Debug)]
@@ -48,7 +48,7 @@ enum Kind {
     Impatient,
 }
 
-/// For each kind: the number of direct clients, and of clients behind the gateway.
+/// The number of direct clients and gateway clients of each kind.
 const CLIENTS: [(Kind, [usize; 2]); 6] = [
     (Kind::Registers, [3, 1]),
     (Kind::Counters, [2, 0]),
@@ -64,12 +64,12 @@ pub struct Shared {
     routes: Arc<Routes>,
     stopping: AtomicBool,
     writes_ok: AtomicU64,
-    /// Replies that are impossible for their command. They are errors of the cluster.
+    /// Replies that their command cannot produce. Each one is a bug in the cluster.
     strange: Mutex<Vec<String>>,
     /// Number of successful reads from a randomly chosen node, which may be a follower.
     followed: AtomicU64,
     variety: Mutex<Variety>,
-    /// Number of acknowledged writes for each encoding, by its suffix.
+    /// Number of acknowledged writes per encoding, keyed by suffix.
     encoded: Mutex<BTreeMap<&'static str, u64>>,
 }
 
@@ -91,23 +91,25 @@ impl Shared {
         lock(&self.strange).clone()
     }
 
-    /// Returns the number of acknowledged writes for each encoding, by its suffix.
+    /// Returns the number of acknowledged writes per encoding, keyed by suffix.
     pub fn encoded(&self) -> BTreeMap<&'static str, u64> {
         lock(&self.encoded).clone()
     }
 
-    /// Returns the number of requests of [`Variety`] that had an effect.
+    /// Returns the number of requests from [`Variety`] that had an effect.
     pub fn varied(&self) -> u64 {
         lock(&self.variety).effects()
     }
 
-    /// Names the encodings and the commands of [`Variety`] that had no effect yet. The run proves
-    /// nothing about them.
+    /// Lists the encodings and [`Variety`] commands that have had no effect yet, and that the run
+    /// therefore has not tested.
     pub fn missing(&self) -> Vec<String> {
         let encoded = self.encoded();
         let unused = encodings::all().filter(|encoding| !encoded.contains_key(encoding.suffix));
         let mut missing = lock(&self.variety).missing();
-        missing.extend(unused.map(|encoding| format!("a write to a key {}", encoding.suffix)));
+        missing.extend(
+            unused.map(|encoding| format!("a write to a key with the suffix {}", encoding.suffix)),
+        );
         missing
     }
 
@@ -120,8 +122,9 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().expect("no client panics while it holds a lock")
 }
 
-/// Returns true if a correct command can be refused with this word during a fault. A refused `EXEC`
-/// always gets `EXECABORT`. A wrong command in a transaction gets its own error before that.
+/// Returns true if a fault can cause a valid command to be rejected with this error code. A
+/// rejected `EXEC` always gets `EXECABORT`, but an invalid command in a transaction gets its own
+/// error first.
 fn is_caused_by_fault(word: &str) -> bool {
     may_pass(word)
         || matches!(word, "CLOSED" | "TIMEOUT" | "BROKEN" | "BUSY" | "EXECABORT" | ABORTED)
@@ -166,7 +169,8 @@ impl Clients {
         clients
     }
 
-    /// Adds a client on each route that hangs up during long scripts, and so has unknown outcomes.
+    /// Adds one client per route that disconnects during long scripts, which produces unknown
+    /// outcomes.
     pub fn with_impatient(mut self, runtime: &Handle, seed: u64) -> Clients {
         for route in Route::ALL {
             self.add(runtime, Kind::Impatient, route, seed);
@@ -201,7 +205,7 @@ impl Clients {
     }
 }
 
-/// One client, which executes one operation after another.
+/// A client that executes one operation at a time.
 struct Worker {
     index: usize,
     route: Route,
@@ -209,7 +213,7 @@ struct Worker {
     rng: SmallRng,
     shared: Arc<Shared>,
     history: Vec<Operation>,
-    /// The newest value that this client knows for each key, for compare-and-set.
+    /// The latest value this client has seen for each key, used for compare-and-set.
     seen: HashMap<Bytes, Bytes>,
     values: u64,
 }
@@ -238,7 +242,7 @@ impl Worker {
             }
             let pause = Duration::from_millis(self.rng.random_range(0..THINKS_MS));
             tokio::time::sleep(pause).await;
-            // The client would replace this connection without a word.
+            // Record a closed idle connection here, because the client would silently reconnect.
             if self.client.has_closed_connection() {
                 self.shared.routes.note_trouble(self.route, Trouble::Error, "CLOSED", since_ns);
             }
@@ -276,7 +280,7 @@ impl Worker {
         format!("e:{}:0{suffix}", self.shared.age()).into()
     }
 
-    /// Sends one request of [`Variety`]. Returns false if a fault has prevented an answer.
+    /// Sends one request from [`Variety`]. Returns false if a fault prevented a reply.
     async fn varied(&mut self) -> bool {
         let request = lock(&self.shared.variety).draw(&mut |end| self.rng.random_range(0..end));
         let invoked_ns = self.shared.now_ns();
@@ -327,7 +331,8 @@ impl Worker {
         self.one(key, action).await;
     }
 
-    /// Increments a new counter with two long scripts. The client may hang up during the first one.
+    /// Increments a new counter with two long scripts. The client may disconnect during the first
+    /// one.
     async fn hang_up(&mut self) {
         let invoked_ns = self.shared.now_ns();
         let key = Bytes::from(format!("h:{invoked_ns}:{}{}", self.index, encodings::LONG));
@@ -361,7 +366,8 @@ impl Worker {
         }
     }
 
-    /// Sends two writes between two reads. The history does not know their order, so it is checked here.
+    /// Sends two writes between two reads. The history does not capture their order, so it is
+    /// checked here.
     async fn pipeline(&mut self) {
         // No direct client uses the key `p`, so most of its increments have known outcomes.
         let counter = if self.rng.random_bool(0.5) { self.key("c", 2) } else { self.key("p", 1) };
@@ -385,8 +391,7 @@ impl Worker {
         }
     }
 
-    /// Reads from a randomly chosen node. A follower must return a value that is as new as the
-    /// leader's.
+    /// Reads from a randomly chosen node. A follower must return a value as fresh as the leader's.
     async fn read_anywhere(&mut self) {
         let key = match self.rng.random_range(0..3) {
             0 => self.key("r", 3),
@@ -397,7 +402,7 @@ impl Worker {
         let target = self.shared.routes.target(Route::Direct);
         let address = &target.nodes[self.rng.random_range(0..target.nodes.len())];
         let Ok(mut connection) = Connection::open(address, target.patience).await else { return };
-        // Send several reads on one connection, so that some are pending when a fault begins.
+        // Send several reads on one connection, so that some are pending when a fault starts.
         for _ in 0..20 {
             let invoked_ns = self.shared.now_ns();
             let result = match connection.call_all(&get).await {
@@ -443,15 +448,15 @@ impl Worker {
         };
         let read = (watched.clone(), Action::Get);
         let actions = match result {
-            // The history holds no answers for a transaction with an unknown outcome, so the read
-            // would check nothing. Leave it out.
+            // The history holds no responses for a transaction with an unknown outcome, so the read
+            // would check nothing. Omit it.
             CommandResult::Unknown(_) => actions,
             _ => std::iter::once(read).chain(actions).collect(),
         };
         self.record(Bytes::new(), Action::All(actions), invoked_ns, result);
     }
 
-    /// Counts a result for the route of this client.
+    /// Tallies a result for this client's route.
     fn note(&self, result: &CommandResult, invoked_ns: u64) {
         let (trouble, word) = match result {
             CommandResult::Unknown(HUNG_UP) => return,
@@ -471,7 +476,7 @@ impl Worker {
             CommandResult::Refused(word) if is_caused_by_fault(&word) => Outcome::Failed,
             CommandResult::Refused(word) => {
                 lock(&self.shared.strange)
-                    .push(format!("{action:?} of {key:?} was refused: {word}"));
+                    .push(format!("{action:?} on {key:?} was rejected: {word}"));
                 // A script may have written before its error.
                 Outcome::Unknown
             }
@@ -479,7 +484,7 @@ impl Worker {
             CommandResult::Done(reply) => match commands::answer(&key, &action, &reply) {
                 Some(answer) => Outcome::Ok(answer),
                 None => {
-                    let strange = format!("{action:?} of {key:?} was answered {reply:?}");
+                    let strange = format!("{action:?} on {key:?} got the reply {reply:?}");
                     lock(&self.shared.strange).push(strange);
                     Outcome::Unknown
                 }

@@ -1,7 +1,8 @@
-//! The two ways from the test clients to the nodes, and what the clients on each have noticed of faults.
+//! The two routes from the test clients to the nodes (direct and through a gateway), and the errors
+//! that clients see on each.
 //!
-//! With one fault at a time, a client behind a gateway must notice only pauses. The program that injects
-//! the faults names the times with worse faults ([`Routes::excuse`]).
+//! During a single fault, a client behind a gateway must see nothing but added latency. The nemesis
+//! marks the periods with more severe faults ([`Routes::excuse`]).
 
 use std::fmt;
 use std::ops::Range;
@@ -23,15 +24,15 @@ impl Route {
     pub const ALL: [Route; 2] = [Route::Direct, Route::Gateway];
 }
 
-/// What a client has noticed.
+/// How a fault became visible to a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trouble {
     UnknownOutcome,
-    /// An error reply, a failed attempt to connect, or the end of an idle connection.
+    /// An error reply, a failed connection attempt, or a closed idle connection.
     Error,
-    /// A blocking pop has lost its connection, and perhaps an element.
+    /// A blocking pop lost its connection, and possibly an element.
     WaiterClosed,
-    /// A subscriber has lost its connection, so it misses messages.
+    /// A subscriber lost its connection, so it misses messages.
     SubscriberClosed,
 }
 
@@ -39,7 +40,7 @@ impl Trouble {
     pub const ALL: [Trouble; 4] =
         [Trouble::UnknownOutcome, Trouble::Error, Trouble::WaiterClosed, Trouble::SubscriberClosed];
 
-    /// The title of a row that counts this trouble.
+    /// The title of the table row that counts incidents of this kind.
     pub fn title(self) -> &'static str {
         match self {
             Trouble::UnknownOutcome => "unknown outcomes",
@@ -53,29 +54,30 @@ impl Trouble {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Incident {
     pub trouble: Trouble,
-    /// The first word of the error, such as `CLOSED`.
+    /// The error code, such as `CLOSED`.
     pub word: String,
-    /// From the last request or reply of the client until the trouble. The cause lies in this time.
+    /// The interval from the client's last request or reply to the incident. The cause lies within
+    /// it.
     pub time_ns: Range<u64>,
 }
 
 impl fmt::Display for Incident {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let what = match self.trouble {
-            Trouble::UnknownOutcome => "A request got no answer",
+            Trouble::UnknownOutcome => "A request got no reply",
             Trouble::Error => "A client got an error",
-            Trouble::WaiterClosed => "A client that waited for an element lost its connection",
+            Trouble::WaiterClosed => "A client waiting for an element lost its connection",
             Trouble::SubscriberClosed => "A subscriber lost its connection",
         };
         write!(f, "{what} ({}).", self.word)
     }
 }
 
-/// The experience of all clients on one route.
+/// Totals for all clients on one route.
 #[derive(Clone, Debug, Default)]
 pub struct Tally {
     pub answered_count: usize,
-    /// The incidents that no worse fault explains, the oldest first.
+    /// The incidents outside any excused period, oldest first.
     pub incidents: Vec<Incident>,
     pub excused_count: usize,
 }
@@ -88,7 +90,7 @@ impl Tally {
 
 #[derive(Debug)]
 pub struct Routes {
-    /// The arrays have the order of [`Route::ALL`].
+    /// This and the arrays in `Notes` are ordered like [`Route::ALL`].
     targets: [Target; 2],
     clock: Arc<Stats>,
     notes: Mutex<Notes>,
@@ -102,7 +104,8 @@ struct Notes {
 }
 
 impl Routes {
-    /// The patience of `gateway` must be longer than a move. All times of a run come from `clock`.
+    /// The timeout of `gateway` must be longer than a reroute takes. All timestamps in a run come
+    /// from `clock`.
     pub fn new(direct: Target, gateway: Target, clock: Arc<Stats>) -> Arc<Routes> {
         Arc::new(Routes { targets: [direct, gateway], clock, notes: Mutex::default() })
     }
@@ -126,7 +129,8 @@ impl Routes {
         self.notes().incidents[route as usize].push(incident);
     }
 
-    /// Names a time with several faults at once, or without a majority.
+    /// Marks a period with several concurrent faults or without a majority. Incidents that overlap
+    /// it are not violations.
     pub fn excuse(&self, time_ns: Range<u64>) {
         self.notes().excused_ns.push(time_ns);
     }
@@ -145,16 +149,17 @@ impl Routes {
         tally
     }
 
-    /// Checks that the clients behind the gateway have noticed no single fault.
+    /// Checks that no single fault was visible to the clients behind the gateway.
     pub fn verdict(&self) -> Verdict {
         let Tally { answered_count, incidents, .. } = self.tally(Route::Gateway);
         match incidents.first() {
             Some(first) => Verdict::Violated(format!(
-                "clients behind the gateway have noticed a single fault, first at {:.3?}: {first}",
+                "a single fault was visible to clients behind the gateway, first at {:.3?}: \
+                 {first}",
                 Duration::from_nanos(first.time_ns.end)
             )),
             None if answered_count == 0 => {
-                Verdict::Unknown("no client behind the gateway has got an answer".to_owned())
+                Verdict::Unknown("no client behind the gateway got a reply".to_owned())
             }
             None => Verdict::Holds,
         }

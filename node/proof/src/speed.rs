@@ -1,10 +1,10 @@
-//! Measures the speed of a server, for `paxosctl bench` and `cargo xtask bench`.
+//! Measures a server's throughput and latency, for `paxosctl bench` and `cargo xtask bench`.
 //!
-//! In a *closed loop*, each client waits for its answers before it sends new requests. This finds the
-//! highest throughput. In an *open loop*, requests arrive at random times, however slow the server is.
-//! This shows the latency that programs see.
+//! In a *closed loop*, each client waits for its replies before sending new requests, which finds
+//! the maximum throughput. In an *open loop*, requests arrive at random times no matter how slow
+//! the server is, which shows the latency that applications see.
 //!
-//! All clients run on one thread, as in `redis-benchmark`, so the server can use all other cores.
+//! As in `redis-benchmark`, all clients run on one thread, leaving the other cores to the server.
 
 mod clients;
 mod requests;
@@ -22,21 +22,21 @@ use crate::latencies::Latencies;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Workload {
     pub clients: usize,
-    /// Number of requests that a client sends before it waits for answers.
+    /// Number of requests that a client sends before it waits for replies.
     pub pipeline: usize,
     pub reads_percent: u32,
     pub value_bytes: usize,
     /// Each request chooses one of this many keys at random.
     pub keys: u32,
     pub write: Write,
-    /// The requests per second of an open loop. `None` for a closed loop.
+    /// The request rate per second for an open loop, or `None` for a closed loop.
     pub rate: Option<f64>,
     /// Whether all clients use one connection, each with one request at a time.
     pub shares_connection: bool,
 }
 
-/// The command with which a workload writes. A collection has about 100 elements. So the collections hold
-/// as many values as the keys of `SET`, however long a measurement takes.
+/// The command that a workload uses for writes. Each collection holds about 100 elements, so the
+/// collections hold as many values in total as the `SET` keys do, however long a measurement runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Write {
     Set,
@@ -46,8 +46,8 @@ pub enum Write {
     Zadd,
     /// With `MAXLEN ~ 100`.
     Xadd,
-    /// Two scripts in turn, through `EVALSHA`. One takes a lock with `SET NX PX`. The other compares the
-    /// token and deletes the lock. Each call counts as a request.
+    /// Alternates between two scripts, called with `EVALSHA`. One acquires a lock with `SET NX PX`.
+    /// The other compares the token and deletes the lock. Each call counts as a request.
     Lock,
 }
 
@@ -63,10 +63,11 @@ impl Workload {
         shares_connection: false,
     };
     pub const MANY_CLIENTS: Workload = Workload { clients: 64, ..Workload::ONE_CLIENT };
-    /// With pipelines, the work for a command limits the speed, and not the network.
+    /// With pipelining, throughput is limited by the cost of each command rather than by the
+    /// network.
     pub const PIPELINED: Workload = Workload { pipeline: 16, ..Workload::MANY_CLIENTS };
 
-    /// The workloads of the tables in the documentation.
+    /// The workloads shown in the documentation's tables.
     pub const STANDARD: [(&str, Workload); 5] = [
         ("1 client", Workload::ONE_CLIENT),
         ("64 clients", Workload::MANY_CLIENTS),
@@ -79,9 +80,9 @@ impl Workload {
 /// How long a measurement takes.
 #[derive(Clone, Debug)]
 pub struct Length {
-    /// The measured phase. A warm-up comes before it.
+    /// Duration of the measured phase, which follows a warm-up.
     pub lasts: Duration,
-    /// If another thread sets this, the clients wait for their answers and end.
+    /// If another thread sets this, the clients wait for outstanding replies and stop.
     pub ends_early: Arc<AtomicBool>,
 }
 
@@ -93,20 +94,21 @@ impl From<Duration> for Length {
 
 #[derive(Clone, Debug, Default)]
 pub struct Measured {
-    /// Number of answered requests, including the requests of the warm-up.
+    /// Number of completed requests, including the warm-up.
     pub answered: u64,
-    /// The answers in the measured phase, divided by its length.
+    /// Replies per second during the measured phase.
     pub per_second: f64,
-    /// Number of answers in each whole second of the measured phase.
+    /// Number of replies in each full second of the measured phase.
     pub each_second: Vec<u64>,
-    /// Latencies of the requests that were due in the measured phase.
+    /// Latencies of the requests scheduled during the measured phase.
     pub latencies: Latencies,
-    /// Only for an open loop: the latencies of the answered round trips without a write, and with one.
+    /// Open loop only: latencies of the completed round trips without a write. `write_latencies`
+    /// covers those with one.
     pub read_latencies: Latencies,
     pub write_latencies: Latencies,
 }
 
-/// The error says why a measurement has no results.
+/// The error explains why a measurement failed.
 pub type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 /// Runs `work` and its tasks on this thread, which must not belong to a runtime.
@@ -115,8 +117,9 @@ pub fn block_on<T>(work: impl Future<Output = T>) -> T {
     tokio::task::LocalSet::new().block_on(&runtime.expect("the runtime can be created"), work)
 }
 
-/// Raises the limit for open files of this process and its later children. Many shells allow only 1024. If
-/// this fails, a measurement with more clients reports the lack.
+/// Raises the open file limit for this process and its future children, since many shells allow
+/// only 1024. Errors are ignored here: a measurement that needs more connections reports the
+/// failure itself.
 pub fn allow_many_connections() {
     use rustix::process::{Resource, getrlimit, setrlimit};
     let mut limit = getrlimit(Resource::Nofile);

@@ -11,11 +11,11 @@ use crate::latencies::Latencies;
 #[derive(Debug)]
 pub struct Stats {
     started: Instant,
-    /// The counters of each client since the last call of [`Stats::interval`].
+    /// Each client's counters since the last call to [`Stats::interval`].
     clients: Vec<Mutex<Counts>>,
-    /// The sum of all counters before the last call of [`Stats::interval`].
+    /// The sum of all counters before the last call to [`Stats::interval`].
     past: Mutex<Counts>,
-    /// When the newest write was acknowledged, in nanoseconds after `started`. 0 before the first
+    /// When the latest write was acknowledged, in nanoseconds after `started`. 0 before the first
     /// write. [`Stats::reset_gap`] sets this to the current time.
     newest_write_ns: AtomicU64,
     longest_gap_ns: AtomicU64,
@@ -28,7 +28,7 @@ pub struct Counts {
     pub reads_ok: u64,
     pub failed: u64,
     pub unknown: u64,
-    /// Number of failed and unknown operations for each error, by its first word.
+    /// Number of failed and unknown operations per error code.
     pub words: BTreeMap<String, u64>,
     /// Latencies of all successful operations.
     pub latencies: Latencies,
@@ -70,7 +70,7 @@ impl Stats {
         self.started.elapsed()
     }
 
-    /// Counts an operation of a client. `error` is the first word of the error, if there is one.
+    /// Counts an operation of a client. `error` is the error code, if any.
     pub fn count(
         &self,
         client: usize,
@@ -104,7 +104,7 @@ impl Stats {
         total
     }
 
-    /// Returns the counters since the last call of this function.
+    /// Returns the counters accumulated since the previous call.
     pub fn interval(&self) -> Counts {
         let (mut past, mut interval) = (locked(&self.past), Counts::default());
         self.clients.iter().for_each(|client| interval.add(&std::mem::take(&mut locked(client))));

@@ -1,10 +1,10 @@
 //! Transactions (`WATCH … MULTI … EXEC`) for [`Client`], which never retries a command with an
 //! unknown outcome.
 //!
-//! A transaction needs the same connection from its first to its last command, because the server
-//! queues the commands of each connection. If the client must change to another node, it repeats or
-//! abandons the whole transaction. Only `EXEC` has an effect: if the connection ends before the
-//! client has sent `EXEC`, nothing was executed.
+//! A transaction must use one connection from start to finish, because the server queues commands
+//! per connection. If the client has to switch nodes, it retries or abandons the entire
+//! transaction. Only `EXEC` has an effect: if the connection closes before the client sends `EXEC`,
+//! nothing was executed.
 
 use bytes::Bytes;
 use redis_client::resp::Reply;
@@ -12,7 +12,7 @@ use redis_client::{
     Client, Command, CommandResult, Connection, Lost, REDIRECTS_MAX, is_cut_off, result_of,
 };
 
-/// The result of one attempt to run a transaction at one node.
+/// The result of one attempt to run a transaction on one node.
 enum Attempt {
     Ended(CommandResult),
     MovedTo(String),
@@ -54,8 +54,8 @@ pub async fn guarded(
         };
         match &result {
             CommandResult::Done(_) => client.put_back(connection),
-            // Do not use this connection again. The server may still watch the key for this
-            // connection, and the next transaction could then fail.
+            // Do not reuse this connection. The server may still be watching the key for it, which
+            // could make the next transaction fail.
             CommandResult::Refused(word) => {
                 if is_cut_off(word) || word == "TIMEOUT" || word == "CLOSED" {
                     client.turn_to_next_node();
@@ -70,8 +70,8 @@ pub async fn guarded(
 
 /// Sends `WATCH` for a key and returns the key's value.
 async fn watch(connection: &mut Connection, key: &Bytes) -> Result<Option<Bytes>, Attempt> {
-    // The client has sent only reads so far. So if the connection is lost, no write was executed,
-    // and the transaction counts as refused.
+    // The client has only sent reads so far. If the connection is lost, no write was executed, so
+    // the transaction counts as rejected.
     let refused = |lost: Lost| Attempt::Ended(CommandResult::Refused(lost.word().to_owned()));
     for words in [&[b"WATCH", &key[..]], &[b"GET".as_slice(), key]] {
         let reply = connection.call(words).await.map_err(refused)?;
@@ -85,7 +85,7 @@ async fn watch(connection: &mut Connection, key: &Bytes) -> Result<Option<Bytes>
             other => return Err(Attempt::Ended(result_of(other))),
         }
     }
-    unreachable!("a server never answers GET with a simple string")
+    unreachable!("a server never replies to GET with a simple string")
 }
 
 /// Sends `MULTI`, the commands and `EXEC` in one write.
@@ -101,8 +101,8 @@ async fn execute(connection: &mut Connection, commands: &[Command]) -> Attempt {
     if result.error_word().is_none() {
         return Attempt::Ended(CommandResult::Done(result.clone()));
     }
-    // The node has refused the transaction, so nothing was executed. If it has redirected a
-    // command, repeat the transaction at the node that the redirect names.
+    // The node rejected the transaction, so nothing was executed. If it redirected a command, retry
+    // the transaction on the redirect target.
     if let Some(address) = replies.iter().find_map(Reply::moved_to) {
         return Attempt::MovedTo(address.to_owned());
     }

@@ -1,9 +1,9 @@
-//! Random commands of all types, and scripts. The simulator, the nemesis and `run --chaos` send
-//! them, and then compare the state hashes of the nodes.
+//! Generates random scripts and commands on all data types. The simulator, the nemesis and
+//! `run --chaos` send them, then compare the nodes' state hashes.
 //!
-//! No model predicts the replies; [`crate::encodings`] has the commands whose results are checked.
-//! But an unexpected error is a violation, and [`Variety::missing`] names the commands that never
-//! had an effect. The commands use few keys, so the data stays small.
+//! No model predicts the replies; see [`crate::encodings`] for commands whose results are checked.
+//! An unexpected error is still a violation, and [`Variety::missing`] lists the commands that never
+//! had an effect. The commands use few keys, so the data set stays small.
 
 mod table;
 
@@ -16,15 +16,16 @@ use table::{Expect, Learn, ROWS, Row};
 /// Returns a random number below its argument.
 pub type Below<'a> = &'a mut dyn FnMut(u64) -> u64;
 
-/// The generator. All clients of a run share it, so one client calls the scripts that another client
-/// has loaded, usually at another node.
+/// The generator. All clients in a run share it, so one client calls scripts that another loaded,
+/// usually on a different node.
 #[derive(Debug)]
 pub struct Variety {
-    /// For each row of the table: how often it had an effect.
+    /// How often each row of the table had an effect.
     effects: Vec<u64>,
-    /// The SHA-1 of each script whose `SCRIPT LOAD` was acknowledged. No `EVAL` has their texts.
+    /// The SHA-1 of each script whose `SCRIPT LOAD` was acknowledged. These scripts are never sent
+    /// with `EVAL`.
     shas: Vec<Bytes>,
-    /// The newest reply to `DUMP`.
+    /// The latest reply to `DUMP`.
     payload: Option<Bytes>,
     /// Whether a `FUNCTION LOAD` was acknowledged.
     has_library: bool,
@@ -33,7 +34,7 @@ pub struct Variety {
 #[derive(Clone, Debug)]
 pub struct Sample {
     row: usize,
-    /// Several commands must be sent as one transaction.
+    /// If there are several, they must be sent as one transaction.
     pub commands: Vec<Command>,
 }
 
@@ -65,7 +66,8 @@ impl Default for Variety {
 }
 
 impl Variety {
-    /// Draws a request. Prefers rows that had no effect yet, so that short runs cover the table too.
+    /// Draws a request. Prefers rows that have had no effect yet, so that even short runs cover the
+    /// table.
     pub fn draw(&self, below: Below<'_>) -> Sample {
         let mut rows: Vec<usize> = self.rows_without_effect().collect();
         if rows.is_empty() || below(2) == 0 {
@@ -81,7 +83,7 @@ impl Variety {
         }
     }
 
-    /// Replaces a placeholder. Returns `None` if it needs a reply that has not come yet.
+    /// Replaces a placeholder. Returns `None` if it needs a reply that has not arrived yet.
     fn fill(&self, row: &Row, word: &'static str, below: Below<'_>) -> Option<Bytes> {
         let text = match word {
             "$script" => row.script.replace("$number", &below(200).to_string()),
@@ -106,8 +108,8 @@ impl Variety {
         Some(text.into())
     }
 
-    /// Records the reply to a request, or to its `EXEC`. Do not pass the refusals of a cluster, such as
-    /// `CLUSTERDOWN`. Returns an error if a correct server never gives this reply.
+    /// Records the reply to a request, or to its `EXEC`. Do not pass cluster-level rejections such
+    /// as `CLUSTERDOWN`. Returns an error if a correct server would never send this reply.
     pub fn answered(&mut self, request: &Sample, reply: &Reply) -> Result<(), String> {
         let row = &ROWS[request.row];
         let replies = match reply {
@@ -118,9 +120,9 @@ impl Variety {
             (Expect::Success | Expect::SuccessOr(_), None) => replies.iter().all(shows_effect),
             (Expect::SuccessOr(allowed), Some(word)) if word == allowed => false,
             (Expect::Error(expected), Some(word)) if word == expected => true,
-            // An earlier request of the same log entry has used up its steps.
+            // An earlier request in the same log entry used up the entry's steps.
             (_, Some("BUSY")) => false,
-            _ => return Err(format!("`{}` was answered {reply:?}", row.name())),
+            _ => return Err(format!("`{}` got the reply {reply:?}", row.name())),
         };
         self.effects[request.row] += u64::from(has_effect);
         match (row.learns, reply) {
@@ -139,7 +141,7 @@ impl Variety {
         self.effects.iter().sum()
     }
 
-    /// Names the rows of the table that had no effect yet.
+    /// Lists the rows of the table that have had no effect yet.
     pub fn missing(&self) -> Vec<String> {
         self.rows_without_effect().map(|row| ROWS[row].name()).collect()
     }
@@ -149,12 +151,13 @@ impl Variety {
     }
 }
 
-/// Returns false for the replies with which commands say that they have found or changed nothing.
+/// Returns false for replies that mean the command found or changed nothing.
 fn shows_effect(reply: &Reply) -> bool {
     match reply {
         Reply::Nil => false,
         Reply::Integer(number) => *number > 0,
-        // The commands on fields answer nil or a negative number for each field that they have missed.
+        // Hash field commands return nil or a negative number for each field they did not find or
+        // change.
         Reply::Array(elements) => {
             elements.iter().any(|it| !matches!(it, Reply::Nil | Reply::Integer(..0)))
         }

@@ -1,5 +1,5 @@
-//! Checks the results of a finished test workload: reads all keys and compares them with the
-//! ledger, then checks whether the history is linearizable.
+//! Verifies a finished workload: reads back all keys, compares them with the ledger, and checks the
+//! history for linearizability.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -14,10 +14,9 @@ use crate::history::{Action, Answer, History, Operation, Outcome};
 use crate::ledger::Audit;
 use crate::load::Finished;
 
-/// After the workload, all keys are read once more. These reads have this client number in the
-/// history.
+/// The client number under which the final reads, made after the workload, appear in the history.
 pub const READER: u32 = u32::MAX;
-/// Number of keys that are read with one pipeline.
+/// Number of keys read per pipeline.
 const PIPELINE: usize = 64;
 
 #[derive(Clone, Debug)]
@@ -26,7 +25,7 @@ pub struct Proof {
     /// Number of operations in the recorded history.
     pub recorded: usize,
     pub linearizability: Verdict,
-    /// The worse of two verdicts: of the ledger, and of the linearizability check.
+    /// The worse of the ledger's verdict and the linearizability verdict.
     pub verdict: Verdict,
 }
 
@@ -39,7 +38,7 @@ impl Finished {
         let (values, unreadable) =
             read_back(&mut self.history, keys, target, patience, now_ns).await;
         let recorded = self.history.operations.len();
-        // The search uses the CPU for a long time, so it must not block the async runtime.
+        // The search is CPU-bound and slow, so it must not block the async runtime.
         let history = std::mem::take(&mut self.history);
         let search = move || (check::linearizable(&history, limits), history);
         let searched = tokio::task::spawn_blocking(search).await;
@@ -51,10 +50,9 @@ impl Finished {
     }
 }
 
-/// Reads `keys` and every key in the history. Returns the values, and the number of keys that could
-/// not be read. If the history contains a key, also adds this read to the history. So the check
-/// finds a lost write even if no client has read the key later. `now_ns` is the clock of the
-/// history.
+/// Reads `keys` and every key in the history. Returns the values and the number of keys that could
+/// not be read. Reads of keys in the history are appended to it, so the checker detects a lost
+/// write even if no client read the key afterwards. `now_ns` is the history's clock.
 pub async fn read_back(
     history: &mut History,
     mut keys: BTreeSet<Bytes>,
@@ -81,8 +79,8 @@ pub async fn read_back(
     (values, unreadable)
 }
 
-/// Reads `keys`, and repeats failed reads until `patience` has passed. Keys that could not be read
-/// are missing in the result.
+/// Reads `keys`, retrying failed reads until `patience` elapses. Keys that could not be read are
+/// omitted from the result.
 async fn read(
     target: &Target,
     keys: &BTreeSet<Bytes>,
@@ -118,7 +116,7 @@ async fn read(
 fn judge(audit: &Audit, unreadable: usize, limits: Limits) -> Verdict {
     if let Some(first) = audit.findings.first() {
         return Verdict::Violated(format!(
-            "{} errors in the data; the first: {first}",
+            "{} errors in the data; first error: {first}",
             audit.findings_count
         ));
     }

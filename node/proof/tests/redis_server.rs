@@ -1,8 +1,8 @@
-//! Runs the load and the checkers against a single `redis-server`, which is a correct server. The
-//! verdict must be *holds*. If the test itself changes data after the load, the verdict must be a
-//! violation.
+//! Runs the workloads and checkers against a single `redis-server` as a known-correct reference.
+//! The verdict must be *holds*, unless the test tampers with the data after the workload, in which
+//! case it must be a violation.
 
-#![expect(clippy::print_stderr, reason = "a skipped test says so")]
+#![expect(clippy::print_stderr, reason = "a skipped test prints why")]
 
 use std::io::{Read, Write};
 use std::net::Ipv4Addr;
@@ -36,7 +36,7 @@ impl Drop for Redis {
     }
 }
 
-/// Starts a server without persistence, at a loopback address that no other test uses.
+/// Starts a server without persistence on a loopback address that no other test uses.
 async fn redis_server() -> Option<Redis> {
     static COUNT: AtomicU8 = AtomicU8::new(0);
     let [.., high, low] = std::process::id().to_be_bytes();
@@ -60,11 +60,11 @@ async fn redis_server() -> Option<Redis> {
         }
         tokio::time::sleep(Duration::from_millis(25)).await;
     }
-    panic!("redis-server did not answer at {address}");
+    panic!("redis-server did not respond at {address}");
 }
 
-/// Runs a test workload until enough writes have succeeded, and stops it. Then runs the commands in
-/// `meddle`, which may change the data. Returns the verdict of the checkers.
+/// Runs a workload until enough writes succeed, then runs the commands in `meddle`, which may
+/// change the data. Returns the checkers' results.
 async fn prove(redis: &Redis, pipeline: usize, meddle: &[&[&[u8]]]) -> Proof {
     let mut spec = Spec::new(redis.target.clone(), 4);
     spec.mix = Mix { append: 20, ..Mix::default() };
@@ -72,7 +72,7 @@ async fn prove(redis: &Redis, pipeline: usize, meddle: &[&[&[u8]]]) -> Proof {
     spec.history_max = 3_000;
     let load = Load::start(spec);
     let mut side = Client::new(redis.target.clone(), 0);
-    // Wait until the load has written the keys that `meddle` changes.
+    // Wait until the workload has written the keys that `meddle` changes.
     while load.stats().total().writes_ok < 3_000 {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -97,8 +97,8 @@ async fn an_honest_server_passes() {
     }
 }
 
-/// PITFALLS 53: each command in `lies` changes the data after the load has stopped. The checkers
-/// must report a violation each time.
+/// PITFALLS 53: each command in `lies` changes the data after the workload stops. The checkers must
+/// report a violation each time.
 #[tokio::test]
 #[ignore = "needs Redis"]
 async fn every_lie_is_found() {
@@ -119,8 +119,8 @@ async fn every_lie_is_found() {
     }
 }
 
-/// The server is killed during the load. The checkers cannot read the data, so the verdict must be
-/// *unknown*. Each client has at most one operation with an unknown outcome.
+/// The server is killed during the workload. The checkers cannot read the data, so the verdict must
+/// be *unknown*. Each client has at most one operation with an unknown outcome.
 #[tokio::test]
 #[ignore = "needs Redis"]
 async fn a_server_that_dies_leaves_unknown_fates() {
@@ -137,13 +137,13 @@ async fn a_server_that_dies_leaves_unknown_fates() {
     let mut finished = load.stop().await;
     let counts = finished.stats.total();
     assert!(counts.words.contains_key("CONNECT"), "{:?}", counts.words);
-    assert!(counts.unknown <= 4, "each client loses one operation at most: {:?}", counts.words);
+    assert!(counts.unknown <= 4, "each client loses at most one operation: {:?}", counts.words);
     let proof = finished.verify(&redis.target, Duration::from_millis(200), Limits::default()).await;
     assert!(matches!(proof.verdict, Verdict::Unknown(_)), "{}", proof.verdict);
 }
 
-/// Each encoding must behave like a counter or a register. If one write is not in the history, the
-/// checker must notice it.
+/// Each encoding must behave like a counter or a register. The checker must detect a write that is
+/// missing from the history.
 #[tokio::test]
 #[ignore = "needs Redis"]
 async fn encodings_behave_like_the_model_and_show_a_doubled_or_late_write() {
@@ -181,14 +181,14 @@ async fn encodings_behave_like_the_model_and_show_a_doubled_or_late_write() {
     }
 }
 
-/// Redis must pass with all kinds of waiters and subscribers. It must fail if the test deletes the
-/// elements that are left.
+/// Redis must pass with all kinds of blocked clients and subscribers, and must fail if the test
+/// deletes the remaining elements.
 #[tokio::test]
 #[ignore = "needs Redis"]
 async fn waiters_and_subscribers_pass_and_deleted_elements_are_missed() {
     for deletes in [false, true] {
         let Some(redis) = redis_server().await else { return };
-        // The same server stands for two nodes.
+        // One server stands in for two nodes.
         let target = Target::open([&redis.target.nodes[..]; 2].concat());
         let routes = Routes::new(target.clone(), target.clone(), Stats::new(0));
         let actors = Actors::start(&tokio::runtime::Handle::current(), &routes, 1);
@@ -220,7 +220,7 @@ async fn final_verdict(redis: &Redis, mut history: History) -> Verdict {
     linearizable(&history, Limits { ok_min: 1, ..Limits::default() })
 }
 
-/// A transaction of the client must execute all its commands or none of them.
+/// A transaction must execute either all of its commands or none.
 #[tokio::test]
 #[ignore = "needs Redis"]
 async fn a_transaction_is_done_as_a_whole_or_not_at_all() {

@@ -1,10 +1,10 @@
-//! A client of the whole cluster. It never retries a command with an unknown outcome, because the
-//! retry could execute the command twice.
+//! A cluster-aware client. It never retries a command with an unknown outcome, because that could
+//! execute the command twice.
 //!
-//! The client keeps one connection, to any node. If the connection ends, the unanswered commands
-//! have an unknown outcome, and the next commands go to another node. A node with the setting
-//! `redirect` may answer `-MOVED`. It did not execute the command, so the client sends it to the
-//! node that the reply names.
+//! The client keeps a single connection, to any node. If the connection closes, the commands
+//! without a reply have an unknown outcome, and subsequent commands go to another node. A node with
+//! the `redirect` setting may reply with `-MOVED`. In that case it did not execute the command, so
+//! the client resends it to the node named in the reply.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::connection::{Command, Connection, Lost, command};
 use crate::resp::{REPLY_BYTES_MAX, Reply};
 use crate::stream::Tls;
 
-/// Maximum number of redirects. After that, a command or a transaction counts as refused.
+/// Maximum number of redirects. Beyond that, a command or transaction is treated as rejected.
 pub const REDIRECTS_MAX: usize = 5;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,8 +22,8 @@ pub enum CommandResult {
     Done(Reply),
     /// The command was not executed. The field holds the first word of the error.
     Refused(String),
-    /// The server may have executed the command, or may still execute it. The field holds one
-    /// word for the cause of the unknown outcome, such as `TIMEOUT`.
+    /// The server may have executed the command, or may still execute it. The field is a one-word
+    /// cause, such as `TIMEOUT`.
     Unknown(&'static str),
 }
 
@@ -32,13 +32,13 @@ pub enum CommandResult {
 pub struct Target {
     /// The addresses of the nodes as `host:port`.
     pub nodes: Vec<String>,
-    /// The only addresses to which the client follows a redirect. `None` allows all addresses.
+    /// The addresses to which the client may follow a redirect. `None` allows any address.
     pub redirects: Option<Vec<String>>,
-    /// For each address of a node that this machine cannot reach: the address that it uses instead.
+    /// Maps node addresses that this machine cannot reach directly to the addresses to use instead.
     pub routes: BTreeMap<String, String>,
     /// User name and password.
     pub credentials: Option<(String, String)>,
-    /// `None` for plain connections.
+    /// `None` for unencrypted connections.
     pub tls: Option<Tls>,
     /// Timeout for each connection attempt and for each reply.
     pub patience: Duration,
@@ -47,7 +47,8 @@ pub struct Target {
 impl Target {
     /// Returns a target for a cluster without authentication.
     pub fn open(nodes: Vec<String>) -> Target {
-        // This is longer than the default of `hold_ms`, so that a refusal arrives in time.
+        // The timeout is longer than the default `hold_ms`, so that a node's rejection arrives
+        // before it expires.
         Target {
             nodes,
             redirects: None,
@@ -63,7 +64,7 @@ impl Target {
         self.routes.get(address).map_or(address, String::as_str)
     }
 
-    /// Opens a connection to the node with `address`, and does not log in.
+    /// Opens a connection to the node at `address`, without authenticating.
     pub async fn connect(&self, address: &str, within: Duration) -> Result<Connection, Lost> {
         let opened =
             Connection::open_through(self.route(address), address, self.tls.as_ref(), within);
@@ -71,12 +72,11 @@ impl Target {
     }
 }
 
-/// A client of the whole cluster.
+/// A client that follows redirects and switches nodes after a failure.
 #[derive(Debug)]
 pub struct Client {
     target: Target,
-    /// Address for the next connection: a node of `target`, or the node that the last `-MOVED`
-    /// named.
+    /// Address for the next connection: a node in `target`, or the node named by the last `-MOVED`.
     address: String,
     next_node: usize,
     connection: Option<Connection>,
@@ -85,8 +85,8 @@ pub struct Client {
 }
 
 impl Client {
-    /// Creates a client that connects first to node number `start`. Pass a different number to each
-    /// client, to spread the clients over the nodes.
+    /// Creates a client that connects to node number `start` first. Give each client a different
+    /// number to spread them across the nodes.
     pub fn new(target: Target, start: usize) -> Client {
         assert!(!target.nodes.is_empty(), "a client needs the address of at least one node");
         let next_node = start % target.nodes.len();
@@ -106,7 +106,8 @@ impl Client {
         Client { reply_bytes_max, ..self }
     }
 
-    /// Sends the next commands to this database, also after a change of the node.
+    /// Selects the database for subsequent commands. The selection persists when the client
+    /// switches nodes.
     pub fn select(&mut self, database: u32) {
         if database != self.database {
             self.database = database;
@@ -133,8 +134,8 @@ impl Client {
         results.pop().expect("`run` returns one result for each command")
     }
 
-    /// Sends some of the commands to one node. `pending` has their indexes in `commands`. Returns
-    /// the indexes of the commands that the node has redirected.
+    /// Sends the `commands` at the indexes in `pending` to one node. Returns the indexes of those
+    /// that the node redirected.
     async fn round(
         &mut self,
         commands: &[Command],
@@ -184,12 +185,12 @@ impl Client {
         redirected
     }
 
-    /// Returns the open connection, or opens a new one. If opening fails, the next call tries
-    /// another node. The error is a single word, such as `AUTH`.
+    /// Takes the open connection, or opens a new one. If that fails, the next call tries another
+    /// node. The error is a single word, such as `AUTH`.
     pub async fn connected(&mut self) -> Result<Connection, String> {
         match self.connection.take() {
             Some(connection) if connection.is_open() => return Ok(connection),
-            // The node has stopped. A command on this connection would have an unknown outcome.
+            // The node closed the connection. A command sent on it would have an unknown outcome.
             Some(_) => self.turn_to_next_node(),
             None => {}
         }
@@ -200,12 +201,12 @@ impl Client {
         opened
     }
 
-    /// Takes back the connection from [`Client::connected`], for the next commands.
+    /// Returns a connection taken with [`Client::connected`] to the client, for reuse.
     pub fn put_back(&mut self, connection: Connection) {
         self.connection = Some(connection);
     }
 
-    /// Returns true if the client has a connection, and the node has closed it.
+    /// Returns true if the client holds a connection that the node has closed.
     pub fn has_closed_connection(&self) -> bool {
         self.connection.as_ref().is_some_and(|connection| !connection.is_open())
     }
@@ -248,32 +249,33 @@ impl Client {
     }
 }
 
-/// Returns the address in `known` that a redirect names. A hostile node could name any other
-/// address, which would then get the password and the command. Redirects have no brackets around
-/// IPv6 addresses.
+/// Returns the address in `known` that matches a redirect. Without this check, a malicious node
+/// could redirect to any address, which would then receive the password and the command. Redirects
+/// have no brackets around IPv6 addresses.
 pub fn find_redirect<'a>(known: &'a [String], moved_to: &str) -> Option<&'a String> {
     known.iter().find(|address| address.replace(['[', ']'], "") == moved_to)
 }
 
 /// Returns true if the client should try another node after this error. A node without a quorum may
-/// repeat its error forever (PITFALLS 39), and a node with too many clients closes the connection.
+/// return the same error forever (PITFALLS 39), and a node with too many clients closes the
+/// connection.
 pub fn is_cut_off(word: &str) -> bool {
     matches!(word, "CLUSTERDOWN" | MAXCLIENTS)
 }
 
-/// Returns true for temporary errors, after which a retry may succeed.
+/// Returns true for transient errors, where a retry may succeed.
 pub fn may_pass(word: &str) -> bool {
     const BY_STATE: [&str; 5] = ["CLUSTERDOWN", "TRYAGAIN", "MOVED", "OOM", "CONNECT"];
     const BY_ACCESS: [&str; 5] = [MAXCLIENTS, "NOAUTH", "WRONGPASS", "NOPERM", "AUTH"];
     BY_STATE.contains(&word) || BY_ACCESS.contains(&word)
 }
 
-/// Our own word for the error "too many clients". The node sends this error as a plain `ERR`,
-/// before it reads any command.
+/// Our own code for the "too many clients" error, which the node sends as a plain `ERR` before it
+/// reads any command.
 const MAXCLIENTS: &str = "MAXCLIENTS";
 
-/// Returns the first word of an error reply. For the error "too many clients", returns our own word
-/// `MAXCLIENTS`.
+/// Returns the error code (first word) of an error reply, or our own code `MAXCLIENTS` for the "too
+/// many clients" error.
 pub fn word_of(reply: &Reply) -> Option<&str> {
     match reply {
         Reply::Error(text) if text.starts_with("ERR max number of clients") => Some(MAXCLIENTS),
@@ -281,7 +283,7 @@ pub fn word_of(reply: &Reply) -> Option<&str> {
     }
 }
 
-/// An error reply means that the command was not executed.
+/// Classifies a reply. An error reply means that the command was not executed.
 pub fn result_of(reply: Reply) -> CommandResult {
     match word_of(&reply) {
         None => CommandResult::Done(reply),

@@ -1,4 +1,4 @@
-//! One connection to one node. Every wait has a timeout, and no command is sent twice.
+//! A connection to a single node. Every wait has a timeout, and no command is ever resent.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -12,10 +12,11 @@ use tokio::time::timeout;
 use crate::resp::{self, Garbled, Reply};
 use crate::stream::{Stream, Tls};
 
-/// The replies to one pipeline may take as much memory as this many replies of the maximum length.
+/// Memory limit for the replies to one pipeline, as a multiple of the maximum reply length.
 const LONGEST_REPLIES_MAX: usize = 8;
 
-/// Minimum speed of a long reply. Without it, a hostile node could send one reply for ever.
+/// Minimum transfer rate for a long reply. Without it, a malicious node could drag out one reply
+/// forever.
 const BYTES_PER_SECOND_MIN: u64 = 64 << 10;
 
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
@@ -29,7 +30,7 @@ pub enum Lost {
     Handshake(io::Error),
     #[error("the node closed the connection")]
     Closed,
-    #[error("no answer within {0:?}")]
+    #[error("no reply within {0:?}")]
     Silent(Duration),
     #[error(transparent)]
     Broken(#[from] io::Error),
@@ -38,7 +39,7 @@ pub enum Lost {
 }
 
 impl Lost {
-    /// Returns a single word for this error, as the key for counters.
+    /// Returns a one-word code for this error, for use as a counter key.
     pub fn word(&self) -> &'static str {
         match self {
             Lost::Connect { .. } => "CONNECT",
@@ -51,7 +52,7 @@ impl Lost {
     }
 }
 
-/// The name of a command, then its arguments.
+/// A command name followed by its arguments.
 pub type Command = Vec<Bytes>;
 
 pub fn command(words: &[&[u8]]) -> Command {
@@ -67,12 +68,13 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// `patience` is the timeout for connecting, and later for each send and each reply.
+    /// Connects to `address`. `patience` limits the connection attempt, and later each send and
+    /// each reply.
     pub async fn open(address: &str, patience: Duration) -> Result<Connection, Lost> {
         Connection::open_with(address, None, patience).await
     }
 
-    /// Like [`Connection::open`]. With `tls`, the connection is encrypted, or it fails.
+    /// Like [`Connection::open`]. With `tls`, the connection is either encrypted or fails.
     pub async fn open_with(
         address: &str,
         tls: Option<&Tls>,
@@ -81,7 +83,8 @@ impl Connection {
         Connection::open_through(address, address, tls, patience).await
     }
 
-    /// Connects to `route`, which leads to the node at `address`. Its certificate must be for `address`.
+    /// Connects to the node at `address` by way of `route`. The node's certificate must be valid
+    /// for `address`.
     pub async fn open_through(
         route: &str,
         address: &str,
@@ -104,7 +107,7 @@ impl Connection {
         Ok(Connection::of(stream, patience))
     }
 
-    /// Like [`Connection::open`], for the path of a Unix socket.
+    /// Like [`Connection::open`], for a Unix socket path.
     pub async fn open_unix(path: &str, patience: Duration) -> Result<Connection, Lost> {
         let refused = |source| Lost::Connect { address: path.to_owned(), source };
         let socket = UnixStream::connect(path).await.map_err(refused)?;
@@ -121,38 +124,39 @@ impl Connection {
         Connection { patience, ..self }
     }
 
-    /// Reads up to this many bytes at once, which is faster for long replies.
+    /// Sets the read buffer size in bytes. A larger buffer is faster for long replies.
     pub fn with_buffer(mut self, bytes: usize) -> Connection {
         self.input.reserve(bytes);
         self
     }
 
-    /// Refuses longer replies. This limits the memory that a hostile node can take.
+    /// Sets the maximum reply length, which limits how much memory a malicious node can make the
+    /// client allocate.
     pub fn with_replies_up_to(self, reply_bytes_max: usize) -> Connection {
         Connection { reply_bytes_max, ..self }
     }
 
-    /// Lets the kernel probe an idle connection. Otherwise a client that only listens does not notice
-    /// that its node has ended during a partition.
+    /// Enables TCP keepalive. Without it, a client that only listens would not notice that its node
+    /// exited during a partition.
     pub fn keep_alive(&self) -> io::Result<()> {
         sockopt::set_tcp_keepidle(self.stream.socket(), KEEPALIVE_INTERVAL)?;
         sockopt::set_tcp_keepintvl(self.stream.socket(), KEEPALIVE_INTERVAL)?;
         Ok(sockopt::set_socket_keepalive(self.stream.socket(), true)?)
     }
 
-    /// Returns false if the node has closed this connection. Call it only while no reply is due. It
-    /// asks the kernel, because the runtime may not have noticed the end yet.
+    /// Returns false if the node has closed this connection. Call this only while no reply is
+    /// expected. It queries the kernel, because the runtime may not have noticed the close yet.
     pub fn is_open(&self) -> bool {
         let peeked = recv(self.stream.socket(), &mut [0; 1], RecvFlags::PEEK | RecvFlags::DONTWAIT);
         peeked == Err(Errno::AGAIN)
     }
 
-    /// Sends bytes that hold one or more complete commands.
+    /// Sends one or more complete, encoded commands.
     pub async fn send(&mut self, commands: &[u8]) -> Result<(), Lost> {
         within(self.patience, self.stream.write_all(commands)).await
     }
 
-    /// Returns the next reply. Replies arrive in the order of the commands.
+    /// Returns the next reply. Replies arrive in command order.
     pub async fn receive(&mut self) -> Result<Reply, Lost> {
         let mut first_part: Option<Instant> = None;
         loop {
@@ -172,8 +176,8 @@ impl Connection {
         }
     }
 
-    /// Returns the next reply of a pipeline whose replies the caller keeps. `kept` counts their
-    /// memory, in bytes.
+    /// Returns the next reply of a pipeline whose replies the caller retains. `kept` tracks their
+    /// total memory in bytes.
     pub(crate) async fn receive_more(&mut self, kept: &mut usize) -> Result<Reply, Lost> {
         let reply = self.receive().await?;
         *kept += reply.memory_bytes();

@@ -1,12 +1,12 @@
-//! A small Redis client, for the commands of `paxosctl` and for the test clients.
+//! A small Redis client for `paxosctl` commands and for the test clients.
 //!
 //! Other client libraries retry a write when its connection closes, so the server may execute the
-//! write twice. This client never retries a command with an unknown outcome. It also limits the
-//! time and the memory for each reply, because a server may be hostile.
+//! write twice. This client never retries a command with an unknown outcome. It also bounds the
+//! time and memory spent on each reply, because the server may be malicious.
 //!
 //! * [`resp`] encodes commands and parses replies, without I/O.
-//! * [`Connection`] is one connection to one server.
-//! * [`Target`] says how to reach a cluster. [`Client`] moves between the nodes of this cluster.
+//! * [`Connection`] is a connection to a single server.
+//! * [`Target`] describes how to reach a cluster. [`Client`] switches between that cluster's nodes.
 
 mod client;
 mod connection;

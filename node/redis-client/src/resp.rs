@@ -1,5 +1,5 @@
-//! The part of the Redis protocol that a client needs: it encodes commands, and parses replies of
-//! RESP2 and RESP3. This module has no I/O.
+//! The client side of the Redis protocol: encodes commands, and parses RESP2 and RESP3 replies.
+//! This module does no I/O.
 
 use std::fmt::Write;
 
@@ -7,18 +7,18 @@ use bytes::{Buf, Bytes, BytesMut};
 
 /// Maximum nesting depth of arrays. Redis never sends deeper arrays.
 const DEPTH_MAX: usize = 16;
-/// Default for the maximum length of a reply. It is more than a node sends by default.
+/// Default maximum reply length. It is more than a node sends with its default settings.
 pub(crate) const REPLY_BYTES_MAX: usize = 129 << 20;
-/// Maximum length of a string or an array: twice the longest string of Redis.
+/// Maximum length of a string or array: twice Redis's maximum string length.
 const LENGTH_MAX: i64 = 1 << 30;
-/// A reply may have one element for this many bytes of its maximum length. An element needs three
-/// bytes in the reply, but much more memory.
+/// A reply may have at most one element per this many bytes of the maximum reply length. An element
+/// takes as little as three bytes on the wire, but much more in memory.
 const BYTES_PER_ELEMENT: usize = 16;
 /// Maximum length of a line, such as an error.
 const LINE_BYTES_MAX: usize = 64 << 10;
 
-/// A reply of the server. A boolean of RESP3 becomes an integer, and a map of RESP3 becomes an
-/// array of keys and values.
+/// A server reply. A RESP3 boolean becomes an integer, and a RESP3 map becomes an array of
+/// alternating keys and values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
     Simple(String),
@@ -60,11 +60,11 @@ impl Reply {
 #[error("not a RESP reply: {0}")]
 pub struct Garbled(String);
 
-/// The result of parsing. The error is `None` if the reply is incomplete.
+/// A parse result. `Err(None)` means that the reply is incomplete.
 type Parsed<T> = Result<T, Option<Garbled>>;
 
 pub fn encode(out: &mut BytesMut, arguments: &[impl AsRef<[u8]>]) {
-    let expect = "a buffer in memory accepts all bytes";
+    let expect = "writing to an in-memory buffer cannot fail";
     write!(out, "*{}\r\n", arguments.len()).expect(expect);
     for argument in arguments {
         let argument = argument.as_ref();
@@ -74,13 +74,13 @@ pub fn encode(out: &mut BytesMut, arguments: &[impl AsRef<[u8]>]) {
     }
 }
 
-/// Removes one reply from the front of `input`. Returns `None` if the reply is incomplete, and
+/// Removes one reply from the front of `input`. If the reply is incomplete, returns `None` and
 /// leaves `input` unchanged.
 pub fn take(input: &mut BytesMut) -> Result<Option<Reply>, Garbled> {
     take_at_most(input, REPLY_BYTES_MAX)
 }
 
-/// Like [`take`], with another maximum length of the reply.
+/// Like [`take`], with a custom maximum reply length.
 pub(crate) fn take_at_most(
     input: &mut BytesMut,
     bytes_max: usize,
@@ -103,7 +103,7 @@ struct Cursor<'a> {
     bytes: &'a [u8],
     bytes_max: usize,
     at: usize,
-    /// Number of elements that the arrays have announced so far.
+    /// Total number of elements declared by the array headers so far.
     elements: usize,
 }
 
@@ -134,7 +134,9 @@ impl<'a> Cursor<'a> {
         }
         let body = self.bytes.get(self.at..self.at + length + 2).ok_or(None)?;
         let Some(content) = body.strip_suffix(b"\r\n") else {
-            return Err(garbled(format!("a bulk string of {length} bytes without its end")));
+            return Err(garbled(format!(
+                "a bulk string of {length} bytes without a terminating CRLF"
+            )));
         };
         self.at += body.len();
         Ok(Reply::Bulk(Bytes::copy_from_slice(content)))
@@ -146,8 +148,7 @@ impl<'a> Cursor<'a> {
         if self.elements > self.bytes_max / BYTES_PER_ELEMENT {
             return Err(Some(too_long()));
         }
-        // Do not reserve memory for all elements, because the server may announce many and send
-        // none.
+        // Do not preallocate, because the server may declare many elements and send none.
         let elements = (0..length).map(|_| self.reply(depth + 1));
         elements.collect::<Parsed<Vec<Reply>>>().map(Reply::Array)
     }
@@ -162,7 +163,7 @@ impl<'a> Cursor<'a> {
 }
 
 pub(crate) fn too_long() -> Garbled {
-    Garbled("an answer that needs too much memory".to_owned())
+    Garbled("it needs too much memory".to_owned())
 }
 
 fn garbled(what: impl Into<String>) -> Option<Garbled> {
@@ -183,7 +184,7 @@ fn length(bytes: &[u8]) -> Parsed<Option<usize>> {
         -1 => Ok(None),
         length if length > LENGTH_MAX => Err(Some(too_long())),
         length @ 0.. => Ok(Some(length as usize)),
-        length => Err(garbled(format!("the invalid length {length}"))),
+        length => Err(garbled(format!("invalid length {length}"))),
     }
 }
 
@@ -192,7 +193,7 @@ mod tests {
     use super::*;
 
     fn all(bytes: &[u8]) -> Reply {
-        take(&mut BytesMut::from(bytes)).expect("is RESP").expect("is whole")
+        take(&mut BytesMut::from(bytes)).expect("is RESP").expect("is complete")
     }
 
     #[test]

@@ -12,7 +12,7 @@ use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::pki_types::ServerName;
 
-/// The TLS settings of a client, with the CAs that it trusts.
+/// A client's TLS configuration, including the CAs that it trusts.
 pub type Tls = Arc<ClientConfig>;
 
 #[derive(Debug)]
@@ -23,7 +23,8 @@ pub(crate) enum Stream {
 }
 
 impl Stream {
-    /// Makes the TLS handshake. The certificate must be valid for the host in `address`, which is `host:port`.
+    /// Performs the TLS handshake. The certificate must be valid for the host in `address`, which
+    /// is `host:port`.
     pub(crate) async fn encrypt(socket: TcpStream, address: &str, tls: &Tls) -> io::Result<Stream> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());

@@ -1,6 +1,6 @@
-//! Gives names to the rules that a program follows, so that a test can break one rule on purpose
-//! and check that other tests detect it. In a release build, [`rule!`] and [`required!`] only
-//! evaluate the wrapped expression:
+//! Named rules for mutation testing. Code marks the expressions that enforce a rule, so that a test
+//! can deliberately break that rule and verify that the test suite detects it. In a release build,
+//! [`rule!`] and [`required!`] only evaluate the wrapped expression:
 //!
 //! ```
 //! use rules::{required, rule};
@@ -10,7 +10,7 @@
 //! # let (ballot, promised, now_ms, sent_ms, is_voter) = (7, 5, 20, 10, true);
 //! // `rule!`: if the rule is broken, the condition is false, so the protection never runs.
 //! if rule!(PromiseNeverGoesBack, ballot < promised) {
-//!     panic!("refused");
+//!     panic!("rejected");
 //! }
 //! // `required!`: if the rule is broken, the condition is true.
 //! let votes = u32::from(required!(OnlyVotersCount, is_voter));
@@ -21,7 +21,7 @@
 //! ```
 //!
 //! # Broken rules
-//! A crate that uses these macros has a module with the names of all its rules. Like all test hooks,
+//! A crate that uses these macros declares all its rule names in one module. Like all test hooks,
 //! the module exists only with debug assertions, so a release build contains no code for it:
 //!
 //! ```text
@@ -39,9 +39,9 @@
 //! }
 //! ```
 //!
-//! `break_rules(&[Rule::PromiseNeverGoesBack])` breaks this rule on the calling thread, until the
-//! next call of `break_rules`. The name of a rule is a statement that is true as long as the rule
-//! is not broken. A program with a broken rule is called a mutant.
+//! `break_rules(&[Rule::PromiseNeverGoesBack])` breaks this rule on the calling thread until the
+//! next call to `break_rules`. A rule's name states an invariant that holds unless the rule is
+//! broken. Code running with a broken rule is called a mutant.
 
 #![forbid(unsafe_code)]
 
@@ -75,7 +75,7 @@ macro_rules! required {
     };
 }
 
-/// Declares the names of all rules of a crate, and the functions that break them.
+/// Declares a crate's rule names and the functions that break them.
 #[macro_export]
 macro_rules! names {
     ($($rule:ident),+ $(,)?) => {
@@ -94,7 +94,7 @@ macro_rules! names {
         }
 
         ::std::thread_local! {
-            /// Bit n is 1 if the rule with number n is broken.
+            /// Bit n is set if rule n is broken.
             static BROKEN: ::std::cell::Cell<u128> = const { ::std::cell::Cell::new(0) };
         }
 

@@ -1,18 +1,22 @@
-//! A gateway that `paxosctl up` has installed.
+//! Runs a gateway that `paxosctl up` installed as a service.
 //!
-//! An update closes no connection, and never closes the port:
+//! An upgrade closes no client connection, and never closes the port:
 //!
-//! 1. The watcher starts the new process on trial, beside its *predecessor*.
-//! 2. The new process gets copies of both ports from its predecessor ([`siblings`]).
-//! 3. When it reaches a node, both processes accept clients. So a failed trial needs no way back.
-//! 4. After the confirmation, the predecessor *retires*: it closes its copies, and ends after its last
-//!    client. The new process then serves the HTTP pages for both ([`totals`]).
+//! 1. The agent starts the new process as an unconfirmed deployment, alongside its *predecessor*.
+//! 2. The new process receives duplicates of both listening sockets from its predecessor
+//!    ([`siblings`]).
+//! 3. Once it reaches a node, both processes accept clients, so a failed deployment has nothing to
+//!    undo.
+//! 4. Once the deployment is confirmed, the predecessor starts *draining*: it closes its listening
+//!    sockets, and exits when its last client disconnects. The new process then serves the HTTP
+//!    endpoints for both ([`totals`]).
 //!
-//! Only these processes hold the port, so a crash closes it. Otherwise requests would wait in the
-//! kernel while their libraries repeat them.
+//! Only these processes hold the listening socket, so a crash closes the port. Otherwise requests
+//! would queue in the kernel while client libraries retry them.
 //!
-//! A Unix socket is passed on with the ports. Its file stays when a process ends, because another process
-//! may still listen there. Without a listener, the file refuses clients like a closed port.
+//! The Unix socket is passed along with the ports. Its file is not removed when a process exits,
+//! because another process may still be listening on it. Without a listener, connections to it are
+//! refused, as with a closed port.
 
 pub(crate) mod siblings;
 mod totals;
@@ -36,22 +40,26 @@ use self::siblings::{Folder, Offer, Ports, Report};
 use self::totals::Totals;
 use crate::service::{Service, listen_for_http};
 
-/// A retired process stays this long after its last client, so that its last counters are read.
+/// A draining process stays alive this long after its last client disconnects, so that its final
+/// counters can be read.
 const LAST_READING_WITHIN: Duration = Duration::from_secs(1);
 
 pub(crate) struct GatewayService {
     running: Running,
     folder: Folder,
     offer: watch::Sender<Offer>,
-    /// The process whose ports this one shares, until it retires or ends.
+    /// The process whose ports this one shares, until that process starts draining or exits.
     predecessor: Option<u32>,
-    /// The last report of each other process, by its pid.
+    /// The latest report from each sibling process, by pid.
     siblings: BTreeMap<u32, Report>,
     totals: watch::Sender<Totals>,
 }
 
 fn update_for(access: &Access) -> Result<Update> {
-    ensure!(!access.seeds.is_empty(), "the settings name no node; `paxosctl up` writes them again");
+    ensure!(
+        !access.seeds.is_empty(),
+        "the settings list no nodes; run `paxosctl up` to rewrite them"
+    );
     let roots = || certificate::roots(access.ca.as_deref().map(str::as_bytes));
     let tls = access.has_tls.then(|| certificate::client_config(roots()));
     Ok(Update { seeds: access.seeds.clone(), tls })
@@ -65,7 +73,8 @@ fn open_ports(clients: SocketAddr, http: SocketAddr) -> Result<Ports> {
     })
 }
 
-/// Returns a socket at `path` to which all accounts can connect. `shared` is that of the predecessor.
+/// Returns a socket at `path` that all accounts can connect to. `shared` is the predecessor's
+/// socket, which is reused if it has the same path.
 fn open_socket(
     path: &Path,
     data_dir: &Path,
@@ -76,7 +85,7 @@ fn open_socket(
         _ => gateway::listen_at_path(path)?,
     };
     fs::set_permissions(path, Permissions::from_mode(0o666))?;
-    // The umask of the watcher keeps the logs and the sockets of the siblings private.
+    // The agent's umask keeps the logs and the siblings' sockets private.
     fs::set_permissions(data_dir, Permissions::from_mode(0o711))?;
     Ok(socket)
 }
@@ -102,7 +111,7 @@ impl GatewayService {
         if let Some(path) = &own.socket {
             match open_socket(path, &settings.data_dir, shared) {
                 Ok(socket) => ports.socket = Some(socket),
-                // The clients of the port need a gateway on a full disk too.
+                // TCP clients need the gateway even when the disk is full.
                 Err(error) if error.kind() == ErrorKind::StorageFull && predecessor.is_none() => {
                     let path = path.display();
                     tracing::warn!("cannot create {path}: {error}; free some space, and restart");
@@ -124,10 +133,11 @@ impl GatewayService {
         let (offer, offered) =
             watch::channel(Offer { status: Status::default(), ports: Some(ports) });
         let pages = running.pages();
-        // A gateway must start on a full disk too.
+        // A gateway must be able to start on a full disk.
         if let Err(error) = folder.serve(offered, move || pages("/metrics").body).await {
             tracing::warn!(
-                "cannot create a socket in data_dir: {error}; the next update needs a restart"
+                "cannot create a socket in data_dir: {error}; the next upgrade will require a \
+                 restart"
             );
         }
         let totals = watch::Sender::new(Totals::default());
@@ -163,7 +173,8 @@ impl GatewayService {
         self.totals.send_modify(|totals| totals.set_gauges(pages));
     }
 
-    /// Takes clients as soon as this process can serve them, or no other process does.
+    /// Starts accepting clients as soon as this process can serve them, or no other process accepts
+    /// them.
     fn follow_predecessor(&mut self) {
         let Some(pid) = self.predecessor else { return };
         if self.siblings.get(&pid).is_none_or(|report| report.is_retired) {
@@ -249,14 +260,20 @@ impl Service for GatewayService {
 
     fn retire(&mut self) {
         let (pid, clients) = (std::process::id(), self.running.health().client_count);
-        tracing::info!(clients, "process {pid} retires; it serves its clients until they leave");
+        tracing::info!(
+            clients,
+            "process {pid} is draining; it serves its existing clients until they disconnect"
+        );
         self.offer.send_modify(|offer| offer.ports = None);
         self.running.retire();
     }
 
     async fn stop(self) -> Result<()> {
         if self.is_retired() && self.running.has_ended() {
-            tracing::info!("the last client has left the retired process {}", std::process::id());
+            tracing::info!(
+                "the last client disconnected from draining process {}",
+                std::process::id()
+            );
             tokio::time::sleep(LAST_READING_WITHIN).await;
         }
         self.offer.send_modify(|offer| offer.ports = None);

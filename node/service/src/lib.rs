@@ -1,8 +1,8 @@
 //! Runs a gateway or a monitor on a host. These two kinds of process are the *services* of a cluster.
 //!
-//! `paxos-node` calls this crate if its settings file describes a gateway or monitor. It answers the
-//! same commands as a node. So one release file, one watcher and one kind of trial serve all three
-//! kinds.
+//! `paxos-node` calls this crate if its settings file describes a gateway or monitor. A service
+//! supports the same commands as a node, so all three roles share one binary, one host agent, and
+//! one mechanism for confirming or rolling back a deployment.
 
 mod gateway_service;
 mod monitor_service;
@@ -21,7 +21,8 @@ use tracing_appender::rolling::{RollingFileAppender, Rotation};
 use self::gateway_service::{GatewayService, siblings};
 use self::monitor_service::MonitorService;
 
-/// The watcher waits for this file, because the disk of the data folder may be mounted late.
+/// The agent waits for this file, because the file system of the data directory may be mounted
+/// late.
 const IDENTITY_FILE: &str = "identity";
 /// A gateway or monitor has no key, and no member has its id.
 const IDENTITY: &str = r#"{"id":0,"cluster_uuid":"","incarnation":"","public_key":""}"#;
@@ -40,7 +41,7 @@ impl Runner {
         Some(Runner { settings, access_file: path.with_file_name(config::ACCESS_FILE) })
     }
 
-    /// Runs until SIGTERM. `release` is the name of this program.
+    /// Runs until SIGTERM. `release` is the release name of this binary.
     pub fn run(&self, release: &str) -> Result<()> {
         let Runner { settings, access_file } = self;
         self.identity()?;
@@ -49,7 +50,7 @@ impl Runner {
             .max_log_files(LOG_DAYS)
             .filename_suffix("log")
             .build(settings.data_dir.join("trace"));
-        // A gateway must start on a full disk too.
+        // A gateway must be able to start on a full disk.
         let (queue, _guard) = match files {
             Ok(files) => tracing_appender::non_blocking(files),
             Err(_) => tracing_appender::non_blocking(std::io::stderr()),
@@ -71,7 +72,7 @@ impl Runner {
         })
     }
 
-    /// Marks the data folder as that of a gateway or monitor.
+    /// Marks the data directory as belonging to a gateway or monitor.
     pub fn format(&self) -> Result<()> {
         let dir = &self.settings.data_dir;
         let write = || {
@@ -83,15 +84,20 @@ impl Runner {
         write().with_context(|| format!("cannot prepare {}", dir.display()))
     }
 
-    /// Fails unless the data folder is that of a gateway or monitor.
+    /// Returns the service's identity. Fails unless the data directory belongs to a gateway or
+    /// monitor.
     pub fn identity(&self) -> Result<&'static str> {
         let dir = &self.settings.data_dir;
         let found = fs::read_to_string(dir.join(IDENTITY_FILE)).unwrap_or_default();
-        ensure!(found == IDENTITY, "{} is not the folder of a gateway or a monitor", dir.display());
+        ensure!(
+            found == IDENTITY,
+            "{} is not the data directory of a gateway or monitor",
+            dir.display()
+        );
         Ok(IDENTITY)
     }
 
-    /// Returns the page `/status` of the running process.
+    /// Returns the `/status` response of the running process.
     pub fn status(&self) -> Result<String> {
         let pid = std::env::var(config::ASKED_PID_VARIABLE).ok().and_then(|it| it.parse().ok());
         let status = match (&self.settings.service, pid) {
@@ -101,7 +107,7 @@ impl Runner {
         Ok(serde_json::to_string(&status)?)
     }
 
-    /// Waits until the running process has followed `access.toml`.
+    /// Waits until the running process has loaded the current `access.toml`.
     pub fn await_reload(&self) -> Result<()> {
         let access = service::read_access(&self.access_file)?;
         monitor_service::alerting::resolve(&access, &self.access_file)?;
@@ -111,25 +117,28 @@ impl Runner {
             }
             Ok(())
         };
-        let late = "the process has not read its new settings; its log has the reason";
+        let late = "the process did not load its new settings; see its log for the reason";
         block_on(async { tokio::time::timeout(ANSWER_WITHIN, wait).await.context(late)? })
     }
 
-    /// Sends a test alert from a running monitor. Returns what each receiver has done, as JSON.
+    /// Sends a test alert from a running monitor. Returns the delivery result for each receiver, as
+    /// JSON.
     pub fn send_test_alert(&self, within: Duration) -> Result<String> {
-        let Kind::Monitor(own) = &self.settings.service else { bail!("a gateway sends no alerts") };
+        let Kind::Monitor(own) = &self.settings.service else {
+            bail!("a gateway does not send alerts")
+        };
         let deliveries = block_on(monitor_service::test_alert::send(self, own, within))?;
         Ok(serde_json::to_string(&deliveries)?)
     }
 
-    /// During the trial of a gateway, its predecessor answers at the HTTP port. That answer must not
-    /// confirm the trial.
+    /// Reads the status of one specific gateway process. While a deployment is unconfirmed, the
+    /// predecessor still serves the HTTP port, and its response must not confirm the deployment.
     async fn read_status_of(&self, pid: u32) -> Result<Status> {
         let status = match siblings::Folder::open(&self.settings.data_dir)?.read(pid).await {
             Ok(report) => report.status,
             Err(_) => self.read_status().await?,
         };
-        ensure!(status.pid == pid, "process {pid} does not answer");
+        ensure!(status.pid == pid, "process {pid} is not responding");
         Ok(status)
     }
 
@@ -138,12 +147,13 @@ impl Runner {
         let page = http::get(&monitor::local(*http).to_string(), "/status", ANSWER_WITHIN).await?;
         match Status::parse(&page.text) {
             Some(status) if status.cluster == *cluster && status.name == *name => Ok(status),
-            _ => bail!("another program listens at {http}"),
+            _ => bail!("another process is listening on {http}"),
         }
     }
 }
 
-/// All tasks run on the main thread, because a child process ends with the thread that has started it.
+/// All tasks run on the main thread, because a child process is killed when the thread that spawned
+/// it exits.
 fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(work)
 }

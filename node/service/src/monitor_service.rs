@@ -1,5 +1,6 @@
-//! The monitor: it writes the files of Prometheus, Grafana and Alertmanager, and runs those programs that
-//! the host has. Each second, it checks that an outage would reach a person.
+//! The monitor service. It writes the configuration files of Prometheus, Grafana and Alertmanager,
+//! and runs whichever of these components are installed on the host. Every second, it checks that
+//! an outage would result in a notification.
 
 pub(crate) mod alerting;
 mod deliveries;
@@ -34,10 +35,11 @@ use crate::service::Service;
 
 const UNREAD_NAMES_MAX: usize = 8;
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
-/// Prometheus has this time for its start, and then two scrape intervals for its first results.
+/// Time allowed for Prometheus to start. It then gets two more scrape intervals to produce its
+/// first results.
 const STARTS_WITHIN: Duration = Duration::from_secs(30);
 const CHECK_GRAFANA_EVERY: Duration = Duration::from_secs(10);
-/// With less free space, the disk counts as full.
+/// The disk counts as full if it has less free space than this.
 const FREE_BYTES_MIN: u64 = 1 << 20;
 
 pub(crate) struct MonitorService {
@@ -47,7 +49,8 @@ pub(crate) struct MonitorService {
     grafana: Program,
     alertmanager: Program,
     alerting: Alerting,
-    /// When Prometheus last had current samples, or else when the monitor started.
+    /// When Prometheus last had current samples, or when the monitor started if it has had none
+    /// yet.
     saw_nodes_at: Instant,
     dashboard_check: Periodic<Option<String>>,
     host_probes: Periodic<()>,
@@ -69,8 +72,8 @@ impl MonitorService {
             alerting: Alerting::new(settings, own, access_file, alertmanager.is_installed()),
             prometheus,
             grafana,
-            // Alertmanager misses the end of an alert during its restart. With its log, it would take the
-            // next outage for the same one, and send nothing.
+            // Alertmanager can miss an alert's resolution while it restarts. If it kept its
+            // notification log, it would mistake the next outage for the same one and send nothing.
             alertmanager: alertmanager.starting_without(monitor::NOTIFICATION_LOG),
             saw_nodes_at: Instant::now(),
             dashboard_check: Periodic::new(CHECK_GRAFANA_EVERY),
@@ -81,7 +84,7 @@ impl MonitorService {
         Ok(service)
     }
 
-    /// Prometheus notices the new lists by itself.
+    /// Writes the components' files. Prometheus picks up changed target lists automatically.
     fn write_files(&self, access: &Access) -> Result<()> {
         let Settings { cluster, data_dir, http, .. } = &self.settings;
         let mut files = monitor::render(data_dir, &self.own.programs, cluster, &access.nodes);
@@ -92,10 +95,11 @@ impl MonitorService {
             .with_context(|| format!("cannot write to {}", data_dir.display()))
     }
 
-    /// Returns the fields of the status that describe the programs.
+    /// Starts any component that is not running. Returns the status fields that describe the
+    /// components.
     async fn keep_programs_running(&mut self, access: &Access) -> Status {
         let mut status = Status::default();
-        // The secrets can change without `access`.
+        // The secrets can change even if `access` does not.
         if let Err(error) = self.alerting.write_config(access) {
             status.problem = Some(format!("{error:#}"));
         }
@@ -127,8 +131,8 @@ impl MonitorService {
         status
     }
 
-    /// Returns true if Prometheus would notice an outage. Otherwise reports the monitor as sick, after
-    /// the time of a restart.
+    /// Returns true if Prometheus would notice an outage. Otherwise raises PaxosMonitorBlind, after
+    /// a grace period long enough for a restart.
     fn check_prometheus(
         &mut self,
         access: &Access,
@@ -143,7 +147,8 @@ impl MonitorService {
             return true;
         }
         if self.saw_nodes_at.elapsed() > STARTS_WITHIN + 2 * self.own.programs.scrape_interval {
-            let problem = status.problem.get_or_insert("prometheus stores no samples".to_owned());
+            let problem =
+                status.problem.get_or_insert("prometheus is not storing samples".to_owned());
             self.alerting.report_sick(access, problem);
         }
         false
@@ -158,7 +163,8 @@ impl MonitorService {
         self.dashboard_check.run(check)?.clone()
     }
 
-    /// Prometheus cannot tell a dead gateway, whose programs fail, from a machine that is off.
+    /// Probes the gateways' hosts, because Prometheus cannot distinguish a dead gateway, whose
+    /// applications are failing, from a machine that is powered off.
     fn probe_hosts_of_gateways(&mut self, access: &Access, samples: &Samples) {
         let probe = |target: &ScrapeTarget| {
             let gauge = self.metrics.gauge_with(&GATEWAY_HOST_UP, &[&target.node]);
@@ -178,7 +184,7 @@ impl Service for MonitorService {
         let metrics = self.metrics.clone();
         Box::new(move |path| match path {
             "/metrics" => Answer::plain(200, metrics.text()),
-            _ => Answer::plain(404, "no such page; use /status or /metrics\n"),
+            _ => Answer::plain(404, "no such endpoint; use /status or /metrics\n"),
         })
     }
 
@@ -189,7 +195,7 @@ impl Service for MonitorService {
 
     async fn look(&mut self, access: &Access) -> Option<Status> {
         let mut status = self.keep_programs_running(access).await;
-        // Unless our Prometheus runs, that of another cluster may answer at its port.
+        // Unless our Prometheus is running, another cluster's may be listening on its port.
         let mut samples = Samples::default();
         if self.prometheus.is_ready() {
             samples = samples::read(&self.own.programs).await.unwrap_or_default();
@@ -223,7 +229,7 @@ impl Service for MonitorService {
     }
 }
 
-/// Returns a page of one of the monitor's programs.
+/// Fetches `path` from one of the monitor's components. Returns `None` unless the status is 200.
 async fn read_local(listen: SocketAddr, path: &str) -> Option<String> {
     let page = http::get(&monitor::local(listen).to_string(), path, ANSWER_WITHIN).await.ok()?;
     (page.code == 200).then_some(page.text)

@@ -1,4 +1,5 @@
-//! The main loop of both kinds: it follows `access.toml`, and publishes the page `/status`.
+//! The main loop shared by gateways and monitors. It applies changes to `access.toml` and publishes
+//! the `/status` endpoint.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
@@ -14,19 +15,20 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 pub(crate) trait Service {
-    /// The pause between two calls of [`Service::look`].
+    /// The interval between calls to [`Service::look`].
     const LOOK_EVERY: Duration;
 
-    /// Returns the pages besides `/status`.
+    /// Returns the handler for all endpoints other than `/status`.
     fn pages(&self) -> Box<dyn Fn(&str) -> Answer + Send + Sync>;
     fn follow(&mut self, access: &Access) -> Result<()>;
-    /// Returns the fields of the status that belong to this kind, or `None` if the service has ended.
+    /// Returns the status fields that are specific to this kind of service, or `None` if the
+    /// service has stopped.
     async fn look(&mut self, access: &Access) -> Option<Status>;
     async fn stop(self) -> Result<()>;
 
-    // Only a gateway can have several processes, and replaces the following methods.
+    // Only a gateway can have several processes, so only it overrides the following methods.
 
-    /// Starts or ends the HTTP server in `pages`, as this process gets or loses the port.
+    /// Starts or stops the HTTP server in `pages` as this process gains or loses the port.
     fn update_pages(
         &self,
         pages: &mut Option<Pages>,
@@ -38,24 +40,26 @@ pub(crate) trait Service {
         }
         Ok(())
     }
-    /// Shows the status to the other processes.
+    /// Shares the status with sibling processes.
     fn publish(&self, _: Status) {}
-    /// The watcher asks for this with SIGUSR1.
+    /// Starts draining. The agent requests this with SIGUSR1.
     fn retire(&mut self) {}
 }
 
 pub(crate) fn listen_for_http(address: SocketAddr) -> Result<TcpListener> {
     gateway::listen(address).with_context(|| {
-        format!("cannot listen at {address}; choose another http_port in the inventory")
+        format!("cannot listen on {address}; choose another http_port in the inventory")
     })
 }
 
 pub(crate) fn read_access(path: &Path) -> Result<Access> {
     let read = || anyhow::Ok(toml::from_str(&std::fs::read_to_string(path)?)?);
-    read().with_context(|| format!("cannot read {}; `paxosctl up` writes it again", path.display()))
+    read()
+        .with_context(|| format!("cannot read {}; run `paxosctl up` to rewrite it", path.display()))
 }
 
-/// The service has started with `access`.
+/// Runs the main loop until SIGTERM, or until the service stops. `access` is what the service was
+/// started with.
 pub(crate) async fn run<S: Service>(
     mut service: S,
     settings: &Settings,
@@ -94,7 +98,7 @@ pub(crate) async fn run<S: Service>(
         }
         if let Err(error) = reload(&mut service, access_file, &mut access) {
             limiter.log(String::new(), |more| {
-                tracing::warn!("keeping the former settings: {error:#}{more}")
+                tracing::warn!("keeping the previous settings: {error:#}{more}")
             });
         }
     }
@@ -106,7 +110,7 @@ fn reload(service: &mut impl Service, path: &Path, access: &mut Access) -> Resul
     let found = read_access(path)?;
     if found.revision != access.revision {
         service.follow(&found)?;
-        tracing::info!(revision = found.revision, "reloaded the addresses of the cluster");
+        tracing::info!(revision = found.revision, "reloaded the cluster's addresses");
         *access = found;
     }
     Ok(())

@@ -1,8 +1,8 @@
-//! Runs the operator's command, such as restic, with a snapshot as its stdin.
+//! Runs the operator's command, such as restic, with a snapshot on its stdin.
 //!
-//! Stdin is the checked file itself, and not a pipe. A pipe ends early if its writer is killed, and
-//! the command would then store half a backup as a good one. The job and the command share the
-//! position in the file, so the job also sees whether the command has read all of it.
+//! Stdin is the verified file itself, not a pipe. A pipe reaches EOF early if its writer is killed,
+//! and the command would then store a truncated backup as if it were complete. The job and the
+//! command share the file offset, so the job can also tell whether the command read the whole file.
 
 use std::cmp::Reverse;
 use std::fs::{self, File};
@@ -18,32 +18,32 @@ use rustix::fs::{OFlags, fcntl_setfl};
 use crate::status::backup_files::Environment;
 
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// The job keeps this much of the beginning of the output, and as much of its end.
+/// Bytes kept from the start of the command's output, and again from its end.
 const KEPT_BYTES: usize = 128 << 10;
-/// A report shows this many characters of the beginning of the output, and as many of its end. The
-/// beginning matters, because a program may print the cause before a long stack trace.
+/// Characters that a report shows from the start of the output, and again from its end. The start
+/// matters because a command may print the cause before a long stack trace.
 const REPORTED_CHARACTERS: usize = 300;
-/// Shorter values of variables, such as `1` or `s3`, are not hidden in reports. They are no
-/// secrets, and replacing them would damage other words.
+/// Shorter environment values, such as `1` or `s3`, are not redacted in reports. They are not
+/// secrets, and replacing them would garble other words.
 const SECRET_BYTES_MIN: usize = 4;
 
 pub(super) struct Sender {
-    /// The program and its arguments.
+    /// The executable and its arguments.
     pub(super) words: Vec<String>,
     pub(super) environment: Environment,
     pub(super) home: PathBuf,
     pub(super) within: Duration,
 }
 
-/// Returns the time limit for the command: ten minutes, plus one second for each MiB of the backup.
+/// Returns the command's timeout: ten minutes, plus one second per MiB of the backup.
 pub(super) fn time_limit(bytes: u64) -> Duration {
     Duration::from_secs(600 + (bytes >> 20))
 }
 
 impl Sender {
-    /// Runs the command, and checks that it has read the whole snapshot. At the time limit, this
-    /// function leaves the command running, and the watcher kills it together with its children. If
-    /// they ended one by one, the last program of a pipeline could store an incomplete backup.
+    /// Runs the command and checks that it read the whole snapshot. On timeout the command is left
+    /// running, and the host agent kills it together with its children. If they exited one by one,
+    /// the last stage of a pipeline could store an incomplete backup.
     pub(super) fn send(&self, mut snapshot: &File, bytes: u64) -> Result<(), Failure> {
         let program = self.words.first().map_or("", String::as_str);
         let cannot_run = |error| {
@@ -55,14 +55,14 @@ impl Sender {
         let (kind, what) = match status {
             None => {
                 let limit = duration(self.within.as_millis() as u64);
-                (FailureKind::TimeLimit, format!("has not ended within {limit}"))
+                (FailureKind::TimeLimit, format!("timed out after {limit}"))
             }
             Some(status) if !status.success() => {
-                (FailureKind::CommandFailed, format!("has ended with {status}"))
+                (FailureKind::CommandFailed, format!("failed with {status}"))
             }
             Some(_) if read < bytes => (
                 FailureKind::CommandFailed,
-                format!("has read only {read} of {bytes} bytes from stdin"),
+                format!("read only {read} of {bytes} bytes from stdin"),
             ),
             Some(_) => return Ok(()),
         };
@@ -71,10 +71,10 @@ impl Sender {
         Err(kind.because(format!("{program} {what}{colon}{said}")))
     }
 
-    /// Returns the process, and a pipe with its stdout and stderr.
+    /// Returns the child process and a pipe that carries its stdout and stderr.
     fn start(&self, program: &str, snapshot: &File) -> io::Result<(Child, PipeReader)> {
-        // The command gets its own temporary folder, because /tmp may be read-only or use the
-        // node's memory. Empty it first, because a killed command leaves files behind.
+        // The command gets its own temporary directory, because /tmp may be read-only or count
+        // against the node's memory. Clear it first, because a killed command leaves files behind.
         let temporary = self.home.join("tmp");
         let _ = fs::remove_dir_all(&temporary);
         fs::create_dir_all(&temporary)?;
@@ -87,7 +87,7 @@ impl Sender {
         Ok((command.spawn()?, reader))
     }
 
-    /// Returns how the command has ended, or `None` at the time limit. Also returns its output.
+    /// Returns the command's exit status (`None` on timeout) and its output.
     fn wait(
         &self,
         mut child: Child,
@@ -96,7 +96,7 @@ impl Sender {
         let (began, mut output) = (Instant::now(), Vec::new());
         loop {
             let status = child.try_wait()?;
-            // An error means that the pipe is empty now.
+            // An error means that the pipe is currently empty.
             let _ = pipe.take(2 * KEPT_BYTES as u64).read_to_end(&mut output);
             if output.len() > 2 * KEPT_BYTES {
                 output.drain(KEPT_BYTES..output.len() - KEPT_BYTES);
@@ -108,8 +108,8 @@ impl Sender {
         }
     }
 
-    /// Returns the beginning and the end of the output as one line, with `$NAME` in place of the value
-    /// of each variable.
+    /// Returns the start and the end of the output as one line, with the value of each environment
+    /// variable replaced by `$NAME`.
     fn excerpt_without_secrets(&self, output: &[u8]) -> String {
         let mut text = String::from_utf8_lossy(output).into_owned();
         let mut secrets = Vec::new();
@@ -118,7 +118,7 @@ impl Sender {
             secrets.extend(password_in_url(value).map(|password| (name, password)));
         }
         secrets.retain(|(_, secret)| secret.len() >= SECRET_BYTES_MIN);
-        // One secret may contain another one.
+        // Longest first, because one secret may contain another.
         secrets.sort_by_key(|(_, secret)| Reverse(secret.len()));
         for (name, secret) in secrets {
             text = text.replace(secret, &format!("${name}"));
@@ -134,8 +134,8 @@ impl Sender {
     }
 }
 
-/// Returns the password in a URL. It is hidden separately, because programs often print a URL in a
-/// changed form.
+/// Returns the password in a URL. It is redacted separately, because tools often reformat a URL
+/// before printing it.
 fn password_in_url(url: &str) -> Option<&str> {
     let (login, _) = url.split_once("://")?.1.rsplit_once('@')?;
     Some(login.split_once(':')?.1)
@@ -173,7 +173,7 @@ mod tests {
     #[test]
     fn command_that_reads_only_a_part_has_failed() {
         let reason = script("dd bs=4 count=1 >/dev/null 2>&1").unwrap_err();
-        assert_eq!(reason, "sh has read only 4 of 10 bytes from stdin");
+        assert_eq!(reason, "sh read only 4 of 10 bytes from stdin");
     }
 
     #[test]
@@ -181,7 +181,7 @@ mod tests {
         let line =
             "echo cause $KEY; seq 99999; cat; echo no $KEY $LONG http://a:sesame@b/c >&2; exit 3";
         let reason = script(line).unwrap_err();
-        assert!(reason.starts_with("sh has ended with exit status: 3: cause $KEY 1 2"), "{reason}");
+        assert!(reason.starts_with("sh failed with exit status: 3: cause $KEY 1 2"), "{reason}");
         assert!(
             reason.ends_with("no $KEY $LONG http://a:$URL@b/c") && reason.len() < 700,
             "{reason}"

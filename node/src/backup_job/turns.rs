@@ -1,19 +1,21 @@
-//! Decides by the clock which voter sends a backup.
+//! Decides, from the wall clock alone, which voter sends a backup.
 //!
-//! The time since 1970 is divided into periods of the length `every`. A period has one turn for
-//! each voter. The first turn goes to another voter in each period, so that a fault of any host
-//! soon shows.
+//! Time since the Unix epoch is divided into periods of length `every`, and each period into one
+//! turn per voter. The first turn rotates among the voters from period to period, so that a problem
+//! on any host is noticed quickly.
 //!
-//! - The first voter always sends. So a host that reports false successes cannot stop the backups
-//!   of the others.
-//! - A later voter sends if no backup of this period has succeeded, and none is running.
-//! - A voter whose last attempt has failed uses its next turn, so that its alert ends after a repair.
+//! - The first voter always sends, so a host that falsely reports success cannot suppress the
+//!   backups of the others.
+//! - A later voter sends if no backup has succeeded in this period and none is running.
+//! - A voter whose last attempt failed uses its next turn, so that its alert clears once the
+//!   problem is fixed.
 
 use std::time::Duration;
 
 use api::backup_job::Report;
 
-/// Returns the pause between two calls of [`is_due`]. Even with nine voters, each turn has several calls.
+/// Returns the interval between calls to [`is_due`]. Even with nine voters, each turn is polled
+/// several times.
 pub(super) fn look_every(every_ms: u64) -> Duration {
     Duration::from_millis((every_ms / 30).min(30_000))
 }
@@ -56,7 +58,8 @@ mod tests {
         Lies,
     }
 
-    /// Returns the time and the id of each attempt, in three periods of 30 ms. Node 4 is a learner.
+    /// Returns the time and node id of each attempt over three periods of 30 ms. Node 4 is a
+    /// learner.
     fn attempts(first: Host) -> Vec<(u64, u32)> {
         let mut reports = vec![Report { every_ms: 30, ..Report::default() }; 4];
         let (mut attempts, mut newest) = (Vec::new(), None);

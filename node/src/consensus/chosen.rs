@@ -1,5 +1,5 @@
-//! Passes the chosen slots on to the data half, without the entries and batches that are void
-//! (`log/order.rs`). This needs only their heads, so it never waits for the store.
+//! Delivers chosen slots to the data side, dropping void entries and batches (`log/order.rs`). Only
+//! their headers are needed for this, so it never waits for the store.
 
 use std::collections::VecDeque;
 
@@ -14,73 +14,72 @@ use crate::log::order::Order;
 use crate::log::time::LogTime;
 use crate::settings::store_versions;
 
-/// Approximate memory that an unapplied slot takes in addition to its value.
+/// Approximate memory overhead of an unapplied slot, on top of its value.
 const SLOT_BYTES: u64 = 512;
-/// With this many bytes of unapplied slots, the data thread wakes up before the next tick.
+/// Once this many bytes are unapplied, the data thread is woken without waiting for the next tick.
 const WAKE_BYTES: u64 = 256 << 10;
 
-/// The outcome of a configuration change that this node has proposed.
+/// The outcome of a configuration change proposed by this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProposalOutcome {
-    /// The value was chosen in `slot`. In the slots after it, configuration `number` is in effect.
+    /// The value was chosen in `slot`. Configuration `number` is in effect from the next slot.
     Chosen { number: u32, slot: Slot },
-    /// Another value was chosen in the slot.
+    /// A different value was chosen in the slot.
     Lost,
-    /// The outcome is unknown, because this node got a snapshot instead of the log entry.
+    /// The outcome is unknown, because this node received a snapshot instead of the log entry.
     Unknown,
 }
 
-/// A configuration with a store version that this program does not support. The node has to stop.
+/// A configuration requires a store version that this binary does not support. The node must stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UnsupportedStoreVersion {
     #[error(
-        "configuration {number} needs store version {store_version}, but this release supports only \
-         up to {newest}: this node stops, because it cannot apply newer log entries. Install the \
-         release that the other members run (paxosctl up), and start this node again"
+        "configuration {number} requires store version {store_version}, but this release supports \
+         only up to {newest}. This node is stopping because it cannot apply newer log entries. \
+         Install the release that the other members run (paxosctl up), then restart this node"
     )]
     TooNew { number: u32, store_version: u32, newest: u32 },
     #[error(
-        "the log needs store version {store_version}, but this release applies no version below \
-         {oldest}: this node stops, and its data is unchanged. First run a release whose newest \
-         store version is {}, and finish that update (paxosctl up --finish)",
+        "the log requires store version {store_version}, but this release supports no version \
+         below {oldest}. This node is stopping; its data is unchanged. First run a release whose \
+         newest store version is {}, and finish that upgrade (paxosctl up --finish)",
         .store_version + 1
     )]
     TooOld { store_version: u32, oldest: u32 },
 }
 
 impl UnsupportedStoreVersion {
-    /// Returns `Some` if the configuration needs a newer store version than `newest`.
+    /// Returns `Some` if the configuration requires a store version above `newest`.
     pub fn above(configuration: &Configuration, newest: u32) -> Option<UnsupportedStoreVersion> {
         let Configuration { number, store_version, .. } = *configuration;
         (store_version > newest).then_some(Self::TooNew { number, store_version, newest })
     }
 
-    /// Returns `Some` if this program no longer has the store version of the configuration.
+    /// Returns `Some` if this binary has dropped support for the configuration's store version.
     pub fn dropped(configuration: &Configuration) -> Option<UnsupportedStoreVersion> {
         let store_version = configuration.store_version;
         let oldest = store_versions().oldest;
-        // Only the configurations of tests have no version, which is 0.
+        // Version 0 means no version, and occurs only in tests.
         (1..oldest).contains(&store_version).then_some(Self::TooOld { store_version, oldest })
     }
 }
 
-/// The state of the log after the slots that were passed on.
+/// The state of the log after the slots delivered to the data side so far.
 #[derive(Debug)]
 pub(super) struct ChosenLog {
-    /// The first slot that is not passed on.
+    /// The first slot not yet delivered.
     pub(super) next: Slot,
     /// The configuration in effect at `next`. The replica may already know a newer one.
     pub(super) configuration: Configuration,
     pub(super) order: Order,
-    /// The times of the last entry that is not void.
+    /// The log time of the last non-void entry.
     pub(super) time: LogTime,
-    /// The size of each slot that is passed on, but not applied yet.
+    /// The size in bytes of each slot that is delivered but not yet applied.
     unapplied: VecDeque<(Slot, u64)>,
     unapplied_bytes: u64,
     /// Whether a tick has run since the data thread was last woken for unapplied slots.
     pub(super) has_ticked: bool,
-    /// The configuration that needs another program, if there is one. The node then passes on no
-    /// more slots.
+    /// Set if a configuration requires a different release. No more slots are delivered after that.
     unsupported: Option<UnsupportedStoreVersion>,
 }
 
@@ -109,12 +108,13 @@ impl ChosenLog {
 }
 
 impl Consensus {
-    /// The first slot that the store has not applied, as far as the data half has reported.
+    /// The first slot that the store has not applied, according to the data side's latest report.
     pub fn first_unapplied(&self) -> Slot {
         self.report.first_unapplied
     }
 
-    /// The first slot that is not passed on. A snapshot that begins now covers the slots below it.
+    /// The first slot not yet delivered to the data side. A snapshot started now covers the slots
+    /// below it.
     pub fn first_unpassed(&self) -> Slot {
         self.log.next
     }
@@ -123,12 +123,12 @@ impl Consensus {
         &self.log.configuration
     }
 
-    /// Returns `Some` if a configuration needs another program. The node then has to stop.
+    /// Returns `Some` if a configuration requires a different release. The node must then stop.
     pub fn unsupported_store_version(&self) -> Option<UnsupportedStoreVersion> {
         self.log.unsupported
     }
 
-    /// Whether this program supports the store version of this configuration.
+    /// Whether this binary supports the configuration's store version.
     pub(super) fn can_apply_by(&mut self, configuration: &Configuration) -> bool {
         let newest = self.replica.store_version_newest();
         let unsupported = UnsupportedStoreVersion::above(configuration, newest)
@@ -137,15 +137,16 @@ impl Consensus {
         unsupported.is_none()
     }
 
-    /// Whether the store is a whole window behind the log. The leader proposes no batches while its
-    /// own store lags, or while the other stores form no quorum with it. Acceptors answer at the
-    /// speed of their disks, so unapplied slots could otherwise fill the memory.
+    /// Whether the store is a full window behind the log. The leader proposes no batches while its
+    /// own store lags, or while the stores that keep up do not form a quorum. Acceptors reply as
+    /// fast as their disks allow, so unapplied slots could otherwise exhaust memory.
     pub(crate) fn store_lags(&self) -> bool {
         self.log.unapplied_bytes >= self.behaviour.window_bytes
     }
 
-    /// Whether the data thread should now apply the slots for which none of its clients waits. At
-    /// the memory limit it always should, because it refuses writes until it has applied a `DEL`.
+    /// Whether to wake the data thread for slots that none of its clients is waiting for. Always
+    /// true at the memory limit, because the data thread rejects writes until it has applied a
+    /// `DEL`.
     pub(super) fn has_slots_to_wake_for(&mut self) -> bool {
         !self.log.unapplied.is_empty()
             && (std::mem::take(&mut self.log.has_ticked)
@@ -154,16 +155,17 @@ impl Consensus {
                 || self.memory_is_full())
     }
 
-    /// Takes the chosen slots from the replica's output. If this node's leadership has ended, first
-    /// drops the batches that it has not proposed: their nodes send them to the next leader.
+    /// Delivers the chosen slots in the replica's output to the data side. If this node was
+    /// deposed, first drops the batches it has not proposed; their nodes resend them to the next
+    /// leader.
     pub(crate) fn pass_on_chosen(&mut self, now: Now) {
         if self.output.notes.iter().any(|note| matches!(note, Note::Deposed { led: true, .. })) {
             self.log_time.clock = None;
             self.leading = Leading::default();
         }
         for (slot, value) in std::mem::take(&mut self.output.applicable) {
-            // The start does not check the first version. A new member of an old cluster never needs
-            // that version, because it gets a snapshot.
+            // Startup does not check the initial store version: a new member of an old cluster
+            // receives a snapshot, and so never needs that version.
             if slot == Slot::FIRST {
                 self.can_apply_by(&self.log.configuration.clone());
             }
@@ -202,7 +204,7 @@ impl Consensus {
         self.log.configuration = configuration;
     }
 
-    /// Decides which batches of an entry are executed. Returns `None` if the whole entry is void.
+    /// Decides which of an entry's batches are executed. Returns `None` if the whole entry is void.
     fn valid_entry(&mut self, now: Now, slot: Slot, payload: &Bytes) -> Option<ValidEntry> {
         let entry = Entry::read(payload)
             .unwrap_or_else(|error| panic!("slot {slot} cannot be applied: {error}"));
@@ -225,8 +227,8 @@ impl Consensus {
                 self.counts.batches_void += 1;
             }
         }
-        // All nodes wait for the first entry of a leader. The reads of any node may wait for a time
-        // mark.
+        // Every node waits for a leader's first entry, and reads on any node may be waiting for a
+        // time mark.
         let concerns_all = has_new_leader || batches.is_empty();
         self.wakes_data |= concerns_all;
         if self.serves_as_leader() {

@@ -1,6 +1,6 @@
-//! Finds out how much data clients may add, from the memory and disk space of all nodes. The leader
-//! writes the lowest memory limit into each entry, and the store checks it at apply
-//! (`store/limits.rs`).
+//! Computes how much data clients may add, based on the memory and disk space of all nodes. The
+//! leader writes the lowest memory limit into each entry, and the store enforces it when applying
+//! the entry (`store/limits.rs`).
 
 use paxos::Now;
 use rules::{required, rule};
@@ -8,48 +8,49 @@ use rules::{required, rule};
 use super::Consensus;
 use store::Limits;
 
-/// The working memory of a request is a quarter of the limit for data, within these bounds.
+/// A request's working memory is a quarter of the data size limit, clamped to these bounds.
 const WORKING_BYTES_MIN: u64 = 16 << 20;
 const WORKING_BYTES_MAX: u64 = 1 << 30;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct DataLimit {
-    /// Maximum size of the data, which `memory::MemoryGuard` computes from the free memory of this
-    /// machine. `None` while enough memory is free.
+    /// The data size limit that `memory::MemoryGuard` derives from this machine's free memory.
+    /// `None` while enough memory is free.
     by_memory_left: Option<u64>,
-    /// The lowest limit for the data that another connected node has.
+    /// The lowest data size limit among the connected peers.
     pub(super) of_others: Option<u64>,
-    /// Whether the disk of this node is full, or the nodes with free disk space form no quorum.
+    /// Whether this node's disk is full, or the nodes with free disk space do not form a quorum.
     disks_are_full: bool,
-    /// Whether the leader of this follower reports that disks are full, and stays the leader.
+    /// Whether this follower's leader reports full disks and is going to remain leader.
     leader_refuses: bool,
-    /// Whether the leader or its successor has a quorum with space, in spite of `disks_are_full`.
+    /// Whether the leader or its successor has a quorum with free space, despite `disks_are_full`.
     quorum_has_space: bool,
-    /// Whether this node takes no more entries, because its disk is full and the others have space.
+    /// Whether this node has stopped accepting entries because its disk is full while the others
+    /// have space.
     pub(super) is_stuck_on_full_disk: bool,
     pub(super) own_disk_is_full: bool,
 }
 
 impl Consensus {
-    /// Sets the maximum size of the data, computed from the free memory. `None`: enough memory is
-    /// free, so only the configured limit applies.
+    /// Sets the data size limit derived from free memory. `None` means that enough memory is free,
+    /// so only the configured limit applies.
     pub fn limit_data(&mut self, by_memory_left: Option<u64>) {
         self.data_limit.by_memory_left = by_memory_left;
     }
 
-    /// Maximum size of the data in this node's memory. It is never 0, because 0 means no limit in
-    /// settings, heartbeats and entries.
+    /// This node's data size limit, in bytes. Never 0, because 0 means unlimited in settings,
+    /// heartbeats and entries.
     pub fn own_bytes_max(&self) -> Option<u64> {
         let configured = Some(self.behaviour.store_bytes_max).filter(|bytes| *bytes > 0);
         configured.into_iter().chain(self.data_limit.by_memory_left).min().map(|bytes| bytes.max(1))
     }
 
-    /// The limit that refuses writes: the lowest one of all connected nodes.
+    /// The limit at which writes are rejected: the lowest among all connected nodes.
     pub fn lowest_bytes_max(&self) -> Option<u64> {
         self.own_bytes_max().into_iter().chain(self.data_limit.of_others).min()
     }
 
-    /// Returns the lowest `command_bytes_max` of the members.
+    /// Returns the lowest `command_bytes_max` among the members.
     pub(super) fn command_bytes_max(&self) -> u64 {
         let of_others = self.replica.command_bytes_max_of_others().unwrap_or(u64::MAX);
         self.behaviour.command_bytes().min(of_others)
@@ -68,13 +69,14 @@ impl Consensus {
         self.data_limit.is_stuck_on_full_disk = full && !can_accept;
     }
 
-    /// Whether writes that add data are refused because disks are full.
+    /// Whether writes that add data are rejected because disks are full.
     pub fn is_full(&self) -> bool {
         self.data_limit.disks_are_full
     }
 
-    /// Whether this node refuses such writes of its own clients. If only the disk of the leader is full,
-    /// they wait for its successor. A leader that cannot accept entries always gives up its leadership.
+    /// Whether this node rejects writes that add data from its own clients. If only the leader's
+    /// disk is full, such writes wait for its successor instead, because a leader that cannot
+    /// accept entries always steps down.
     pub(super) fn refuses_growth(&self) -> bool {
         let waits = rule!(WritesWaitForSuccessorWithSpace, self.data_limit.quorum_has_space);
         (self.is_full() && !waits) || self.data_limit.leader_refuses
@@ -85,7 +87,7 @@ impl Consensus {
         self.replica.peer_views(now).iter().any(|peer| Some(peer.node) == leader && peer.can_accept)
     }
 
-    /// Called at each tick. Checks which nodes are full.
+    /// Refreshes the limits and the disk-full state of all nodes. Called on every tick.
     pub(super) fn update_data_limit(&mut self, now: Now) {
         self.replica.set_data_bytes_max(self.own_bytes_max().unwrap_or(0));
         self.data_limit.of_others = self.replica.data_bytes_max_of_others(now);

@@ -1,22 +1,23 @@
-//! Detects divergence: nodes that hold different data although they have applied the same slots.
-//! Possible causes are a fault in the memory, the disk or the program of a node. Another cause is a
-//! disk that was restored from an older copy, if other values were then chosen for old slots.
+//! Detects divergence: nodes that hold different data after applying the same slots. It can be
+//! caused by faulty memory, a faulty disk or a bug, or by a disk restored from a stale copy, if
+//! different values were then chosen for old slots.
 //!
-//! Each node regularly sends its peers a hash of its state. When two nodes connect, each first
-//! sends the hash for its newest slot. The node that has applied more slots compares this hash with
-//! its own one for the same slot. So the nodes detect a divergence before they accept votes from
-//! each other. They then ignore each other's protocol messages ([`DivergenceCheck::contradicts`]).
+//! Each node periodically sends its peers a hash of its state. When two nodes connect, each first
+//! sends the hash of its latest slot, and the node that is further ahead compares it with its own
+//! hash for that slot. Divergence is therefore detected before the nodes accept each other's votes,
+//! and from then on they ignore each other's protocol messages ([`DivergenceCheck::contradicts`]).
 //!
-//! The leader and a stopping node also send the hash for their newest slot, and all others answer
-//! with theirs. So a majority *confirms* the last slot of an idle cluster too (`replay_check.rs`).
+//! The leader and any node that is shutting down also send the hash of their latest slot, and the
+//! others reply with theirs. This lets a majority *confirm* the last slot even in an idle cluster
+//! (`replay_check.rs`).
 //!
 //! Only a quorum of nodes with the same state may continue:
-//! - A node stops if more than half of all members agree on another state. A file in its data
-//!   directory prevents another start of this release (`disk/retired.rs`).
-//! - If no state has such a majority, the nodes with different states wait [`DISPUTE_US`] for the
-//!   other members, then stop. Without a quorum with the same state, the cluster could not serve
-//!   clients anyway. The nodes may be started again, until enough members are running to decide.
-//!   Only a node that has refused a peer as an older copy stays down (DESIGN §3, "Fencing").
+//! - A node stops if a majority of all members agrees on a different state. A file in its data
+//!   directory prevents the same release from starting again (`disk/retired.rs`).
+//! - If no state has a majority, the nodes that disagree wait [`DISPUTE_US`] for the other members
+//!   and then stop. Without a quorum in the same state, the cluster could not serve clients anyway.
+//!   These nodes can be restarted until enough members are running to decide. Only a node that
+//!   rejected a peer for having a stale disk stays down (DESIGN §3, "Fencing").
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -28,31 +29,31 @@ use crate::exchange::State;
 
 /// Each node sends its peers a hash of its state after every 64th slot.
 const HASH_EVERY_SLOTS: u64 = 64;
-/// Maximum number of periodic hashes that this node sends to a peer that has just connected.
+/// Maximum number of periodic hashes sent to a newly connected peer.
 const RESENT_HASHES_MAX: u64 = 64;
-/// Number of the newest slots whose hashes a node remembers. They take 2 MiB of memory.
+/// Number of recent slots whose hashes a node keeps. They take 2 MiB of memory.
 const OWN_HASHES_MAX: usize = 1 << 16;
 const PEER_HASHES_MAX: usize = 2 * RESENT_HASHES_MAX as usize;
-/// How long two nodes with different states wait for members that decide which state is right. This
-/// is enough time for members that start at the same time to connect to each other.
+/// How long two nodes that disagree wait for other members to decide which state is correct. Long
+/// enough for members that start at the same time to connect to each other.
 pub const DISPUTE_US: u64 = 1_000_000;
 
-/// The members, grouped by the hash of their state after the same slot.
+/// The members, grouped by their state hash after a given slot.
 type Groups = BTreeMap<u128, Vec<NodeId>>;
 
 /// A slot for which nodes reported different states.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Divergence {
     pub slot: Slot,
-    /// True if more than half of all members have the same state, and this node has another one.
+    /// True if a majority of all members shares one state and this node has a different one.
     pub outvoted: bool,
     pub groups: Groups,
-    /// For each member, the newest slot whose hash this node knows.
+    /// For each member, the latest slot whose hash this node knows.
     pub newest: Vec<(NodeId, Slot)>,
 }
 
 impl Divergence {
-    /// Returns the state that most members have.
+    /// Returns the state shared by the most members.
     pub fn most_common(&self) -> State {
         let largest = self.groups.iter().max_by_key(|(_, holders)| holders.len());
         (self.slot, *largest.expect("a divergence has two groups").0)
@@ -61,34 +62,34 @@ impl Divergence {
 
 #[derive(Debug, Default)]
 pub struct DivergenceCheck {
-    /// Hashes of this node's own state after each of the newest slots, without gaps.
+    /// This node's state hash after each recent slot, without gaps.
     own: VecDeque<State>,
     peers: BTreeMap<NodeId, VecDeque<State>>,
-    /// The first slot whose periodic hash was not sent to the peers yet.
+    /// The first slot whose periodic hash has not been sent to the peers yet.
     untold: Slot,
-    /// Slots whose hashes must be sent soon, in addition to the periodic ones. They then move to
-    /// `told`.
+    /// Slots whose hashes must be sent soon, in addition to the periodic ones. Once sent, they move
+    /// to `told`.
     wanted: BTreeSet<Slot>,
     told: BTreeSet<Slot>,
-    /// The last slot for which this node has asked its peers for a confirmation.
+    /// The last slot that this node asked its peers to confirm.
     asked: Slot,
     /// Divergent slots before this one are already counted in `mismatches`.
     uncounted: Slot,
     mismatches: u64,
-    /// The newest slot for which a majority has the same hash as this node. These members then also
+    /// The latest slot for which a majority has the same hash as this node. Those members also
     /// agree on all earlier slots.
     backed: Slot,
     /// Peers whose state differed at the last comparison.
     opponents: BTreeSet<NodeId>,
     outvoted: Option<Divergence>,
-    /// A divergence in which no state has a majority, and the time when this node began to wait for
-    /// more members. The wait begins at the first call of [`DivergenceCheck::divided`].
+    /// A divergence in which no state has a majority, and when this node started waiting for more
+    /// members. The wait starts at the first call to [`DivergenceCheck::divided`].
     disputed: Option<(Divergence, Option<u64>)>,
 }
 
 impl DivergenceCheck {
-    /// Adds the hash of this node's own state after an applied slot. A gap means that this node has
-    /// installed a snapshot. The older hashes are then removed.
+    /// Adds this node's state hash after an applied slot. A gap means that a snapshot was
+    /// installed, in which case the older hashes are discarded.
     pub fn add(&mut self, state: State) {
         if self.newest_own().is_some_and(|(newest, _)| newest.next() != state.0) {
             self.own.clear();
@@ -104,14 +105,14 @@ impl DivergenceCheck {
         self.own.get(slot.0.checked_sub(first.0)? as usize).copied()
     }
 
-    /// Returns the periodic hashes of this node's state, oldest first.
+    /// Returns this node's periodic state hashes, oldest first.
     pub fn own(&self) -> impl Iterator<Item = State> + '_ {
         let last = self.newest_own().map_or(0, |(slot, _)| slot.0 / HASH_EVERY_SLOTS);
         let places = last.saturating_sub(RESENT_HASHES_MAX - 1).max(1)..=last;
         places.filter_map(|place| self.own_at(Slot(place * HASH_EVERY_SLOTS)))
     }
 
-    /// Returns the newest state that this node shares with a majority.
+    /// Returns the latest state that this node shares with a majority.
     pub fn confirmed(&self) -> Option<State> {
         self.own_at(self.backed)
     }
@@ -121,18 +122,18 @@ impl DivergenceCheck {
         self.mismatches
     }
 
-    /// Returns the divergence that forces this node to stop, and not to start again.
+    /// Returns the divergence from the majority, if any. The node must then stop and stay down.
     pub fn outvoted(&self) -> Option<&Divergence> {
         self.outvoted.as_ref()
     }
 
-    /// Whether `peer` has another state than this node. If so, ignore the votes and the chosen
-    /// values of this peer.
+    /// Whether `peer`'s state differs from this node's. If so, its votes and chosen values must be
+    /// ignored.
     pub fn contradicts(&self, peer: NodeId) -> bool {
         self.opponents.contains(&peer)
     }
 
-    /// Whether `peer` has reported the same hash as this node for this node's newest slot.
+    /// Whether `peer` reported the same hash as this node for this node's latest slot.
     pub fn shares_newest_state(&self, peer: NodeId) -> bool {
         let both = self.newest_own().zip(self.peers.get(&peer));
         both.is_some_and(|(own, heard)| heard.contains(&own))
@@ -142,8 +143,9 @@ impl DivergenceCheck {
         self.own.back().copied()
     }
 
-    /// Returns the divergence that forces this node to stop until more members are running. `None`
-    /// if there is none, or if the node may still wait for other members.
+    /// Returns a divergence that no majority has resolved in time. The node must then stop until
+    /// more members are running. `None` if there is none, or if the node may still wait for other
+    /// members.
     pub fn divided(&mut self, now_us: u64) -> Option<&Divergence> {
         let (divergence, since_us) = self.disputed.as_mut()?;
         let is_over = now_us >= *since_us.get_or_insert(now_us) + DISPUTE_US;
@@ -160,7 +162,7 @@ impl DivergenceCheck {
         untold
     }
 
-    /// Lets the peers confirm the newest slot. Does this only once for each slot.
+    /// Asks the peers to confirm the latest slot, at most once per slot.
     fn ask_for_confirmation(&mut self) {
         if let Some((slot, _)) = self.newest_own()
             && slot > self.asked.max(self.backed)
@@ -174,14 +176,14 @@ impl DivergenceCheck {
         !self.wanted.is_empty()
     }
 
-    /// Marks the newest and all periodic hashes as not sent, because a new peer has connected.
+    /// Marks the latest hash and all periodic hashes as unsent. Called when a peer connects.
     pub fn resend_all(&mut self) {
         self.untold = Slot(0);
         self.told.clear();
         self.wanted.extend(self.newest_own().map(|(slot, _)| slot));
     }
 
-    /// Forgets the hashes of a peer that has restarted, because it may have another state now.
+    /// Forgets the hashes of a peer that restarted, because its state may have changed.
     pub fn forget(&mut self, peer: NodeId) {
         if rule!(HashesOfFormerProcessAreForgotten, true) {
             self.peers.remove(&peer);
@@ -191,7 +193,7 @@ impl DivergenceCheck {
         }
     }
 
-    /// Stores the hashes of a peer.
+    /// Records hashes received from a peer.
     pub fn hear(&mut self, from: NodeId, states: Vec<State>) {
         let heard = self.peers.entry(from).or_default();
         for state in states {
@@ -204,7 +206,7 @@ impl DivergenceCheck {
     }
 
     /// Compares the hashes of all members. Returns a divergence if it is new, or if a majority now
-    /// has another state than this node.
+    /// disagrees with this node.
     pub fn judge(&mut self, me: NodeId, members: &[NodeId]) -> Option<Divergence> {
         if self.outvoted.is_some() {
             return None;
@@ -214,13 +216,13 @@ impl DivergenceCheck {
         }
         let compared = self.groups(me, members);
         self.told.retain(|slot| compared.contains_key(slot) || *slot == self.asked);
-        // A node that joins the cluster is no member yet.
+        // A joining node is not a member yet.
         let is_majority = |holders: &&Vec<NodeId>| {
             holders.iter().filter(|id| members.contains(id)).count() > members.len() / 2
         };
         let mut found = None;
         for (slot, groups) in compared {
-            // This slot has no periodic hash, so the peers need this node's hash separately.
+            // This slot has no periodic hash, so this node's hash must be sent explicitly.
             if slot.0 % HASH_EVERY_SLOTS != 0 && !self.told.contains(&slot) {
                 self.wanted.insert(slot);
             }
@@ -259,7 +261,7 @@ impl DivergenceCheck {
         found
     }
 
-    /// Groups the members by their hash after each slot from `backed` on, and after the newest slot
+    /// Groups the members by their hash for each slot from `backed` onward, and for the latest slot
     /// of a lagging peer. Skips slots for which this node has no hash.
     fn groups(&self, me: NodeId, members: &[NodeId]) -> BTreeMap<Slot, Groups> {
         let mut groups = BTreeMap::new();
@@ -274,7 +276,7 @@ impl DivergenceCheck {
         groups
     }
 
-    /// Returns the newest slot with a known hash for each member.
+    /// Returns each member's latest slot with a known hash.
     fn newest(&self, me: NodeId, members: &[NodeId]) -> Vec<(NodeId, Slot)> {
         let heard = self.peers.iter().filter(|(peer, _)| members.contains(peer));
         let heard = heard.map(|(peer, states)| (*peer, states.iter().map(|(slot, _)| *slot).max()));
@@ -289,7 +291,7 @@ impl Consensus {
         self.judge_states();
     }
 
-    /// Call this function about ten times in a second, before [`Consensus::take_unsent_states`].
+    /// Call this about ten times per second, before [`Consensus::take_unsent_states`].
     pub fn ask_for_confirmation(&mut self) {
         if rule!(LastSlotIsConfirmed, self.serves_as_leader() || self.is_stopping) {
             self.divergence.ask_for_confirmation();
@@ -308,8 +310,8 @@ impl Consensus {
         if let Some(contradiction) = self.divergence.judge(self.replica.id(), &members) {
             tracing::error!(
                 %contradiction,
-                "nodes have different data, although they applied the same log; `paxosctl status` \
-                 shows what to do"
+                "divergence detected: nodes hold different data after applying the same log; run \
+                 `paxosctl status` for next steps"
             );
         }
     }
@@ -333,8 +335,8 @@ mod tests {
 
     const ME: NodeId = NodeId(1);
 
-    /// Compares the hashes of all members after slot 64. `hashes` begins with the hash of this
-    /// node, and has `None` for each member that has not sent its hash.
+    /// Compares the hashes of all members after slot 64. `hashes` starts with this node's hash, and
+    /// holds `None` for each member that has not sent one.
     fn judged(hashes: &[Option<u128>]) -> (Option<Divergence>, DivergenceCheck) {
         let mut divergence = DivergenceCheck::default();
         let members: Vec<NodeId> = (1..=hashes.len() as u32).map(NodeId).collect();
@@ -350,16 +352,16 @@ mod tests {
 
     #[test]
     fn the_minority_of_at_least_three_is_outvoted_and_nobody_else() {
-        // Each case consists of the hashes of all members, whether a divergence is expected, and
-        // whether this node must be outvoted.
+        // Each case lists the hashes of all members, whether a divergence is expected, and whether
+        // this node has diverged from a majority.
         let cases: [(&[Option<u128>], bool, bool); 10] = [
             (&[Some(1), Some(1), Some(1)], false, false),
             (&[Some(1), Some(2), Some(2)], true, true),
             (&[Some(1), Some(1), Some(2)], true, false),
             (&[Some(1), Some(2), Some(3)], true, false),
             (&[Some(1), Some(2)], true, false),
-            // Two of five members contradict this node. The other two have not reported. They may
-            // agree with this node, so it is not outvoted.
+            // Two of five members disagree with this node. The other two have not reported and may
+            // still agree with it, so there is no majority against it.
             (&[Some(1), Some(2), Some(2), None, None], true, false),
             (&[Some(1), Some(2), Some(2), None, Some(2)], true, true),
             (&[Some(1), Some(1), Some(2), Some(2)], true, false),
@@ -381,7 +383,7 @@ mod tests {
         divergence.hear(NodeId(2), vec![(Slot(128), 2)]);
         assert_eq!(divergence.judge(ME, &members), None);
         divergence.add((Slot(128), 1));
-        let found = divergence.judge(ME, &members).expect("they differ");
+        let found = divergence.judge(ME, &members).expect("the hashes differ");
         assert_eq!((found.slot, found.outvoted), (Slot(128), false));
         assert!(found.to_string().contains("slot 128"), "{found}");
         assert_eq!((divergence.judge(ME, &members), divergence.mismatches()), (None, 1));
@@ -404,10 +406,10 @@ mod tests {
         assert_eq!(divergence.take_untold(), [(Slot(6_464), 1)]);
         divergence.resend_all();
         let told = divergence.take_untold();
-        assert_eq!((told.len(), told[0].0), (65, Slot(6_470)), "the newest first");
+        assert_eq!((told.len(), told[0].0), (65, Slot(6_470)), "the latest hash comes first");
     }
 
-    /// Returns the check of node 1 in a cluster of three. Nodes 1 and 2 have different states after
+    /// Returns node 1's check in a three-node cluster. Nodes 1 and 2 have different states after
     /// slot 70, and node 3 has not reported its state.
     fn disputed() -> DivergenceCheck {
         let mut divergence = DivergenceCheck::default();
@@ -415,7 +417,7 @@ mod tests {
             divergence.add((Slot(slot), 1));
         }
         divergence.hear(NodeId(2), vec![(Slot(70), 2)]);
-        let found = divergence.judge(ME, &THREE).expect("they differ");
+        let found = divergence.judge(ME, &THREE).expect("the hashes differ");
         assert_eq!((found.slot, found.outvoted), (Slot(70), false));
         assert!(
             found.to_string().contains("newest slot with a known state: n2 slot 70, n1 slot 80"),
@@ -429,7 +431,7 @@ mod tests {
     #[test]
     fn node_stops_if_no_majority_decides() {
         let mut divergence = disputed();
-        assert_eq!(divergence.take_untold()[0], (Slot(70), 1), "the others have to know");
+        assert_eq!(divergence.take_untold()[0], (Slot(70), 1), "the peers must be told");
         assert_eq!(divergence.divided(5), None);
         assert_eq!(divergence.divided(4 + DISPUTE_US), None);
         assert!(divergence.divided(5 + DISPUTE_US).is_some_and(|found| found.slot == Slot(70)));
@@ -475,8 +477,7 @@ mod tests {
         }
     }
 
-    /// After this node has installed a snapshot from a peer, the hashes of its older states are
-    /// removed.
+    /// Installing a snapshot from a peer discards the hashes of this node's earlier states.
     #[test]
     fn states_before_an_installed_snapshot_are_forgotten() {
         let mut divergence = DivergenceCheck::default();

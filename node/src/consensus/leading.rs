@@ -1,4 +1,4 @@
-//! The work of the leader: it takes the batches of all nodes, and proposes them in log entries.
+//! The leader's side of writes: collects batches from all nodes and proposes them in log entries.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -13,37 +13,37 @@ use crate::log::entry::{Entry, HEAD_LEN, Head};
 use crate::log::order::Order;
 use crate::wire::VALUE_BYTES_MAX;
 
-/// An entry of this size does not wait for more batches.
+/// An entry of at least this size is proposed without waiting for more batches.
 const LARGE_ENTRY_BYTES: usize = 64 << 10;
 /// Approximate size of a journal record without its payload.
 const RECORD_BYTES: usize = 128;
 
-/// The state of one leadership. It is empty while this node does not serve as leader.
+/// State of the current leadership. Empty while this node is not serving as leader.
 #[derive(Debug, Default)]
 pub(super) struct Leading {
-    /// The order that the log will have after all batches that this leader has taken.
+    /// The state that the log's `Order` will have after all batches that this leader has queued.
     order: Order,
-    /// The batches that are taken, but not in an entry yet. Each node sends only a few at a time.
+    /// Batches that are queued but not yet in an entry. Each node sends only a few at a time.
     waiting: VecDeque<Batch>,
-    /// Whether to propose an entry even without batches, for its time stamp.
+    /// Whether to propose an entry even without batches, just for its timestamp.
     mark_wanted: bool,
-    /// The followers that are told at the end of this iteration which slots are chosen.
+    /// Followers to notify of the chosen slots at the end of this iteration.
     pub(super) to_report: BTreeSet<NodeId>,
 }
 
-/// Limits how many bytes this leader proposes, while a peer catches up over a slow link (PITFALLS
-/// 68) or the log takes too much memory. The entries are also smaller then, because later requests
-/// would wait too long behind a large one.
+/// Limits how many bytes the leader proposes while a peer catches up over a slow link (PITFALLS 68)
+/// or the log uses too much memory. Entries are also kept smaller, because later requests would
+/// wait too long behind a large one.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WriteThrottle {
-    /// Number of bytes that may be proposed now. The last entry may make it negative.
+    /// Bytes that may be proposed now. The last entry can push this below zero.
     bytes: i64,
     batch_bytes_max: usize,
 }
 
 impl Leading {
-    /// Takes a batch if it is the next one of its node. Any other batch would be void. It is a copy
-    /// of a batch that is taken already, or the node will send it again after the missing one.
+    /// Queues a batch if it is the next one from its node. Any other batch would be void: it is
+    /// either a duplicate, or it follows a gap and its node will resend it.
     pub(super) fn take(&mut self, batch: Batch) {
         if rule!(LeaderTakesOnlyNextBatch, self.order.take(batch.name), instead_of = true) {
             self.waiting.push_back(batch);
@@ -52,23 +52,23 @@ impl Leading {
 }
 
 impl Consensus {
-    /// Begins to serve as leader if this node was elected and knows all entries of earlier leaders.
-    /// Returns true if it begins in this call.
+    /// Starts serving as leader if this node was elected and knows all entries of earlier leaders.
+    /// Returns true if this call started the leadership.
     pub(super) fn open_leadership(&mut self, now: Now) -> bool {
         let opens = !self.serves_as_leader()
             && self.replica.is_ready_to_serve()
             && self.log.next == self.replica.first_unchosen();
         if opens {
             self.start_clock(now);
-            // The first entry is a time mark. It makes all later entries of earlier leaders void. A
-            // node that knows it sends its requests to this leader.
+            // The first entry is a time mark. It voids any later entry from an earlier leader, and
+            // a node that has seen it sends its requests to this leader.
             let order = self.log.order.clone();
             self.leading = Leading { order, mark_wanted: true, ..Leading::default() };
         }
         opens
     }
 
-    /// Handles a batch that the member `from` has sent to this leader.
+    /// Handles a batch that member `from` forwarded to this leader.
     pub(super) fn take_forwarded(&mut self, from: NodeId, mut bytes: Bytes) {
         // An entry that does not fit into a message could never be chosen (PITFALLS 66).
         let fits = HEAD_LEN + bytes.len() <= VALUE_BYTES_MAX;
@@ -78,38 +78,40 @@ impl Consensus {
         }
     }
 
-    /// Requests a time mark: an entry that is proposed even without batches, for its time stamp.
+    /// Requests a *time mark*: an entry that is proposed even without batches, just for its
+    /// timestamp.
     pub fn want_mark(&mut self) {
         self.leading.mark_wanted = true;
     }
 
-    /// Throttles writes. `throttle` holds how many more bytes may be proposed, and the maximum size
-    /// of a batch. Call this regularly while writes must be throttled; `None` ends the throttling.
+    /// Throttles writes. `throttle` holds the additional bytes that may be proposed, and the
+    /// maximum batch size. Call this periodically while writes must be throttled; `None` lifts the
+    /// throttle.
     pub fn throttle_writers(&mut self, throttle: Option<(u64, usize)>) {
         let left = self.throttle.map_or(0, |throttle| throttle.bytes);
         self.throttle = throttle.map(|(more_bytes, batch_bytes_max)| {
             let more_bytes = more_bytes as i64;
-            // Limit how many unused bytes add up. Otherwise a burst of writes could follow.
+            // Cap the unused allowance, so that it cannot build up into a burst of writes.
             let bytes = (left + more_bytes).min(more_bytes.max(batch_bytes_max as i64));
             WriteThrottle { bytes, batch_bytes_max }
         });
     }
 
-    /// A batch or an entry of this size takes nothing more. Several of them fit into the window.
+    /// The size at which a batch or an entry is full. Several of them fit into the window.
     pub(super) fn batch_bytes_max(&self) -> usize {
         let most = BATCH_BYTES_MAX.min(self.behaviour.window_bytes as usize / 8);
         self.throttle.map_or(most, |throttle| throttle.batch_bytes_max.min(most))
     }
 
-    /// Proposes the next entry, if this node serves as leader and the entry does not have to wait.
-    /// Returns true if it has proposed one.
+    /// Proposes the next entry if this node is serving as leader and an entry is due. Returns true
+    /// if it proposed one.
     pub(super) fn propose(&mut self, now: Now) -> bool {
         let Some((stamp_ms, ballot)) = self.log_time_ms(now).zip(self.replica.leading()) else {
             return false;
         };
         let Some(count) = self.next_batch_count(now) else { return false };
-        // The leader cannot leave out a whole batch, because all later batches of its node would be
-        // void. Then not even a `DEL` could free space.
+        // The leader cannot drop a whole batch, because that would void all later batches from the
+        // same node, and then not even a `DEL` could free space.
         let refuses = rule!(FullLeaderRefusesCommands, self.is_full());
         let batches = self.leading.waiting.drain(..count);
         let batches: Vec<Batch> =
@@ -122,14 +124,14 @@ impl Consensus {
             throttle.bytes -= (payload.len() + RECORD_BYTES) as i64;
         }
         let proposed = self.replica.propose(now, payload, &mut self.output);
-        proposed.expect("this node leads, and the replica has room for this entry");
+        proposed.expect("this node is the leader, and the replica has room for this entry");
         true
     }
 
     /// Returns how many of the waiting batches form the next entry. `None` if no entry is due.
     fn next_batch_count(&self, now: Now) -> Option<usize> {
         let Leading { waiting, mark_wanted, .. } = &self.leading;
-        // A time mark is not held back, because waiting reads may need it.
+        // A time mark is never held back, because pending reads may need it.
         let holds_back = waiting.is_empty()
             || self.throttle.is_some_and(|throttle| throttle.bytes <= 0)
             || rule!(
@@ -143,7 +145,7 @@ impl Consensus {
             }
             (count, bytes) = (count + 1, bytes + batch.bytes.len());
         }
-        // Fewer and larger entries need less work for each command.
+        // Fewer, larger entries reduce the cost per command.
         let waits_for_more = self.replica.pending_count() >= self.behaviour.window_batches
             && bytes < LARGE_ENTRY_BYTES
             && (count == 0 || count == waiting.len());
@@ -151,8 +153,8 @@ impl Consensus {
         (is_due && self.replica.has_room_for(HEAD_LEN + bytes)).then_some(count)
     }
 
-    /// Completes the answers to followers that have asked for a read index. A follower needs the
-    /// leader's clock to decide which keys have expired, and must know that the index is chosen.
+    /// Completes the replies to read index requests from followers. A follower needs the leader's
+    /// clock to decide which keys have expired, and must learn that the index is chosen.
     pub(super) fn complete_read_indexes(&mut self, now: Now, sends: &mut [Envelope]) {
         for Envelope { to, message, .. } in sends {
             if let Message::ReadFrom { slot: Some(_), clock_ms, .. } = message {
@@ -162,7 +164,7 @@ impl Consensus {
         }
     }
 
-    /// Tells the followers whose clients wait which slots are chosen.
+    /// Reports the chosen slots to followers that have clients waiting.
     pub(super) fn report_chosen(&mut self, sends: &mut Vec<Envelope>) {
         for peer in std::mem::take(&mut self.leading.to_report) {
             self.replica.report_chosen(peer, &mut self.output);

@@ -1,5 +1,5 @@
-//! Computes *log time*, the time that the leader writes into every entry. `log/time.rs` explains why
-//! log time exists.
+//! Computes *log time*, the timestamp that the leader writes into every entry. `log/time.rs`
+//! explains why log time exists.
 
 use paxos::{Ballot, Now};
 use rules::{required, rule};
@@ -7,31 +7,30 @@ use rules::{required, rule};
 use super::Consensus;
 use crate::log::time::{LogClock, LogTimeSample, OUTAGE_MS_MAX, UncountedOutage};
 
-/// If this process was paused for this long, there may be a new leader.
+/// After a process pause of this length, there may be a new leader.
 const PAUSE_US: u64 = 100_000;
-/// For this long after a pause, the node does not trust what it knew about the leader.
+/// For this long after a pause, the node distrusts what it knew about the leader.
 const IGNORE_LEADER_US: u64 = 1_000_000;
-/// If the leader's process is paused for this long, the log time does not include the pause. It
-/// includes shorter pauses, because the machine may only have been busy.
+/// A pause of the leader's process of at least this length is excluded from log time. Shorter
+/// pauses count, because the machine may merely have been busy.
 const LONG_PAUSE_US: u64 = 1_000_000;
-/// A newly connected peer reports its log time. This node ignores the report if the peer is ahead
-/// by less than this, because such differences are normal.
+/// The log time reported by a newly connected peer is ignored unless it is ahead by more than this,
+/// because small differences are normal.
 const AHEAD_MS_MIN: u64 = 1_000;
-/// While a key can expire, the leader writes at least one time stamp in this time. If all nodes
-/// fail, the log time continues at the last time stamp. So a key may live longer by up to this
-/// time, in addition to the time without a leader.
+/// While any key can expire, the leader writes a timestamp at least this often. If all nodes fail,
+/// log time resumes from the last timestamp, so a key may outlive its TTL by up to this interval,
+/// plus the time without a leader.
 const STAMP_INTERVAL_MS: u64 = 30_000;
-/// Minimum time between two *time marks*, which are entries that only write a new time stamp.
+/// Minimum interval between *time marks*, which are entries that carry only a new timestamp.
 const MARK_INTERVAL_US: u64 = 10_000;
 
 #[derive(Debug, Default)]
 pub(super) struct LogTimeTracker {
-    /// Provides the time stamps for this node's entries. `None` if it does not serve as leader.
+    /// The source of timestamps for this node's entries. `None` unless it is serving as leader.
     pub(super) clock: Option<LogClock>,
-    /// The time of this node's last election. `wall_ms` is the median of the wall clocks of its
-    /// quorum.
+    /// The time of this node's last election. `wall_ms` is the median wall clock of its quorum.
     pub(super) quorum_clock: Now,
-    /// The last known time of the log, from a chosen entry or a peer's report.
+    /// The last known log time, from a chosen entry or a peer's report.
     measured: Option<LogTimeSample>,
     /// Ballot of the leader whose entry set `measured`. `None` for a peer's report.
     measured_under: Option<Ballot>,
@@ -39,11 +38,11 @@ pub(super) struct LogTimeTracker {
     led_us: u64,
     /// Ballot of the leader that this node heard from at `led_us`.
     led_under: Ballot,
-    /// When this node last ran an iteration or a tick, to detect pauses.
+    /// When this node last ran an iteration or a tick. Used to detect pauses.
     awake_us: u64,
-    /// Until this time, the node does not trust what it knew about the leader before a pause.
+    /// Until this time, the node distrusts what it knew about the leader before a pause.
     doubts_until_us: u64,
-    /// Earliest time for the next entry that is proposed only for its time stamp.
+    /// Earliest time for the next time mark.
     next_mark_us: u64,
 }
 
@@ -52,15 +51,15 @@ impl LogTimeTracker {
         LogTimeTracker { quorum_clock: now, awake_us: now.mono_us, ..Default::default() }
     }
 
-    /// Returns when this node last heard from a leader, and a lower bound of the log time at that
-    /// time.
+    /// Returns when this node last heard from a leader, and a lower bound on the log time at that
+    /// moment.
     fn last_led(&self) -> Option<LogTimeSample> {
         let measured = self.measured?;
         if self.led_us == 0 || self.led_us as i64 <= measured.mono_us {
             return Some(measured);
         }
-        // Add the time since the measurement only if the leader is the same. Between two leaders,
-        // the log time may have stopped.
+        // Add the time elapsed since the measurement only if the leader is unchanged. Log time may
+        // have stood still between two leaders.
         let same_leader = self.measured_under == Some(self.led_under);
         let log_ms = if same_leader { measured.ms(self.led_us) } else { measured.log_ms };
         Some(LogTimeSample::new(self.led_us, log_ms))
@@ -68,20 +67,20 @@ impl LogTimeTracker {
 }
 
 impl Consensus {
-    /// Whether this node leads and knows everything that earlier leaders left in the log.
+    /// Whether this node is the leader and knows everything that earlier leaders left in the log.
     pub(super) fn serves_as_leader(&self) -> bool {
         self.log_time.clock.is_some()
     }
 
-    /// Returns the time stamp for a new entry, if this node serves as leader.
+    /// Returns the timestamp for a new entry, if this node is serving as leader.
     pub fn log_time_ms(&self, now: Now) -> Option<u64> {
         let not_before_ms = rule!(LogTimeNeverGoesBack, self.log.time.ms);
         self.log_time.clock.map(|clock| clock.ms(now.mono_us).max(not_before_ms))
     }
 
-    /// Returns when the leader must write the next time stamp into the log, because a key expires
-    /// or because the last time stamp is old. `u64::MAX` if no key can expire, or if this node does
-    /// not serve as leader.
+    /// Returns when the leader must write its next timestamp to the log, either because a key
+    /// expires or because the last timestamp is too old. `u64::MAX` if no key can expire, or if
+    /// this node is not serving as leader.
     pub(super) fn next_mark_us(&self, now: Now) -> u64 {
         let deadline = self.log_time_ms(now).zip(self.report.next_deadline_ms);
         let old_ms = self.log.time.ms.saturating_add(STAMP_INTERVAL_MS);
@@ -91,8 +90,7 @@ impl Consensus {
         })
     }
 
-    /// If a key has expired by the leader's clock, but not in the log, requests a log entry with a
-    /// new time stamp.
+    /// Requests a time mark if a key has expired on the leader's clock but not yet in the log.
     pub(super) fn mark_deadline(&mut self, now: Now) {
         if rule!(PassedDeadlineGetsTimeMark, self.next_mark_us(now) <= now.mono_us) {
             self.log_time.next_mark_us = now.mono_us + MARK_INTERVAL_US;
@@ -100,15 +98,16 @@ impl Consensus {
         }
     }
 
-    /// Called at each tick. If the clocks of a quorum differ from the wall time, the leader writes their
-    /// time into the log.
+    /// If the quorum's clocks have drifted from the log's wall time, the leader writes their time
+    /// to the log. Called on every tick.
     pub(super) fn follow_wall_clocks(&mut self, now: Now) {
-        /// A smaller correction comes from rounding. It waits for the next entry.
+        /// Smaller corrections are due to rounding, and wait for the next entry.
         const MARKED_MS_MIN: u64 = 2;
         let Some(clock) = &mut self.log_time.clock else { return };
         let Some((low_ms, mut high_ms)) = self.replica.wall_range_ms(now) else { return };
-        // After a pause, heartbeats may be old. They are no reason to set the time back. But if an
-        // earlier leader has left the wall time far ahead, each new `PXAT` key would expire at once.
+        // After a pause, heartbeats may be stale, so they do not justify setting the time back. The
+        // exception is a wall time that an earlier leader left far in the future, because every new
+        // `PXAT` key would expire immediately.
         let is_far_ahead = clock.wall_ms(now.mono_us).saturating_sub(high_ms) > OUTAGE_MS_MAX;
         if now.mono_us < self.log_time.doubts_until_us && !is_far_ahead {
             high_ms = u64::MAX;
@@ -129,14 +128,15 @@ impl Consensus {
         self.follow_wall_clocks(now);
     }
 
-    /// Returns, once, the outage that this leader has not added to the log time.
+    /// Returns the outage that this leader did not add to log time, if any. Each outage is returned
+    /// only once.
     pub fn take_uncounted_outage(&mut self) -> Option<UncountedOutage> {
         self.log_time.clock.as_mut()?.uncounted.take()
     }
 
-    /// Detects a pause of this process. Another node may have become leader during the pause. If
-    /// this node leads, its log time does not include a long pause, because clients had no chance
-    /// to extend the lifetime of their keys.
+    /// Detects a pause of this process, during which another node may have become leader. On the
+    /// leader, a long pause is excluded from log time, because clients had no chance to extend the
+    /// TTLs of their keys.
     pub(super) fn detect_pause(&mut self, now: Now) {
         let awake_until_us = std::mem::replace(&mut self.log_time.awake_us, now.mono_us);
         let paused_us = now.mono_us.saturating_sub(awake_until_us);
@@ -147,7 +147,7 @@ impl Consensus {
         if let Some(clock) = self.log_time.clock.filter(|_| was_long) {
             let clock = clock.after_sleep(awake_until_us, now.mono_us);
             self.log_time.clock = Some(clock);
-            // Tell the other nodes the log time. Otherwise they would include the pause in it.
+            // Publish the log time to the other nodes, which would otherwise count the pause.
             if self.report.next_deadline_ms.is_some() || clock.uncounted.is_some() {
                 self.want_mark();
             }
@@ -160,8 +160,8 @@ impl Consensus {
         is_open && self.replica.happy_with(now).is_some()
     }
 
-    /// Stores when this node last heard from its leader, unless the leader may have been replaced
-    /// during a pause of this process.
+    /// Records when this node last heard from its leader, unless the leader may have been replaced
+    /// during a process pause.
     pub(super) fn update_leader_seen(&mut self, now: Now) {
         let heard_us = now.mono_us.saturating_sub(self.replica.leader_silence_us(now));
         if heard_us >= self.log_time.doubts_until_us && self.has_active_leader(now) {
@@ -170,8 +170,8 @@ impl Consensus {
         }
     }
 
-    /// Stores the time stamp of a chosen entry, if there is an active leader. Otherwise the time
-    /// stamp may be old, so this function ignores it.
+    /// Records the timestamp of a chosen entry if there is an active leader. Otherwise the
+    /// timestamp may be stale and is ignored.
     pub(super) fn measure_time(&mut self, now: Now) {
         if self.has_active_leader(now) {
             let measured = LogTimeSample::new(now.mono_us, self.log.time.ms);
@@ -180,8 +180,9 @@ impl Consensus {
         }
     }
 
-    /// Returns the last known log time, for a report to a peer. After a pause, a leader does not report
-    /// its own clock. A new leader may have stopped the log time meanwhile, so this clock may be ahead.
+    /// Returns the last known log time, to report to a peer. After a pause, a leader does not
+    /// report its own clock: a new leader may have stopped log time in the meantime, so that clock
+    /// may be ahead.
     pub fn measured_time(&self) -> Option<LogTimeSample> {
         let LogTimeTracker { clock, awake_us, doubts_until_us, .. } = self.log_time;
         let own =
@@ -189,8 +190,8 @@ impl Consensus {
         own.map(|own| LogTimeSample::new(awake_us, own.ms(awake_us))).or(self.log_time.last_led())
     }
 
-    /// Uses the log time that a newly connected peer reports, if it is clearly ahead. This node may
-    /// have just started, and there may be no leader from which it could learn the log time.
+    /// Adopts the log time reported by a newly connected peer if it is clearly ahead. This node may
+    /// have just started, with no leader to get the log time from.
     pub fn told_time(&mut self, told: Option<LogTimeSample>) {
         let known_ms = self.log_time.last_led().map_or(0, |led| led.log_ms);
         if told.is_some_and(|told| told.log_ms > known_ms.saturating_add(AHEAD_MS_MIN)) {
@@ -206,10 +207,10 @@ mod tests {
     use super::*;
     use crate::engine::tests::TestNode;
 
-    /// The new leader n1 continues the log time that it once learned from n2. It may add the time
-    /// since then only if n2 was the leader during all this time. Otherwise it would also add time
-    /// without a leader, and keys with a short lifetime, such as locks, would expire immediately
-    /// (PITFALLS 108).
+    /// The new leader n1 continues from the log time that it last got from n2. It may add the time
+    /// elapsed since then only if n2 was leader throughout. Otherwise it would also count time
+    /// without a leader, and short-lived keys such as locks would expire immediately (PITFALLS
+    /// 108).
     #[test]
     fn time_under_an_earlier_leader_does_not_count_for_a_later_one() {
         let ballot = |round| Ballot { configuration: 0, round, node: NodeId(2) };

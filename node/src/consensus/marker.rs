@@ -1,23 +1,24 @@
-//! A *marker* is a group of the journal that sums up all earlier records. If these are damaged, the next
-//! start can still know which votes the node may have forgotten (`loading/repair.rs`).
+//! A *marker* is a journal group that summarizes all earlier records. If those records are corrupt,
+//! the node can still work out at startup which votes it may have forgotten (`loading/repair.rs`).
 //!
-//! A marker has the records of a checkpoint, what the node knows about the disks of its peers, and two
+//! A marker consists of a checkpoint's records, what the node knows about its peers' disks, and two
 //! slots. The slots are stored as an empty [`Record::ChosenRange`], which release 0.1 ignores. The
-//! checkpoint of a new segment gets these slots too, so it is also a marker.
+//! checkpoint of a new segment carries these slots too, so it also serves as a marker.
 
 use paxos::{Now, Record, Replica, Slot};
 use rules::rule;
 
 use super::{Consensus, Effects};
 
-/// A marker follows a record after at most this time. Until then, damage to the record needs an operator.
+/// Maximum delay between a record and the marker that covers it. If a record that is not yet
+/// covered gets corrupted, an operator must intervene.
 pub const MARKER_WITHIN_US: u64 = 1_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Marker {
-    /// All earlier records have lower slots than this.
+    /// All earlier records are for slots below this one.
     pub entries_below: Slot,
-    /// All slots below this one are chosen. It is not above `entries_below`.
+    /// All slots below this one are chosen. Never above `entries_below`.
     pub chosen_below: Slot,
 }
 
@@ -33,7 +34,7 @@ impl Marker {
         Record::ChosenRange { from: self.entries_below, below: self.chosen_below }
     }
 
-    /// Returns `None` for all other records.
+    /// Returns `None` if the record is not a marker's.
     pub fn in_record(record: &Record) -> Option<Marker> {
         match *record {
             Record::ChosenRange { from, below } if below <= from => {
@@ -45,19 +46,20 @@ impl Marker {
 }
 
 impl Consensus {
-    /// Lets the next iteration write a marker.
+    /// Requests a marker in the next iteration.
     pub fn want_marker(&mut self) {
         self.marker_due_us = Some(0);
     }
 
-    /// Adds a marker to `effects`, if one is due. A full disk keeps its last space for deletions.
+    /// Adds a marker to `effects` if one is due. Skipped on a full disk, whose remaining space is
+    /// reserved for deletions.
     pub(super) fn record_marker(&mut self, now: Now, effects: &mut Effects) {
         if effects.has_records() {
             self.marker_due_us.get_or_insert(now.mono_us + MARKER_WITHIN_US);
         }
         let slots = Marker::of(&self.replica);
         effects.marker_slots = Some(slots);
-        // Like a checkpoint, a marker must not come before the records that it sums up.
+        // Like a checkpoint, a marker must not precede the records that it summarizes.
         let can_write = self.output.records.is_empty() && !self.data_limit.own_disk_is_full;
         if self.marker_due_us.take_if(|due_us| can_write && now.mono_us >= *due_us).is_none() {
             return;

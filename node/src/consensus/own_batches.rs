@@ -1,12 +1,12 @@
-//! The batches of this node. Each one gets the next number, and is sent to the leader. A leader
-//! sends its batches to itself.
+//! Tracks the batches that originate on this node. Each gets the next sequence number and is sent
+//! to the leader; a leader sends its batches to itself.
 //!
-//! The node keeps a batch until it is in the log and not void. Until then, it sends the batch again
-//! to each new leader, after a new connection, and after a timeout. Only the first copy is executed,
-//! and only in order (`log/order.rs`). So every write gets its true answer.
+//! The node keeps a batch until it appears in the log and is not void. Until then, it resends the
+//! batch after a leader change, a reconnect or a timeout. Only the first copy is executed, and only
+//! in order (`log/order.rs`), so every write gets the reply that reflects its real outcome.
 //!
-//! In three cases, the client's connection is closed without an answer: the waiting time is over,
-//! the node stops, or a snapshot from a peer covers the batch.
+//! A client's connection is closed without a reply in three cases: the wait times out, the node
+//! stops, or a snapshot from a peer covers the batch.
 
 use std::collections::VecDeque;
 
@@ -18,38 +18,39 @@ use crate::exchange::Event;
 use crate::log::batch::{Batch, BatchBuilder};
 use crate::log::order::BatchName;
 
-/// A write that may have reached a leader waits at least this long for its answer, even if
-/// `hold_ms` is shorter. An error would be harmless, but a closed connection leaves the client in
-/// doubt.
+/// Minimum time that a write waits for its reply once it may have reached a leader, even if
+/// `hold_ms` is shorter. An error reply would be safe, but a closed connection leaves the outcome
+/// unknown to the client.
 const WAITING_US_MIN: u64 = 10_000_000;
-/// Each byte of the sent batches prolongs the timeout for sending again by this time. A batch
-/// travels to the leader, and from there to several followers, perhaps over a link of 8 Mbit/s.
+/// Each byte in flight extends the resend timeout by this much. A batch travels to the leader and
+/// from there to several followers, possibly over an 8 Mbit/s link.
 const TRAVEL_US_PER_BYTE: u64 = 4;
-/// The timeout for sending again doubles at most this often. Copies would fill a very slow link.
+/// Maximum number of times the resend timeout is doubled. Without backoff, duplicates would
+/// saturate a very slow link.
 const DOUBLINGS_MAX: u32 = 3;
 
 #[derive(Debug)]
 struct SentBatch {
     batch: Batch,
-    /// When the data half delivered the batch. `None` if no client waits for its replies.
+    /// When the data side delivered the batch. `None` if no client is waiting for its replies.
     awaited_since_us: Option<u64>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct OwnBatches {
-    /// The name that the next sent batch will get.
+    /// The name to give to the next batch that is sent.
     next: BatchName,
-    /// The batches that no leader has got, each with its [`SentBatch::awaited_since_us`].
+    /// Batches not yet sent to any leader, each with its [`SentBatch::awaited_since_us`].
     unsent: VecDeque<(BatchBuilder, Option<u64>)>,
-    /// The sent batches that are not executed yet, oldest first.
+    /// Batches that were sent but not yet executed, oldest first.
     sent: VecDeque<SentBatch>,
-    /// The leader that has got all batches in `sent`. `None` if they must be sent again.
+    /// The leader to which all batches in `sent` were sent. `None` if they must be resent.
     sent_to: Option<Ballot>,
     /// When the oldest batch in `sent` was last sent, or when the batch before it was executed.
     sent_us: u64,
-    /// How often the timeout for sending again was doubled, because no batch was executed.
+    /// Number of times the resend timeout was doubled since a batch was last executed.
     doublings: u32,
-    /// Number of [`Event::GaveUp`] so far.
+    /// Number of [`Event::GaveUp`] events so far.
     give_ups: u64,
 }
 
@@ -64,21 +65,19 @@ impl OwnBatches {
         }
     }
 
-    /// Makes sure that a batch is on its way, because its entry brings a new time stamp.
+    /// Ensures that a batch is in flight, because its entry will carry a new timestamp.
     pub(super) fn want_entry(&mut self) {
         if self.sent.is_empty() && self.unsent.is_empty() {
             self.unsent.push_back((BatchBuilder::default(), None));
         }
     }
 
-    /// Call this function when a connection to `peer` has opened, because earlier messages may be
-    /// lost.
+    /// Call this when a connection to `peer` opens, because earlier messages may have been lost.
     pub(super) fn connected(&mut self, peer: NodeId) {
         self.sent_to.take_if(|leader| leader.node == peer);
     }
 
-    /// Call this function for each batch that is executed. Returns true if clients of this node
-    /// wait for it.
+    /// Call this for each executed batch. Returns true if local clients are waiting for it.
     pub(super) fn take_executed(&mut self, now: Now, name: BatchName) -> bool {
         let Some(sent) = self.take_oldest_if(|oldest| oldest == name) else { return false };
         (self.sent_us, self.doublings) = (now.mono_us, 0);
@@ -91,7 +90,7 @@ impl OwnBatches {
 }
 
 impl Consensus {
-    /// Sends the batches that the leader lacks.
+    /// Sends the batches that the current leader has not received.
     pub(super) fn send_batches(&mut self, now: Now) {
         let Some(leader) = self.serving_leader(now) else { return };
         if self.own.sent_to.replace(leader) != Some(leader) {
@@ -122,9 +121,10 @@ impl Consensus {
         self.output.now.push(Envelope { from, to: leader.node, message });
     }
 
-    /// Called at each tick. Sends the batches again if a message may be lost, and gives up when the
-    /// waiting time is over. The waiting time runs only while this node has no contact with a
-    /// working leader, or is paused. So a slow leader leaves no client in doubt.
+    /// Schedules a resend if a message may have been lost, and abandons the batches when their wait
+    /// times out. The timeout runs only while this node is paused or has no contact with a live
+    /// leader, so a leader that is merely slow never causes an unknown outcome. Called on every
+    /// tick.
     pub(super) fn check_own_batches(&mut self, now: Now) {
         let (own, leads) = (&mut self.own, self.replica.leading().is_some());
         let sent_bytes: u64 = own.sent.iter().map(|sent| sent.batch.bytes.len() as u64).sum();
@@ -144,8 +144,9 @@ impl Consensus {
         }
     }
 
-    /// Ends the waiting for all batches. The sent ones stay, because the log needs their numbers.
-    /// They lose their commands, so that they do no harm if they reach a leader minutes later.
+    /// Stops waiting for all batches. Those already sent are kept, because the log needs their
+    /// sequence numbers, but they are emptied so that they have no effect if they reach a leader
+    /// minutes later.
     fn give_up_batches(&mut self) {
         let mut unknown = 0;
         for sent in &mut self.own.sent {
@@ -161,23 +162,23 @@ impl Consensus {
         self.tell_data(Event::GaveUp { unknown });
     }
 
-    /// Call this function shortly before the node stops. If batches still wait for a leader, their
-    /// clients learn that they were not executed.
+    /// Call this shortly before the node stops. Clients whose batches are still waiting for a
+    /// leader are told that their commands were not executed.
     pub fn give_up_unsent_batches(&mut self) {
         if self.own.unsent.iter().any(|(_, since_us)| since_us.is_some()) {
             self.give_up_batches();
         }
     }
 
-    /// Call this function when the removal of this node is chosen. No later entry can execute its
-    /// batches, because no leader of the new configuration takes them.
+    /// Call this when this node's removal is chosen. No later entry can execute its batches,
+    /// because no leader of the new configuration accepts them.
     pub(super) fn refuse_batches_after_removal(&mut self) {
         self.own.sent.clear();
         self.give_up_batches();
     }
 
-    /// Call this function when a snapshot has replaced the store. The replies to the batches that
-    /// it covers are lost.
+    /// Call this after a snapshot replaced the store. The replies to the batches that it covers are
+    /// lost.
     pub(super) fn drop_covered_batches(&mut self) {
         let next = self.log.order.next_of(self.replica.id());
         let is_covered = |name: BatchName| {
@@ -191,9 +192,9 @@ impl Consensus {
         }
     }
 
-    /// Returns true if the log has batches of another process of this node that is not older than
-    /// this one. Then the machine was cloned, or its disk is an older copy. The node has to stop,
-    /// because its own batches would be void.
+    /// Returns true if the log contains batches from another process of this node that did not
+    /// start earlier than this one. That means that the machine was cloned or its disk is stale.
+    /// The node must stop, because its own batches would be void.
     pub fn runs_twice(&self) -> bool {
         let own = self.own.next.process;
         let next = self.log.order.next_of(self.replica.id());

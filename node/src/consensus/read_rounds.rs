@@ -1,7 +1,7 @@
-//! Confirms the reads of the data half. A leader with a lease hands this lease to the data half.
-//! Otherwise each group of reads needs a *round*: a leader asks a quorum whether it still leads, or
-//! a follower asks the leader for the *read index*. This is a slot at or above all writes that were
-//! answered before the round began.
+//! Confirms reads for the data side. A leader that holds a lease passes the lease to the data side.
+//! Otherwise each group of reads needs a *round*: a leader asks a quorum whether it is still the
+//! leader, or a follower asks the leader for the *read index*, a slot at or above every write that
+//! was acknowledged before the round started.
 
 use paxos::{Envelope, Message, Now, ReadId, Slot};
 
@@ -10,13 +10,13 @@ use crate::exchange::{Event, Lease};
 
 #[derive(Debug, Default)]
 pub(super) struct ReadRounds {
-    /// The newest round of the data half, if it has not begun.
+    /// The latest round requested by the data side, if it has not started yet.
     pub(super) wanted: Option<u64>,
-    /// The id of a round is its number plus this random number. So a late answer to an earlier
-    /// process is not mistaken for an answer to this one.
+    /// A random offset added to a round's number to form its id, so that a late reply to an earlier
+    /// process is not mistaken for a reply to this one.
     first_id: u64,
     last_begun: u64,
-    /// No read waits for this round or an earlier one.
+    /// No read is waiting for this round or an earlier one.
     last_closed: u64,
     /// The highest log time that the current leader has sent with a read index.
     leader_clock_ms: u64,
@@ -27,7 +27,7 @@ impl ReadRounds {
         ReadRounds { first_id: random >> 1, ..ReadRounds::default() }
     }
 
-    /// Takes the leader's clock from the answer to a round that is in progress.
+    /// Records the leader's clock from a reply to a round in progress.
     pub(super) fn note_clock(&mut self, envelope: &Envelope) {
         if let Message::ReadFrom { read, clock_ms, .. } = envelope.message
             && (self.last_closed + 1..=self.last_begun).contains(&read.wrapping_sub(self.first_id))
@@ -38,7 +38,7 @@ impl ReadRounds {
 }
 
 impl Consensus {
-    /// Returns the lease of this node, if it leads and may serve reads alone.
+    /// Returns this node's lease, if it is the leader and may serve reads locally.
     pub(super) fn lease(&self, now: Now) -> Option<Lease> {
         let ballot = self.serving_leader(now).filter(|leader| leader.node == self.replica.id())?;
         let until_us = now.mono_us + self.replica.lease_remaining_us(now);
@@ -46,7 +46,7 @@ impl Consensus {
         Some(Lease { until_us, clock })
     }
 
-    /// Begins the round that the data half has asked for. Returns false if there is none.
+    /// Starts the round requested by the data side. Returns false if there is none.
     pub(super) fn begin_round(&mut self, now: Now) -> bool {
         let Some(round) = self.rounds.wanted.take() else { return false };
         self.rounds.last_begun = round;
@@ -64,7 +64,8 @@ impl Consensus {
         true
     }
 
-    /// Tells the data half the results of rounds. The slots up to each index come before this event.
+    /// Reports the results of rounds to the data side. Each event follows the slots up to its read
+    /// index.
     pub(super) fn end_rounds(
         &mut self,
         now: Now,
@@ -74,7 +75,7 @@ impl Consensus {
         let clock_ms = self.log_time_ms(now).unwrap_or(self.rounds.leader_clock_ms);
         for (id, index) in confirmed {
             let round = id.0 - self.rounds.first_id;
-            // The index is passed on, unless the log needs a newer program.
+            // The index has been delivered by now, unless the log requires a newer release.
             self.tell_data(match index < self.log.next {
                 true => Event::RoundConfirmed { round, clock_ms },
                 false => Event::RoundRefused(round),
@@ -90,7 +91,7 @@ impl Consensus {
         self.replica.forget_reads_at_follower(ReadId(self.rounds.first_id + round));
     }
 
-    /// Call this function before the first entry of a new leader is passed on.
+    /// Call this before delivering a new leader's first entry.
     pub(super) fn restart_rounds(&mut self) {
         self.forget_rounds_up_to(self.rounds.last_begun);
         self.rounds.leader_clock_ms = 0;

@@ -1,13 +1,13 @@
-//! Keeps a replay from changing the past. A node replays commands, so a release with another
-//! behaviour would compute other data than clients have seen.
+//! Prevents a replay from rewriting history. A node rebuilds its state by replaying commands, so a
+//! release that behaves differently would produce data other than what clients have seen.
 //!
-//! The journal records state hashes, and each replay must compute them again. It records only
-//! *confirmed* hashes, on which a majority agrees (`divergence.rs`). Otherwise one node with a bad
-//! release would lock the good release out.
+//! The journal records state hashes, and every replay must reproduce them. Only *confirmed* hashes
+//! are recorded, meaning those that a majority agrees on (`divergence.rs`). Otherwise a bad release
+//! on one node would lock out the good release.
 //!
-//! Each hash follows a record that its slot is chosen. So a node checks all hashes while it loads.
-//! Only a node that has lost a snapshot needs its peers to reach them. Until then it serves no
-//! client, and writes no snapshot.
+//! Each hash follows a record stating that its slot is chosen, so a node checks all hashes while
+//! loading. Only a node that lost a snapshot needs its peers in order to reach those slots. Until
+//! it does, it serves no clients and writes no snapshots.
 
 use std::collections::VecDeque;
 
@@ -17,18 +17,19 @@ use rules::{required, rule};
 use super::{Consensus, Effects};
 use crate::exchange::State;
 
-/// A confirmed hash waits this long for other records, so that it needs no sync of its own.
+/// How long a confirmed hash waits to piggyback on other records, which saves a separate fsync.
 pub const RECORD_WAIT_US: u64 = 250_000;
 /// Maximum number of hashes that one replay checks. They take 2 MiB of memory.
 const EXPECTED_MAX: usize = 1 << 16;
 
-/// A replay has computed another state than the journal records. The node has to stop.
+/// A replay produced a state that differs from the one recorded in the journal. The node must stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "this release computes other data from the log than the cluster has confirmed: after slot \
-     {slot}, the state hash is {computed:032x} instead of {confirmed:032x}. This node does not \
-     start, and its data is unchanged. It needs the release that executed these writes; after a \
-     trial, its host goes back by itself. If that release fails too, use `paxosctl member replace`"
+     {slot}, the state hash is {computed:032x} instead of {confirmed:032x}. This node refuses to \
+     start; its data is unchanged. It needs the release that executed these writes; if the \
+     deployment is unconfirmed, the host rolls back automatically. If that release also fails, use \
+     `paxosctl member replace`"
 )]
 pub struct ReplayDiffers {
     pub slot: Slot,
@@ -38,18 +39,18 @@ pub struct ReplayDiffers {
 
 #[derive(Debug, Default)]
 pub struct ReplayCheck {
-    /// The recorded hashes that the store has not computed again, ordered by slot.
+    /// Recorded hashes that the store has not reproduced yet, ordered by slot.
     expected: VecDeque<State>,
     failure: Option<ReplayDiffers>,
-    /// The newest slot whose hash is in the journal.
+    /// The latest slot whose hash is in the journal.
     recorded: Slot,
-    /// Since when a newer confirmed hash waits for its record.
+    /// When a newer confirmed hash started waiting to be recorded.
     waits_since_us: Option<u64>,
 }
 
 impl ReplayCheck {
-    /// Adds a hash from the journal. The last hash is not enough, because a later write can hide a
-    /// difference. If there are too many hashes, every second one is dropped.
+    /// Adds a hash from the journal. Checking only the last hash is not enough, because a later
+    /// write can mask a difference. If there are too many hashes, every other one is dropped.
     pub fn expect(&mut self, state: State) {
         if self.expected.len() == EXPECTED_MAX {
             self.expected = self.expected.iter().copied().skip(1).step_by(2).collect();
@@ -59,7 +60,7 @@ impl ReplayCheck {
         self.recorded = self.recorded.max(state.0);
     }
 
-    /// Compares a state of the store with the journal. Skips the slots that a snapshot has covered.
+    /// Compares a store state with the journal. Skips slots covered by a snapshot.
     fn compare(&mut self, (slot, computed): State) {
         while let Some(&(next, confirmed)) = self.expected.front()
             && next <= slot
@@ -73,7 +74,7 @@ impl ReplayCheck {
         }
     }
 
-    /// Whether the store has reached all recorded hashes. After a failure, it never does.
+    /// Whether the store has reproduced all recorded hashes. Never true after a mismatch.
     pub fn has_passed(&self) -> bool {
         required!(UncheckedStateIsNotUsed, self.expected.is_empty())
     }
@@ -84,7 +85,7 @@ impl ReplayCheck {
 }
 
 impl Consensus {
-    /// Takes the hash of the store after a slot, or after a snapshot was loaded.
+    /// Records the store's hash after it applied a slot or loaded a snapshot.
     pub(crate) fn add_state(&mut self, state: State) {
         self.replay.compare(state);
         if self.replay.failure.is_none() {
@@ -92,14 +93,14 @@ impl Consensus {
         }
     }
 
-    /// Returns the newest slot after which this node had the state of a majority.
+    /// Returns the latest slot at which this node's state matched a majority.
     pub fn confirmed_slot(&self) -> Slot {
         let of_process = self.divergence.confirmed().map(|(slot, _)| slot);
         self.replay.recorded.max(of_process.unwrap_or_default())
     }
 
-    /// Adds the newest confirmed hash to `effects`, if it is due. A full disk keeps its last space
-    /// for deletions.
+    /// Adds the latest confirmed hash to `effects` if it is due. Skipped on a full disk, whose
+    /// remaining space is reserved for deletions.
     pub(super) fn record_confirmed(&mut self, now: Now, effects: &mut Effects) {
         let confirmed = rule!(
             OnlyConfirmedHashIsRecorded,
@@ -118,7 +119,7 @@ impl Consensus {
         }
     }
 
-    /// Adds the records that make each later replay compare its state with `state`.
+    /// Adds the records that make every later replay check its state against `state`.
     pub(crate) fn record_state(&mut self, state: State, effects: &mut Effects) {
         if effects.records.is_empty() {
             effects.checkpoint = self.checkpoint.encoded.clone();

@@ -1,5 +1,5 @@
-//! Decides whether this node can serve its clients. Requests, `/readyz`, `SENTINEL`, `CLUSTER` and
-//! gateways all follow this one verdict, the [`Service`].
+//! Decides whether this node can serve clients. Request handling, `/readyz`, `SENTINEL`, `CLUSTER`
+//! and gateways all rely on this single decision, the [`Service`].
 
 use api::status::LAG_SLOTS_MAX;
 use paxos::{Now, Slot};
@@ -8,20 +8,22 @@ use rules::required;
 use super::Consensus;
 use crate::exchange::{Contact, Service};
 
-/// A node without a leader expects one for this long. The leadership moves earlier if only the link to
-/// the leader is down.
+/// How long a node without a leader keeps expecting an election to succeed. If only its link to the
+/// leader is down, the leadership moves sooner than that.
 const ELECTION_US_MAX: u64 = 5_000_000;
-/// A follower may always lag by this time, even if `hold_ms` is short.
+/// A follower may always lag by this much, even if `hold_ms` is short.
 const LAG_US_MIN: u64 = 1_000_000;
-/// An idle data thread reports once in a second.
+/// The data thread counts as stalled after this long without a report. When idle, it reports once
+/// per second.
 const DATA_SILENCE_US_MAX: u64 = 3_000_000;
 
-/// Measures the lag of a follower as a time, because a few slots can hold hundreds of megabytes.
+/// Measures a follower's lag in time rather than slots, because a few slots can hold hundreds of
+/// megabytes.
 #[derive(Debug, Default)]
 pub(super) struct Lag {
-    /// The first unchosen slot of the leader, and when this node has heard of it.
+    /// The leader's first unchosen slot, and when this node heard of it.
     goal: Option<(Slot, u64)>,
-    /// This node has all slots that were chosen at this time. `None` until it has caught up once.
+    /// This node has all slots that were chosen as of this time. `None` until it first catches up.
     current_at_us: Option<u64>,
     is_too_old: bool,
     lacks_too_many_slots: bool,
@@ -39,7 +41,8 @@ impl Consensus {
     /// Call this at the end of each iteration, before [`Consensus::service`].
     pub(super) fn update_service(&mut self, now: Now) {
         self.measure_lag(now);
-        // On a slow link, a follower can lag for long. Its sent writes still get their answers.
+        // On a slow link, a follower can lag for a long time, but the writes that it has sent still
+        // get replies.
         let is_only_late = self.serving_leader(now).is_some() && !self.lag.lacks_too_many_slots;
         let service = self.service(now);
         if service.serves() || (service.contact == Contact::Behind && is_only_late) {
@@ -54,15 +57,15 @@ impl Consensus {
             lag.goal = Some((of_leader, now.mono_us));
             lag.check_goal(self.log.next);
         }
-        // A read needs about as long as the lag, and must end well within `hold_ms`.
+        // A read takes about as long as the lag, and must finish well within `hold_ms`.
         let lag_us_max = LAG_US_MIN.max(self.behaviour.hold_ms * 1_000 / 2);
-        // With a full disk, this node may have no space even for one missing entry.
+        // With a full disk, this node may not have space for even one missing entry.
         let lag_slots_max = if self.data_limit.own_disk_is_full { 0 } else { LAG_SLOTS_MAX };
         lag.is_too_old = lag.current_at_us.is_none_or(|at_us| now.mono_us > at_us + lag_us_max);
         lag.lacks_too_many_slots = of_leader.0 > self.replica.first_unchosen().0 + lag_slots_max;
     }
 
-    /// Sends the clients to other nodes from now on.
+    /// Directs clients to other nodes from now on.
     pub fn announce_stop(&mut self) {
         self.is_stopping = true;
     }
@@ -74,7 +77,7 @@ impl Consensus {
 
     fn contact(&self, now: Now) -> Contact {
         let me = self.replica.id();
-        // A write to a leader that does not hear this node would leave its client in doubt.
+        // A write sent to a leader that cannot hear this node would have an unknown outcome.
         let has_leader = self.replica.happy_with(now).is_some_and(|leader| leader != me)
             && required!(UnheardNodeDoesNotServe, self.replica.is_heard_by_leader(now));
         match self.serving_leader(now) {

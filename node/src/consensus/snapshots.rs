@@ -1,8 +1,8 @@
-//! Gets a copy of the store for a snapshot, and replaces the store by a snapshot from a peer.
+//! Obtains a copy of the store for a snapshot, and replaces the store with a snapshot from a peer.
 //!
-//! The old store is dropped first, because there may not be enough memory for both. If the node
-//! crashes in between, it starts from the snapshot file. Without a store, this node still votes.
-//! But it applies nothing, does not lead, and lets the requests of its clients wait.
+//! The old store is dropped first, because memory may not suffice for both. If the node crashes in
+//! between, it restarts from the snapshot file. While it has no store, the node still votes, but it
+//! applies nothing, does not lead, and holds its clients' requests.
 
 use config::Behaviour;
 use paxos::{Configuration, NodeId, Now, Record, Slot, Trimmed, Value};
@@ -13,11 +13,11 @@ use crate::exchange::Event;
 use crate::log::order::Order;
 use store::{SnapshotHead, Store};
 
-/// The content of a snapshot.
+/// The contents of a snapshot.
 pub struct RestoredState {
     /// The first slot after the snapshot.
     pub below: Slot,
-    /// The configuration in effect at the slot `below`.
+    /// The configuration in effect at slot `below`.
     pub configuration: Configuration,
     pub order: Order,
     pub store: Store,
@@ -34,8 +34,8 @@ impl RestoredState {
     }
 }
 
-/// The entries that directly follow the applied slots. A leader may have acknowledged their writes,
-/// although this node does not know that they are chosen.
+/// The entries that immediately follow the applied slots. A leader may have acknowledged their
+/// writes even though this node does not know that they are chosen.
 pub struct AcceptedTail {
     /// The entries, marked as chosen.
     pub(crate) records: Vec<Record>,
@@ -44,13 +44,13 @@ pub struct AcceptedTail {
 }
 
 impl Consensus {
-    /// The order of batches below [`Consensus::first_unpassed`].
+    /// The batch ordering state as of [`Consensus::first_unpassed`].
     pub(crate) fn order(&self) -> &Order {
         &self.log.order
     }
 
-    /// Returns the entries from [`Consensus::first_unpassed`] up to the first gap. A configuration
-    /// ends them too, because it decides how later entries are applied.
+    /// Returns the entries from [`Consensus::first_unpassed`] up to the first gap or configuration
+    /// entry. A configuration ends the run because it determines how later entries are applied.
     pub(crate) fn accepted_tail(&self) -> AcceptedTail {
         let (mut records, mut slot) = (Vec::new(), self.log.next);
         while let Some(value @ (Value::Batch { .. } | Value::Noop)) = self.replica.value_at(slot) {
@@ -65,11 +65,11 @@ impl Consensus {
         self.replica.has_store() && self.copy.is_none()
     }
 
-    /// Asks the data half for the state below [`Consensus::first_unpassed`].
-    /// [`Consensus::take_snapshot`] returns it later.
+    /// Asks the data side for its state below [`Consensus::first_unpassed`]. Collect it later with
+    /// [`Consensus::take_snapshot`].
     pub fn begin_snapshot(&mut self) {
         let is_ready = self.can_begin_snapshot();
-        assert!(is_ready, "a snapshot needs a store, and must wait for the snapshot before it");
+        assert!(is_ready, "a snapshot requires a store, and must wait for the previous snapshot");
         let mut state = RestoredState::nothing(self.log.configuration.clone());
         (state.below, state.order) = (self.log.next, self.log.order.clone());
         self.copy = Some((state, false));
@@ -77,7 +77,7 @@ impl Consensus {
     }
 
     pub(super) fn take_store_copy(&mut self, store: Store) {
-        let (state, is_complete) = self.copy.as_mut().expect("the copy was asked for");
+        let (state, is_complete) = self.copy.as_mut().expect("a copy was requested");
         (state.store, *is_complete) = (store, true);
     }
 
@@ -85,8 +85,9 @@ impl Consensus {
         self.copy.take_if(|(_, is_complete)| *is_complete).map(|(state, _)| state)
     }
 
-    /// Lets the data half drop the store, because a synced snapshot of the slots below `below` will
-    /// replace it. Returns false if the snapshot is not newer or needs a newer program.
+    /// Tells the data side to drop its store, because a durable snapshot of the slots below `below`
+    /// is about to replace it. Returns false if the snapshot is not newer than the store, or
+    /// requires a newer release.
     pub fn give_up_store(&mut self, now: Now, below: Slot, configuration: &Configuration) -> bool {
         self.pass_on_chosen(now);
         if below <= self.log.next || !self.can_apply_by(configuration) {
@@ -98,13 +99,13 @@ impl Consensus {
         true
     }
 
-    /// Whether the data half has dropped its store, and no copy of it is on its way.
+    /// Whether the data side has dropped its store, and no copy of it is pending.
     pub fn has_dropped_store(&self) -> bool {
         self.report.has_dropped_store && self.copy.is_none()
     }
 
-    /// Installs the store of a snapshot, after [`Consensus::give_up_store`]. The caller should drop
-    /// the returned log entries on another thread, because this may take long.
+    /// Installs a snapshot's store, after [`Consensus::give_up_store`]. The caller should drop the
+    /// returned log entries on another thread, because freeing them can be slow.
     pub fn install(&mut self, now: Now, loaded: RestoredState) -> Trimmed {
         let has_store = self.replica.has_store();
         assert!(!has_store, "a snapshot must not be installed over an existing store");

@@ -1,12 +1,13 @@
-//! The admin socket `<data_dir>/admin.sock`, which `paxos-node admin …` uses. [`Request`]
-//! lists the requests. A request is one line of JSON with its words. The answer is one line too:
+//! The admin socket `<data_dir>/admin.sock`, used by `paxos-node admin …`. [`Request`] lists the
+//! supported requests. A request is a JSON array of arguments on one line, and the reply is one
+//! line of JSON too:
 //!
 //! ```text
 //! ["log-level","info,node=debug"]
 //! {"Ok":{…}}      or      {"Err":{"Final":"…"}}      or      {"Err":{"TryAgain":"…"}}
 //! ```
 //!
-//! Only the account of the node and root can open the socket. No request can be sent over TCP.
+//! Only the node's account and root can open the socket. Admin requests cannot be sent over TCP.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -42,7 +43,7 @@ use crate::settings;
 
 const LINE_LEN_MAX: u64 = 64 << 10;
 const CONNECTIONS_MAX: usize = 16;
-/// Time limit for receiving a request, and for sending its answer. The execution has no limit.
+/// Timeout for receiving a request and for sending its reply. Execution itself has no timeout.
 const DEADLINE: Duration = Duration::from_secs(10);
 
 pub struct AdminRequest {
@@ -50,13 +51,14 @@ pub struct AdminRequest {
     pub reply: Reply,
 }
 
-/// The channel for the answer to one request. An error is final, unless [`try_again`] has created
-/// it. If the node drops the channel without an answer, the client hears that the node is stopping.
+/// The channel for the reply to one request. An error is final unless it was created by
+/// [`try_again`]. If the channel is dropped without a reply, the client is told that the node is
+/// stopping.
 pub type Reply = mpsc::UnboundedSender<Result<Value>>;
 
 #[derive(Debug, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
-    /// A retry of the same request would fail too.
+    /// Retrying the same request would fail again.
     #[error("{0}")]
     Final(String),
     #[error("{0}")]
@@ -67,16 +69,19 @@ pub(crate) fn try_again(error: impl Into<String>) -> anyhow::Error {
     Refusal::TryAgain(error.into()).into()
 }
 
-/// Listens on the admin socket of `data_dir`. Call this only while this process holds the lock of
-/// the journal. Otherwise it could replace the socket of a running node.
+/// Listens on the admin socket in `data_dir`. Call this only while holding the journal lock;
+/// otherwise it could replace the socket of a running node.
 pub fn serve(data_dir: &Path, requests: mpsc::Sender<AdminRequest>) -> Result<()> {
     let path = data_dir.join(ADMIN_SOCKET);
     let shown = path.display();
     if fs::symlink_metadata(&path).is_ok_and(|metadata| !metadata.file_type().is_socket()) {
-        bail!("{shown} must be the admin socket, but is another file: move this file away");
+        bail!(
+            "{shown} is reserved for the admin socket, but is not a socket: move this file \
+             elsewhere"
+        );
     }
     if connect(data_dir).is_ok() {
-        bail!("another node process already uses this data directory: it answers at {shown}");
+        bail!("another node process already uses this data directory: it is listening on {shown}");
     }
     let failure = || format!("cannot create the admin socket {shown}");
     let listener = Arc::new(listen(data_dir).with_context(failure)?);
@@ -86,8 +91,8 @@ pub fn serve(data_dir: &Path, requests: mpsc::Sender<AdminRequest>) -> Result<()
     Ok(())
 }
 
-/// Creates the socket with a temporary name, sets its file mode, and then renames it. So a process
-/// without permission can never connect.
+/// Creates the socket under a temporary name, sets its mode, and then renames it, so that an
+/// unauthorized process never has a chance to connect.
 fn listen(data_dir: &Path) -> io::Result<UnixListener> {
     with_short_path(data_dir, |path| {
         let fresh = path.with_extension("sock.new");
@@ -103,19 +108,21 @@ fn connect(data_dir: &Path) -> io::Result<std_net::UnixStream> {
     with_short_path(data_dir, |path| std_net::UnixStream::connect(path))
 }
 
-/// Calls `work` with a path of the socket that leads through a file descriptor of `data_dir`. The
-/// real path may be longer than the 107 bytes that the kernel allows for a unix socket.
+/// Calls `work` with a socket path that goes through a file descriptor for `data_dir`. The real
+/// path may exceed the kernel's 107-byte limit for Unix sockets.
 fn with_short_path<T>(data_dir: &Path, work: impl Fn(&Path) -> io::Result<T>) -> io::Result<T> {
     let dir = rustix::fs::open(data_dir, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
     work(Path::new(&format!("/proc/self/fd/{}/{ADMIN_SOCKET}", dir.as_raw_fd())))
 }
 
-/// Sends a request to the node that runs on `data_dir`. An error of the node is a [`Refusal`].
+/// Sends a request to the node running on `data_dir`. An error returned by the node is a
+/// [`Refusal`].
 pub fn call(data_dir: &Path, words: &[String], timeout: Duration) -> Result<Value> {
     let path = data_dir.join(ADMIN_SOCKET);
     let shown = path.display();
-    let stream = connect(data_dir)
-        .with_context(|| format!("no node answers at {shown}: check that the node is running"))?;
+    let stream = connect(data_dir).with_context(|| {
+        format!("cannot connect to the node at {shown}: check that it is running")
+    })?;
     let exchange = || -> io::Result<String> {
         stream.set_read_timeout(Some(timeout))?;
         stream.set_write_timeout(Some(timeout))?;
@@ -124,29 +131,29 @@ pub fn call(data_dir: &Path, words: &[String], timeout: Duration) -> Result<Valu
         BufReader::new(&stream).read_line(&mut line)?;
         Ok(line)
     };
-    let line = exchange().with_context(|| format!("cannot get an answer from {shown}"))?;
+    let line = exchange().with_context(|| format!("no reply from {shown}"))?;
     if line.is_empty() {
         bail!(
-            "{shown} closed the connection without an answer, probably because the node is stopping"
+            "{shown} closed the connection without a reply, probably because the node is stopping"
         );
     }
     let answer: Result<Value, Refusal> = serde_json::from_str(&line)
-        .with_context(|| format!("cannot read the answer of the node at {shown}"))?;
+        .with_context(|| format!("cannot parse the reply from the node at {shown}"))?;
     Ok(answer?)
 }
 
-/// Lets the node repair its files now, because another process has failed to read one. A stopped node
-/// finds the damage at its start.
+/// Asks the node to scrub and repair its files now, after another process failed to read one. A
+/// stopped node detects the corruption at startup instead.
 pub fn request_scrub(data_dir: &Path) {
     let _ = call(data_dir, &Request::Scrub.words(), Duration::from_secs(5));
 }
 
-/// Serves one connection after the other.
+/// Serves connections one at a time.
 async fn accept(listener: Arc<UnixListener>, requests: mpsc::Sender<AdminRequest>) {
     loop {
         let failure = "cannot accept a connection on the admin socket";
         let (stream, _) = sockets::accept(|| listener.accept(), failure).await;
-        // Ignore an error: the client has disconnected, or does not read the answer.
+        // Ignore errors: the client disconnected, or is not reading the reply.
         let _ = answer(stream, &requests).await;
     }
 }
@@ -165,17 +172,17 @@ async fn answer(mut stream: UnixStream, requests: &mpsc::Sender<AdminRequest>) -
 
 async fn execute(line: &str, requests: &mpsc::Sender<AdminRequest>) -> Result<Value> {
     if !line.ends_with('\n') && line.len() as u64 >= LINE_LEN_MAX {
-        bail!("the request is too long: it may have at most {LINE_LEN_MAX} bytes");
+        bail!("the request is too long: the limit is {LINE_LEN_MAX} bytes");
     }
     let words: Vec<String> = serde_json::from_str(line).context("invalid request")?;
     submit(Request::parse(&words)?, requests).await
 }
 
-/// Gives a request to the event loop, and waits for its answer.
+/// Submits a request to the event loop and waits for the reply.
 pub async fn submit(request: Request, requests: &mpsc::Sender<AdminRequest>) -> Result<Value> {
     tracing::info!(words = ?request.redacted_words(), "admin request");
     let (reply, mut replied) = mpsc::unbounded_channel();
-    // Ignore an error: the event loop has ended, and the next line returns an error to the client.
+    // Ignore errors: the event loop has exited, and the next line reports that to the client.
     let _ = requests.send(AdminRequest { request, reply }).await;
     replied.recv().await.unwrap_or_else(|| Err(try_again("the node is stopping")))
 }
@@ -183,17 +190,17 @@ pub async fn submit(request: Request, requests: &mpsc::Sender<AdminRequest>) -> 
 impl ConsensusThread {
     pub(super) fn administer(&mut self, AdminRequest { request, reply }: AdminRequest) {
         if let Some(answer) = self.execute(clock::now(), request, &reply).transpose() {
-            // Ignore an error, because it only means that the administrator has disconnected.
+            // Ignore errors: they only mean that the admin client disconnected.
             let _ = reply.send(answer);
         }
     }
 
-    /// Loads the settings of [`NodeConfig::reloaded_from`] from the file at `path`. The data thread
-    /// answers when it uses them.
+    /// Reloads the settings covered by [`NodeConfig::reloaded_from`] from the file at `path`. The
+    /// data thread replies once it has applied them.
     fn reload(&mut self, path: &Path, reply: Reply) -> Result<()> {
         let (file, running) = (NodeConfig::load(path)?, &self.setup.config);
         if (&file.cluster_uuid, file.id) != (&running.cluster_uuid, running.id) {
-            bail!("{} holds the settings of another node", path.display());
+            bail!("{} contains the settings of a different node", path.display());
         }
         let config = running.reloaded_from(file);
         let tls = ClientTls::of(&config)?;
@@ -211,7 +218,7 @@ impl ConsensusThread {
         Ok(())
     }
 
-    /// Returns the answer, or `None` if it is sent later through a copy of `reply`.
+    /// Returns the reply, or `None` if it will be sent later through a clone of `reply`.
     fn execute(&mut self, now: Now, request: Request, reply: &Reply) -> Result<Option<Value>> {
         Ok(Some(match request {
             Request::Status => json!(self.status(now)),
@@ -236,7 +243,7 @@ impl ConsensusThread {
                 json!({ "filter": filter })
             }
             Request::Reload { file } => {
-                let file = file.context("`reload` needs the path of the settings file")?;
+                let file = file.context("`reload` requires the path of the settings file")?;
                 return self.reload(file.as_ref(), reply.clone()).map(|()| None);
             }
             Request::ListUsers => {
@@ -254,8 +261,8 @@ impl ConsensusThread {
                 let first_unapplied = self.consensus.first_unapplied();
                 if first_unapplied < below {
                     return Err(try_again(format!(
-                        "this node has applied only the slots below {first_unapplied}: try again \
-                         when it has applied all slots below {below}"
+                        "this node has only applied the slots below {first_unapplied}: try again \
+                         once it has applied all slots below {below}"
                     )));
                 }
                 json!(self.snapshots.cover(below))
@@ -274,11 +281,11 @@ impl ConsensusThread {
     }
 }
 
-/// Returns the order for a request about users. The data thread sends it through the log,
-/// and answers it.
+/// Wraps a user management request for the data thread, which replicates it through the log and
+/// then replies.
 fn users_order(request: UsersRequest, reply: Reply) -> Order {
     let answer = UsersAnswer::new(move |outcome| {
-        // Ignore an error, because it only means that the administrator has disconnected.
+        // Ignore errors: they only mean that the admin client disconnected.
         let _ = reply.send(match outcome {
             Ok((users, counts)) => Ok(json!(users_at_node(users, &counts))),
             Err(UsersRefusal::TryAgain(why)) => Err(try_again(why)),
@@ -288,7 +295,7 @@ fn users_order(request: UsersRequest, reply: Reply) -> Order {
     Order::Users(request, answer)
 }
 
-/// Validates a change of a user.
+/// Validates a change to a user.
 fn user_change(revision: u64, name: &str, edit: Edit) -> Result<UsersRequest> {
     let change = match edit {
         Edit::Add { digest: hex, rules: text } => {
@@ -305,7 +312,7 @@ fn user_change(revision: u64, name: &str, edit: Edit) -> Result<UsersRequest> {
 }
 
 fn digest(hex: &str) -> Result<Digest> {
-    Digest::from_hex(hex).map_err(|_| anyhow!("invalid DIGEST: write 64 hex digits"))
+    Digest::from_hex(hex).map_err(|_| anyhow!("invalid DIGEST: expected 64 hex digits"))
 }
 
 fn rules(text: &str) -> Result<String> {

@@ -1,5 +1,6 @@
-//! Appends records to the journal, and reports the synced promise and last slot to the peers. If
-//! this node knows less after a restart, the peers can tell that its disk is an older copy.
+//! Appends records to the journal, and reports the durable promise and last slot to the peers. If
+//! this node comes back from a restart with less than it reported, the peers can tell that its disk
+//! is stale.
 
 use paxos::{Now, Position};
 
@@ -10,16 +11,16 @@ use crate::peers::Remembered;
 
 #[derive(Default)]
 pub(super) struct SyncedJournal {
-    /// The journal position that was last reported to the consensus as synced.
+    /// The journal position last reported to the consensus side as durable.
     position: Position,
-    /// The next report to the peers. It may be sent only when the journal is synced up to the
+    /// The next report to the peers. It may be sent only once the journal is fsynced up to that
     /// position.
     next_report: (Position, Remembered),
 }
 
 impl ConsensusThread {
-    /// Gives new records to the sync thread, which writes them to the journal. Sometimes adds a
-    /// record with the peers' latest reports about their own disks.
+    /// Passes new records to the sync thread, which writes them to the journal. Occasionally adds a
+    /// record with the peers' latest reports about their disks.
     pub(super) fn append(&mut self, now: Now, effects: &mut Effects) {
         let with_records = effects.has_records();
         if !with_records && self.log_writer.state.is_full() {
@@ -42,8 +43,9 @@ impl ConsensusThread {
         }
     }
 
-    /// Reports the replica's promise and last slot to the peers when `position` is synced. Does
-    /// nothing while an earlier report waits for its sync: a later call reports the newer values.
+    /// Reports the replica's promise and last slot to the peers once `position` is fsynced. Does
+    /// nothing while an earlier report is still waiting for its fsync; a later call reports the
+    /// newer values.
     pub(super) fn report_when_synced(&mut self, position: Position) {
         if self.synced.next_report.0 <= self.synced.position {
             self.synced.next_report = (position, Remembered::durable(&self.consensus.replica));

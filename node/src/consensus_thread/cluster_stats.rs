@@ -1,4 +1,4 @@
-//! Keeps the [`Stats`] about the whole cluster, so that every node reports the same ones.
+//! Maintains the cluster-wide [`Stats`], so that every node reports the same values.
 
 use std::sync::mpsc::Sender;
 
@@ -6,15 +6,15 @@ use paxos::{Ballot, NodeId};
 
 use crate::wire::{LeaderChanges, Stats};
 
-/// Unchanged statistics are sent again after this time, for a peer that has missed them.
+/// Unchanged statistics are resent at this interval, in case a peer missed them.
 const REPEAT_US: u64 = 1_000_000;
 
 #[derive(Default)]
 pub struct ClusterStats {
     leader_changes: LeaderChanges,
-    /// Takes each new value of `leader_changes` to the disk.
+    /// Sends each new value of `leader_changes` to the thread that writes it to disk.
     file: Option<Sender<LeaderChanges>>,
-    /// The last lag that a leader has reported, with this leader.
+    /// The leader that last reported a lag, and that lag.
     lag_slots: Option<(NodeId, u64)>,
     sent: Stats,
     repeat_at_us: u64,
@@ -29,7 +29,7 @@ impl ClusterStats {
         self.leader_changes.count
     }
 
-    /// Returns the largest lag of a follower, if `leader` has reported it.
+    /// Returns the largest follower lag, if `leader` has reported it.
     pub(super) fn lag_slots(&self, leader: NodeId) -> Option<u64> {
         self.lag_slots.filter(|(from, _)| *from == leader).map(|(_, slots)| slots)
     }
@@ -46,7 +46,8 @@ impl ClusterStats {
         };
     }
 
-    /// Returns the statistics if the peers should get them now. Only a leader has a `lag_slots`.
+    /// Returns the statistics if it is time to send them to the peers. Only a leader passes
+    /// `lag_slots`.
     pub(super) fn take_due(&mut self, now_us: u64, lag_slots: Option<u64>) -> Option<Stats> {
         let stats = Stats { leader_changes: self.leader_changes, lag_slots };
         if stats == self.sent && now_us < self.repeat_at_us {
@@ -59,7 +60,7 @@ impl ClusterStats {
 
     fn set_leader_changes(&mut self, changes: LeaderChanges) {
         if let Some(file) = self.file.as_ref().filter(|_| changes != self.leader_changes) {
-            // The writer never ends before this sender.
+            // The writer thread outlives this sender.
             let _ = file.send(changes);
         }
         self.leader_changes = changes;

@@ -1,7 +1,6 @@
-//! Faults that are injected on purpose with `paxos-node admin chaos …`, because a test cannot cause
-//! them from outside the process. A node injects faults only if its settings say `chaos =
-//! true`. A fault ends after the requested time, even if the operator has lost the connection to
-//! the host.
+//! Fault injection through `paxos-node admin chaos …`, for faults that a test cannot cause from
+//! outside the process. A node allows it only if its settings contain `chaos = true`. A fault
+//! clears after the requested duration, even if the operator has lost the connection to the host.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,15 +14,15 @@ use super::ConsensusThread;
 use crate::mailboxes::Order;
 use crate::os::clock;
 
-/// When each active fault ends, by its name in the metric `paxos_chaos_active`.
+/// When each active fault expires, keyed by its name in the `paxos_chaos_active` metric.
 pub(super) type Faults = BTreeMap<&'static str, u64>;
 
 impl ConsensusThread {
     pub(super) fn inject(&mut self, now: Now, fault: &Fault) -> Result<Value> {
         if !self.setup.config.behaviour.chaos {
             bail!(
-                "fault injection is not allowed on this node. To allow it on a test cluster, write \
-                 `chaos = true` into the preset of the cluster"
+                "fault injection is disabled on this node. To enable it on a test cluster, set \
+                 `chaos = true` in the cluster's preset"
             );
         }
         let until_us = |seconds: u64| now.mono_us + 1_000_000 * seconds;
@@ -60,7 +59,7 @@ impl ConsensusThread {
                 "disk" => self.log_writer.state.slow_down(Duration::ZERO),
                 _ => clock::set_wall_off_ms(0),
             }
-            tracing::warn!(kind, "fault injection ended: this node works normally again");
+            tracing::warn!(kind, "fault injection ended; this node is back to normal");
         }
     }
 }

@@ -1,12 +1,12 @@
-//! Detects that no other member is connected. Either the network has failed, or the members have
-//! changed and refuse this node. The node cannot distinguish the two cases.
+//! Detects that no other member is connected. Either the network has failed, or the membership has
+//! changed and the members now reject this node. The node cannot tell the two cases apart.
 
 use paxos::{Now, PeerView};
 
 use super::ConsensusThread;
 
-/// A node counts as isolated if no other member was connected for this time. An election or a
-/// restart of all other nodes takes less time.
+/// A node is considered isolated after this long without a connection to any other member. An
+/// election, or a restart of all other nodes, takes less time.
 const ALONE_US: u64 = 5_000_000;
 
 impl ConsensusThread {
@@ -22,7 +22,8 @@ impl ConsensusThread {
         if now.mono_us.saturating_sub(since_us) < ALONE_US {
             return None;
         }
-        // The status has the newest reasons, because a peer that was down may now refuse this node.
+        // Recompute the reasons for every status, because a peer that was down may now be rejecting
+        // this node.
         let text = self.isolation_reason(&others);
         if !self.tracker.has_logged_isolation {
             tracing::warn!("{text}");
@@ -41,10 +42,11 @@ impl ConsensusThread {
         let (number, own) = (self.consensus.configuration().number, &self.setup.config.name);
         format!(
             "this node is isolated. No other member of configuration {number} is connected: \
-             {troubles}. If the network works, the members have changed while this node was down: \
-             see `paxosctl status -o wide`. If the list contains {own}, run `paxosctl up`, which tells \
-             this node the address of a current member. If not, {own} was removed from the cluster: \
-             with its [[host]] in the inventory, run `paxosctl member remove {own}` to stop it"
+             {troubles}. If the network is working, the membership changed while this node was \
+             down: check `paxosctl status -o wide`. If it lists {own}, run `paxosctl up` to give \
+             this node the address of a current member. If not, {own} was removed from the \
+             cluster: with its [[host]] in the inventory, run `paxosctl member remove {own}` to \
+             stop it"
         )
     }
 }

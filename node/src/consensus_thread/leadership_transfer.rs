@@ -1,5 +1,5 @@
-//! Leadership transfers that an administrator requests. When a leader stops, `shutdown.rs`
-//! transfers its leadership.
+//! Leadership transfers requested by an administrator. The transfer during a leader's shutdown is
+//! in `shutdown.rs`.
 
 use anyhow::{Result, anyhow};
 use paxos::{HandoverRefusal, NodeId, Note, Now};
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::ConsensusThread;
 use super::admin::{Reply, try_again};
 
-/// An administrator gets an answer after at most this time, even if the result is not known yet.
+/// The administrator gets a reply within this time, even if the outcome is not known yet.
 const ANSWER_US_MAX: u64 = 5_000_000;
 
 #[derive(Debug)]
@@ -18,7 +18,7 @@ pub(super) struct RequestedTransfer {
 }
 
 impl ConsensusThread {
-    /// Handles `admin transfer [ID]`. The answer is sent when the transfer succeeds or fails.
+    /// Handles `admin transfer [ID]`. The reply is sent when the transfer succeeds or fails.
     pub(super) fn transfer(&mut self, now: Now, wish: Option<NodeId>, reply: &Reply) -> Result<()> {
         if self.requested_transfer.is_some() {
             return Err(try_again("another leadership transfer is in progress: try again later"));
@@ -31,11 +31,11 @@ impl ConsensusThread {
     }
 
     /// After `ANSWER_US_MAX`, tells the administrator that the transfer has not succeeded yet. Call
-    /// this function at each tick.
+    /// this on every tick.
     pub(super) fn tick_requested_transfer(&mut self, now: Now) {
         let Some(transfer) = &self.requested_transfer else { return };
         if now.mono_us.saturating_sub(transfer.begun_us) > ANSWER_US_MAX {
-            let text = "no node has taken over yet: check in a moment which node leads";
+            let text = "no node has taken over yet: check again shortly which node is the leader";
             self.answer_transfer(Err(try_again(text)));
         }
     }
@@ -56,9 +56,11 @@ impl ConsensusThread {
         let that = |id, text: &str| format!("{} {text}", name(id));
         match refusal {
             NotLeading { leader: Some(leader) } => {
-                format!("this node does not lead: ask {}", name(leader))
+                format!("this node is not the leader: ask {}", name(leader))
             }
-            NotLeading { leader: None } => "this node does not lead, and knows no leader".into(),
+            NotLeading { leader: None } => {
+                "this node is not the leader, and does not know of one".into()
+            }
             UnderWay { to } => {
                 format!("this node is already transferring leadership to {}", name(to))
             }
@@ -66,15 +68,21 @@ impl ConsensusThread {
                 "a membership change is in progress: try again when it is done".into()
             }
             LeadsAlready => "this node is already the leader".into(),
-            NotAVoter { to } => that(to, "is not a voter of this cluster, so it cannot lead"),
-            Unreachable { to } => that(to, "cannot be reached, or cannot reach this node"),
-            CannotAccept { to } => that(to, "cannot lead now: its disk is full or hangs"),
+            NotAVoter { to } => {
+                that(to, "is not a voter in this cluster, so it cannot become leader")
+            }
+            Unreachable { to } => that(to, "is unreachable, or cannot reach this node"),
+            CannotAccept { to } => {
+                that(to, "cannot become leader now: its disk is full or unresponsive")
+            }
             Behind { to, slots } => {
                 format!("{} is {slots} slots behind: try again when it has caught up", name(to))
             }
-            CouldNotBegin { to } => {
-                that(to, "cannot lead now: it reaches no quorum, or waits for a snapshot")
-            }
+            CouldNotBegin { to } => that(
+                to,
+                "cannot become leader now: it cannot reach a quorum, or is waiting for a \
+                     snapshot",
+            ),
             NobodyCould => {
                 "no other voter can take over: each one is unreachable, too far behind, or cannot \
                  write to its disk"
@@ -94,7 +102,7 @@ impl ConsensusThread {
             Note::HandoverGivenUp { to } => {
                 let (name, took_ms) = (self.name_of(to), took_us / 1_000);
                 self.answer_transfer(Err(try_again(format!(
-                    "{name} did not take over within {took_ms} ms: this node still leads"
+                    "{name} did not take over within {took_ms} ms: this node is still the leader"
                 ))));
             }
             _ => {}

@@ -1,26 +1,30 @@
-//! Measures how long the event loop works, and how long it has work but waits for a processor.
+//! Measures how long the event loop spends working, and how long it is runnable but waiting for a
+//! CPU.
 
 use std::collections::VecDeque;
 
 use api::status::LoopLoad;
 
-/// Shorter waits do not count. They also occur on an idle machine: a thread needs time to wake up.
+/// Shorter waits are not counted. They occur even on an idle machine, because a thread takes time
+/// to wake up.
 const WAIT_US_MIN: u64 = 1_000;
 const SAMPLE_US: u64 = 1_000_000;
-/// The load is the average of about this many seconds. It is unknown during the first half of them.
+/// The load is averaged over roughly this many seconds. It is unknown until half of them have
+/// passed.
 const SAMPLES_MAX: usize = 10;
 
-/// Finds the processor time of each iteration. The clock for it needs a system call, so it is read only after
-/// a millisecond of iterations. Until then, an iteration is too short to contain a wait that counts.
+/// Measures the CPU time of each iteration. Reading the CPU clock takes a system call, so it is
+/// read only after iterations totaling a millisecond. Anything shorter cannot contain a wait that
+/// counts.
 #[derive(Default)]
 pub(super) struct WorkClock {
-    /// The last reading of the clock, and the length of all iterations since then.
+    /// The last clock reading, and the total duration of the iterations since then.
     read_us: u64,
     since_us: u64,
 }
 
 impl WorkClock {
-    /// Returns the processor time of an iteration that has just taken `took_us`.
+    /// Returns the CPU time of an iteration that just took `took_us`.
     pub(super) fn worked_us(&mut self, took_us: u64, processor_us: impl FnOnce() -> u64) -> u64 {
         if self.since_us + took_us < WAIT_US_MIN {
             self.since_us += took_us;
@@ -42,13 +46,13 @@ struct Totals {
 #[derive(Default)]
 pub(super) struct LoadMeter {
     totals: Totals,
-    /// The totals of earlier seconds, oldest first.
+    /// The totals sampled in previous seconds, oldest first.
     samples: VecDeque<Totals>,
 }
 
 impl LoadMeter {
-    /// Adds an iteration that ends now. It was due `took_us` ago, and has used a processor for
-    /// `worked_us`.
+    /// Records an iteration that just ended. It was due `took_us` ago and used `worked_us` of CPU
+    /// time.
     pub(super) fn note(&mut self, now_us: u64, took_us: u64, worked_us: u64) {
         let waited_us = took_us.saturating_sub(worked_us);
         self.totals.at_us = now_us;
@@ -80,9 +84,9 @@ mod tests {
     fn processor_clock_is_read_only_after_a_millisecond_of_iterations() {
         let mut clock = WorkClock::default();
         for _ in 0..9 {
-            assert_eq!(clock.worked_us(100, || panic!("a system call")), 100);
+            assert_eq!(clock.worked_us(100, || panic!("unexpected system call")), 100);
         }
-        assert_eq!(clock.worked_us(80_000, || 900 + 300), 300, "the thread had no processor");
+        assert_eq!(clock.worked_us(80_000, || 900 + 300), 300, "the thread was waiting for a CPU");
         assert_eq!(clock.worked_us(5_000, || 1_200 + 5_000), 5_000);
     }
 

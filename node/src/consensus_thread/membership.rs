@@ -1,5 +1,5 @@
-//! Membership changes in the event loop. It proposes the changes that administrators request, and
-//! connects to the new members.
+//! Membership changes in the event loop: proposes the changes that administrators request, and
+//! connects to new members.
 
 mod command;
 
@@ -19,13 +19,13 @@ use crate::consensus::ProposalOutcome;
 use crate::settings;
 use store::commands::split_address;
 
-/// Connections to a removed member stay open for this time, so that it learns of its removal. It can
-/// use them for nothing else (`peers/members.rs`).
+/// Connections to a removed member stay open for this long, so that it finds out about its removal.
+/// It cannot use them for anything else (`peers/members.rs`).
 const DEPARTING_US: u64 = 60_000_000;
-/// Without a leader, a node assumes after this time that its configuration is the newest one.
+/// After this long without a leader, a node assumes that its configuration is the latest.
 const CONFIGURATION_KNOWN_AFTER: Duration = Duration::from_secs(10);
 
-/// A configuration that an administrator has exported from one node, to import it on another node.
+/// A configuration exported from one node so that an administrator can import it on another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exported {
     pub number: u32,
@@ -36,19 +36,19 @@ pub struct Exported {
 #[derive(Debug, Default)]
 pub struct Membership {
     own: NodeId,
-    /// Administrators that wait for the result of a membership change, by the id of the change.
+    /// Admin clients waiting for the result of a membership change, keyed by the change's id.
     waiting: HashMap<BatchId, Reply>,
-    /// The last configuration for which this node has updated its connections to other nodes.
+    /// The last configuration for which this node updated its peer connections.
     followed: Configuration,
-    /// Former members that may not know of their removal. The connections to each of them stay
-    /// open until the given time.
+    /// Removed members that may not know of their removal yet, each with the time until which its
+    /// connections stay open.
     departing: BTreeMap<NodeId, (Member, u64)>,
-    /// The nodes in the members file that this node got for its first start, and nodes that an
-    /// administrator has named. This node connects to them too, because it may not know the current
-    /// members. If such a node is a member, its address here is used until the configuration
-    /// changes the address. The others are forgotten when this node is a member and has a leader.
+    /// Nodes listed in the members file from this node's first start, plus nodes named by an
+    /// administrator. This node connects to them as well, because it may not know the current
+    /// members. If such a node is a member, the address given here is used until the configuration
+    /// changes it. The rest are forgotten once this node is a member and has a leader.
     pub introduced: BTreeMap<NodeId, Member>,
-    /// Number of the last configuration for which the differences to `node.toml` were logged.
+    /// Number of the last configuration whose differences from `node.toml` were logged.
     said_of: Option<u32>,
     /// The store version at the first slot. A new member may replay the log from there.
     first_store_version: u32,
@@ -57,8 +57,8 @@ pub struct Membership {
 impl Membership {
     pub fn new(own: NodeId, configuration: &Configuration, initial: Configuration) -> Membership {
         let mut introduced = initial.members;
-        // After this node has joined, only the configuration counts. The members file may be out of
-        // date, or a hostile leader may have added a key to it.
+        // Once this node has joined, only the configuration is authoritative. The members file may
+        // be out of date, or a malicious leader may have added a key to it.
         introduced.retain(|id, member| {
             let known = configuration.members.get(id);
             is_before_joining(own, configuration)
@@ -73,13 +73,13 @@ impl Membership {
         }
     }
 
-    /// Remembers the configuration in effect. `leader` is the working leader that this node knows.
-    /// Returns true if the connections have to change.
+    /// Records the configuration in effect. `leader` is the live leader known to this node. Returns
+    /// true if the peer connections must be updated.
     pub fn follow(&mut self, now: Now, current: &Configuration, leader: Option<NodeId>) -> bool {
         let count = self.departing.len() + self.introduced.len();
         self.departing.retain(|id, (_, end_us)| now.mono_us < *end_us && !current.contains(*id));
-        // A hostile host may have planted an introduced node. So forget all that are no members, as
-        // soon as this node can learn all later configurations from its leader.
+        // A malicious host may have planted an introduced node. Forget all non-members as soon as
+        // this node can get later configurations from its leader.
         if current.contains(self.own) && leader.is_some_and(|leader| current.contains(leader)) {
             self.introduced.retain(|id, _| current.contains(*id));
         }
@@ -88,16 +88,16 @@ impl Membership {
             return has_forgotten;
         }
         // Keep nodes that are not in this configuration: a joining node first applies old
-        // configurations, which lack the current members. Forget the address of a member when the
-        // configuration changes it.
+        // configurations, which do not include the current members. Forget a member's address once
+        // the configuration changes it.
         self.introduced.retain(|id, _| {
             let Some(member) = current.members.get(id) else { return true };
             let known = self.followed.members.get(id);
             is_before_joining(self.own, current)
                 || known.is_some_and(|known| known.peer_address == member.peer_address)
         });
-        // Compare with the members at the last call, because several changes may have been applied
-        // since then.
+        // Compare with the members as of the last call, because several changes may have been
+        // applied since then.
         let former = std::mem::replace(&mut self.followed, current.clone());
         let mut former = self.trusted(former).members;
         former.retain(|id, _| current.removed.contains(id));
@@ -106,16 +106,17 @@ impl Membership {
         true
     }
 
-    /// A joining node applies old configurations. Their members may have been removed long ago, and
-    /// their keys stolen. So it leaves out all members that were not introduced to it.
+    /// Drops untrusted members from an old configuration. A joining node applies configurations
+    /// whose members may have been removed long ago and had their keys stolen, so it trusts only
+    /// the members that were introduced to it.
     fn trusted(&self, mut configuration: Configuration) -> Configuration {
         let is_old = is_before_joining(self.own, &configuration);
         configuration.members.retain(|id, _| !is_old || self.introduced.contains_key(id));
         configuration
     }
 
-    /// Returns the nodes to which this node may connect: members, recently removed members, and the
-    /// `introduced` nodes, from which it can learn the current members (PITFALLS 113).
+    /// Returns the nodes that this node may connect to: members, recently removed members, and the
+    /// `introduced` nodes, through which it can discover the current members (PITFALLS 113).
     pub fn reachable(&self, configuration: &Configuration) -> Configuration {
         let mut reachable = self.trusted(configuration.clone());
         let introduced =
@@ -137,15 +138,15 @@ impl Membership {
     }
 }
 
-/// Whether `configuration` is from before the node `own` joined the cluster. The members file of
-/// this node is then newer, so the addresses in the file must be kept.
+/// Whether `configuration` predates the joining of node `own`. In that case the node's members file
+/// is newer, so the addresses in the file must be kept.
 fn is_before_joining(own: NodeId, configuration: &Configuration) -> bool {
     !configuration.contains(own) && !configuration.removed.contains(&own)
 }
 
 impl ConsensusThread {
-    /// Connects to the members of a new configuration. Tells administrators the results of their
-    /// membership changes. Runs after each iteration of the event loop.
+    /// Connects to the members of a new configuration, and reports the results of membership
+    /// changes to the waiting admin clients. Runs after every event-loop iteration.
     pub(crate) fn follow_configuration(&mut self, now: Now) {
         let leader = self.consensus.replica.happy_with(now);
         if self.membership.follow(now, self.consensus.configuration(), leader) {
@@ -158,12 +159,12 @@ impl ConsensusThread {
                 ProposalOutcome::Chosen { number, slot } => {
                     Ok(json!({ "configuration": number, "slot": slot.0.to_string() }))
                 }
-                ProposalOutcome::Lost => {
-                    Err(try_again("the change was not made, because the leader changed: try again"))
-                }
-                ProposalOutcome::Unknown => {
-                    Err(try_again("the result is unknown: check it with `paxosctl status -o wide`"))
-                }
+                ProposalOutcome::Lost => Err(try_again(
+                    "the change was not applied because the leader changed: try again",
+                )),
+                ProposalOutcome::Unknown => Err(try_again(
+                    "the outcome is unknown: check it with `paxosctl status -o wide`",
+                )),
             };
             let _ = reply.send(answer);
         }
@@ -198,8 +199,8 @@ impl ConsensusThread {
         ports.into_iter().filter(|(_, own, known)| is_elsewhere(*own, known)).map(text).collect()
     }
 
-    /// Logs once per configuration how `node.toml` differs from it. Before that, waits for a leader
-    /// or [`CONFIGURATION_KNOWN_AFTER`], because the configuration may be an old one.
+    /// Logs, once per configuration, how `node.toml` differs from it. First waits for a leader or
+    /// for [`CONFIGURATION_KNOWN_AFTER`], because the configuration may be outdated.
     pub(crate) fn say_what_differs(&mut self, now: Now) {
         let number = self.consensus.configuration().number;
         let is_known = self.consensus.replica.happy_with(now).is_some()
@@ -215,17 +216,17 @@ impl ConsensusThread {
         }
         for what in self.listens_elsewhere() {
             tracing::warn!(
-                "this node listens on another address than the cluster has on record: node.toml \
-                 has {what}. Clients and other nodes connect to the recorded address, so they \
-                 reach this node only if a router forwards their connections. To use the address \
-                 in node.toml, write its port into the inventory and run `paxosctl up`. To use the \
-                 recorded address, write it into node.toml and restart the node"
+                "this node listens on a different address than the cluster has on record: \
+                 node.toml has {what}. Clients and peers connect to the recorded address, so they \
+                 can reach this node only if a router forwards their connections. To use the \
+                 address in node.toml, set its port in the inventory and run `paxosctl up`. To use \
+                 the recorded address, set it in node.toml and restart the node"
             );
         }
     }
 
-    /// Records on disk the longest lease that this node may grant, because the node must respect
-    /// this lease after a restart.
+    /// Persists the longest lease that this node may grant, because it must honor that lease after
+    /// a restart.
     fn remember_lease(&self) {
         if !self.consensus.replica.takes_part_in_leases() {
             return;
@@ -233,8 +234,8 @@ impl ConsensusThread {
         let lease_us = self.consensus.replica.lease_terms().lease_us;
         if let Err(error) = self.setup.scrubber.store_lease(lease_us) {
             tracing::error!(
-                "cannot save the lease length on disk ({error:#}). After a restart, this node \
-                 needs this value to respect the leases that it has granted"
+                "cannot save the lease duration to disk ({error:#}). This node needs it after a \
+                 restart to honor the leases that it granted"
             );
         }
     }
@@ -245,7 +246,7 @@ impl ConsensusThread {
         if let Err(error) = self.links.update_members(&reachable) {
             tracing::error!(
                 number = configuration.number,
-                "a member is not valid, so it gets no connections: {error}"
+                "not connecting to an invalid member: {error}"
             );
         }
     }
@@ -255,20 +256,20 @@ impl ConsensusThread {
         let named = members.iter().filter(|(_, member)| member.name == text);
         match named.map(|(id, _)| *id).collect::<Vec<_>>()[..] {
             [id] => Ok(id),
-            // Two members can have the same name while one of them is replaced by the other.
+            // Two members can have the same name while one is replacing the other.
             [first, second, ..] => {
-                bail!("{first} and {second} are both called `{text}`: use the id instead")
+                bail!("{first} and {second} are both named `{text}`: use the id instead")
             }
             [] => match text.strip_prefix('n').unwrap_or(text).parse() {
                 Ok(id) => Ok(NodeId(id)),
-                Err(_) => bail!("no member is called `{text}`"),
+                Err(_) => bail!("no member is named `{text}`"),
             },
         }
     }
 
-    /// Imports a configuration from another node. This helps if all known peers were replaced or
-    /// refuse the connections of this node. If this node was removed, it stops. It does not ask a
-    /// quorum to confirm the removal, because the members may refuse its connections.
+    /// Imports a configuration from another node. Useful when all known peers have been replaced or
+    /// reject this node's connections. If this node was removed, it stops without asking a quorum
+    /// to confirm the removal, because the members may reject its connections.
     pub(super) fn import(&mut self, text: &str) -> Result<Value> {
         let exported: Exported =
             serde_json::from_str(text).context("the input is not the output of `member export`")?;
@@ -292,7 +293,7 @@ impl ConsensusThread {
     }
 
     /// Connects to nodes that may not be members yet. Returns an error if a key or an address is
-    /// not valid.
+    /// invalid.
     fn introduce(&mut self, members: BTreeMap<NodeId, Member>) -> Result<()> {
         let introduced = Configuration { members, ..Configuration::default() };
         self.links.check_members(&introduced)?;
@@ -330,8 +331,9 @@ impl ConsensusThread {
     }
 }
 
-/// Whether other nodes know this node at another address than `own`. Compares only the ports,
-/// because `known` may be a host name or a router's address. On loopback, compares the hosts too.
+/// Whether peers know this node under an address other than `own`. Compares only the ports, because
+/// `known` may be a host name or a router's address. For a loopback address, compares the hosts
+/// too.
 fn is_elsewhere(own: SocketAddr, known: &str) -> bool {
     let (host, port) = split_address(known);
     let is_other_host = host.parse::<IpAddr>().is_ok_and(|host| host != own.ip());
@@ -359,8 +361,8 @@ mod tests {
         let reached = |membership: &Membership, configuration: &Configuration| {
             membership.reachable(configuration).members[&n2].peer_address.clone()
         };
-        // The administrator's entry for n2 has the `incarnation` of another disk, so it describes
-        // another node. This node must continue to use the known address of n2.
+        // The administrator's entry for n2 has a different disk's `incarnation`, so it describes a
+        // different node. This node must keep using n2's known address.
         membership.introduced.insert(n2, member("10.0.0.66:7380", 8));
         assert_eq!(reached(&membership, &old), "10.0.0.2:7380");
         membership.introduced.insert(n2, member("10.0.0.22:7380", 7));
@@ -385,7 +387,7 @@ mod tests {
         check("0.0.0.0:7379", "", false);
     }
 
-    /// Returns a configuration with these members: the id and the peer address of each one.
+    /// Returns a configuration with the given members, each as an id and a peer address.
     fn configuration<const N: usize>(number: u32, members: [(u32, &str); N]) -> Configuration {
         let member = |(id, address): (u32, &str)| {
             (NodeId(id), Member { peer_address: address.to_owned(), ..Member::default() })
@@ -394,7 +396,7 @@ mod tests {
         Configuration { number, members, ..Configuration::default() }
     }
 
-    /// A hostile leader has added n77 to the members file of the new node n5.
+    /// A malicious leader added n77 to the members file of the new node n5.
     #[test]
     fn member_trusts_no_other_node_of_its_members_file_after_a_restart() {
         let file = configuration(0, [(3, "c"), (77, "planted")]);
@@ -402,8 +404,8 @@ mod tests {
         assert_eq!(Membership::new(NodeId(5), &joined, file).reachable(&joined), joined);
     }
 
-    /// A hostile leader has added n77 to the members file of the new node n5, and n78 to a list that
-    /// an administrator has imported.
+    /// A malicious leader added n77 to the members file of the new node n5, and n78 to a list that
+    /// an administrator imported.
     #[test]
     fn member_with_a_leader_trusts_only_members() {
         let file = configuration(0, [(3, "c"), (77, "planted")]);
@@ -420,10 +422,10 @@ mod tests {
         assert_eq!(reachable(&joined, Some(3)), (true, 2));
     }
 
-    /// A new node starts with the current members in its members file. Then it applies the log from
-    /// the beginning, with old configurations. It must never accept their other members, n2 and n3.
-    /// The addresses of the file are used until a configuration that contains the new node changes
-    /// them.
+    /// A new node starts with the current members in its members file, then applies the log from
+    /// the beginning, including old configurations. It must never accept the other members of those
+    /// configurations, n2 and n3. The addresses in the file are used until a configuration that
+    /// includes the new node changes them.
     #[test]
     fn joining_node_is_connected_only_to_current_members_while_it_applies_old_configurations() {
         let file = configuration(1, [(1, "new"), (4, "d"), (5, "e"), (6, "own")]);

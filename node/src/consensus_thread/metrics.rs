@@ -1,4 +1,4 @@
-//! The metrics that the consensus thread updates.
+//! Metrics updated by the consensus thread.
 
 use std::cell::Cell;
 use std::sync::atomic::Ordering::Relaxed;
@@ -10,36 +10,36 @@ use super::ConsensusThread;
 use crate::os::clock;
 use crate::status::metrics::{raise, seconds};
 
-/// Log a warning if one iteration takes this long. Followers start an election after twice this
-/// time without a heartbeat.
+/// An iteration that takes this long is logged as a warning. Followers start an election after
+/// twice this time without a heartbeat.
 const SLOW_ITERATION_US: u64 = 75_000;
 
 thread_local! {
     static WOKE_US: Cell<u64> = const { Cell::new(0) };
 }
 
-/// The runtime calls this whenever its thread wakes up after it was idle.
+/// Called by the runtime whenever its thread wakes from idle.
 pub fn woke_up() {
     WOKE_US.set(clock::mono_us());
 }
 
 impl ConsensusThread {
-    /// Measures how late the event loop begins the tick that is due at `tick_due_us`. A heartbeat is
-    /// late by this time.
+    /// Measures how late the event loop starts the tick that was due at `tick_due_us`. Heartbeats
+    /// are delayed by the same amount.
     pub(super) fn note_wake_up(&self, tick_due_us: u64) {
         let late = seconds(clock::mono_us().saturating_sub(tick_due_us));
         self.metrics.tick_latest.set(self.metrics.tick_latest.get().max(late));
     }
 
-    /// Measures the time since the end of the last iteration, without idle time. A message from a
-    /// peer may have to wait this long, because the tasks of the links also work between two
-    /// iterations. `tick_due_us` is the time at which the timer was set to wake the event loop.
+    /// Measures the time since the previous iteration ended, excluding idle time. A message from a
+    /// peer may wait this long, because the peer connection tasks also run between iterations.
+    /// `tick_due_us` is when the timer was set to wake the event loop.
     pub(super) fn note_iteration(&mut self, tick_due_us: u64) {
         let ends_us = clock::mono_us();
         let ended_us = std::mem::replace(&mut self.tracker.iteration_ended_us, ends_us);
         let took_us = ends_us.saturating_sub(ended_us.max(WOKE_US.get()));
         let worked_us = self.tracker.work_clock.worked_us(took_us, clock::processor_us);
-        // A thread that gets no processor also wakes up late.
+        // A thread that is starved of CPU also wakes up late.
         let due_us = ended_us.max(WOKE_US.get().min(tick_due_us));
         self.tracker.load_meter.note(ends_us, ends_us.saturating_sub(due_us), worked_us);
         self.metrics.loop_seconds.observe(seconds(took_us));
@@ -47,15 +47,13 @@ impl ConsensusThread {
         most_work.set(most_work.get().max(seconds(worked_us)));
         if took_us >= SLOW_ITERATION_US {
             let because = match worked_us < took_us / 2 {
-                true => {
-                    ": most of the time, its thread waited for a free processor or for the disk"
-                }
+                true => ": it spent most of that time waiting for a CPU or for the disk",
                 false => "",
             };
             tracing::warn!(
                 took_ms = took_us / 1_000,
                 worked_ms = worked_us / 1_000,
-                "the consensus thread was slow, so clients and peers had to wait{because}"
+                "the consensus thread was slow, which delayed clients and peers{because}"
             );
         }
     }

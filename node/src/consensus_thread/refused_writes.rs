@@ -1,12 +1,14 @@
-//! Decides how long the status reports that the limit for data has refused a write. The size of the
-//! data does not show a refusal, because a large write is refused while small ones still fit.
+//! Decides how long the status reports that a write was rejected by the data size limit. The data
+//! size alone does not reveal this, because a large write can be rejected while small ones still
+//! fit.
 
-/// If the data is not near its limit, a refusal is reported for this time: the write was just huge.
+/// How long a rejection is reported if the data is not near its limit, which means that the write
+/// was simply huge.
 const HUGE_WRITE_US: u64 = 300_000_000;
 
 #[derive(Default)]
 pub(super) struct RefusedWrites {
-    /// The number of refusals and the free memory for data, at the last observation.
+    /// The number of rejections and the memory available for data, as of the last observation.
     count: u64,
     free_bytes: u64,
     last: Option<Refusal>,
@@ -19,8 +21,8 @@ struct Refusal {
 }
 
 impl RefusedWrites {
-    /// Returns the age of the last refusal, until another twentieth of the limit is free. `count`
-    /// is the number of refusals since the start.
+    /// Returns the age of the last rejection in milliseconds, until a further 5% of the limit has
+    /// been freed. `count` is the number of rejections since startup.
     pub(super) fn observe(
         &mut self,
         now_us: u64,
@@ -31,7 +33,7 @@ impl RefusedWrites {
         let limit_bytes = limit_bytes.unwrap_or(u64::MAX);
         let free_bytes = limit_bytes.saturating_sub(data_bytes);
         if count > self.count {
-            // A client may have deleted keys between the refusal and this observation.
+            // A client may have deleted keys between the rejection and this observation.
             let free_bytes = free_bytes.min(self.free_bytes);
             self.last = Some(Refusal { at_us: now_us, free_bytes });
         }
@@ -52,7 +54,8 @@ impl RefusedWrites {
 mod tests {
     use super::*;
 
-    /// Each step has the second, the number of refusals and the size of the data. The limit is 1 000.
+    /// Each step gives the time in seconds, the number of rejections and the data size. The limit
+    /// is 1,000.
     fn ages_s<const N: usize>(steps: [(u64, u64, u64); N]) -> [Option<u64>; N] {
         let mut refused = RefusedWrites::default();
         steps.map(|(second, count, bytes)| {

@@ -1,10 +1,11 @@
-//! How a node ends. After a failure, it stops at once. A planned stop has four steps:
-//! 1. The node is no longer ready (`consensus/service.rs`), so new clients and gateways use other nodes.
-//! 2. A leader transfers its leadership. The node still serves its clients.
-//! 3. The data thread answers the remaining requests and closes the connections
+//! Node shutdown. After a failure, the node stops immediately. A graceful shutdown has four steps:
+//! 1. The node reports that it is not ready (`consensus/service.rs`), so that new clients and
+//!    gateways use other nodes.
+//! 2. A leader transfers its leadership, while still serving its clients.
+//! 3. The data thread replies to the remaining requests and closes the connections
 //!    (`data_thread/stopping.rs`).
-//! 4. The peers confirm the last state, so that the next replay can check all writes. Steps 3 and 4
-//!    end after one second in any case.
+//! 4. The peers confirm the final state, so that the next replay can check all writes. Steps 3 and
+//!    4 together time out after one second.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -22,35 +23,38 @@ use crate::peers::OlderCopy;
 
 /// A stopping leader waits at most this long for a new leader.
 const LEAVE_US_MAX: u64 = 2_000_000;
-/// Time limit for closing all client connections of a stopping node, and for confirming its state.
+/// Timeout for closing all client connections and confirming the final state.
 const CLOSES_US_MAX: u64 = 1_000_000;
-/// A removed node waits this long before it stops, so that its last replies can be sent.
+/// A removed node waits this long before exiting, so that its last replies are sent.
 const ANSWERS_LEAVE: Duration = Duration::from_millis(50);
 
-/// Why a node is fenced after [`Consensus::runs_twice`].
-const RUNS_TWICE: &str = "the log contains writes from another process of this node, which did not start \
-                          before this one, so the machine was cloned or the folder is an older copy";
+/// The reason for fencing a node that detects [`Consensus::runs_twice`]. It is written to the data
+/// directory.
+const RUNS_TWICE: &str = "the log contains writes from another process of this node, which did not \
+                          start before this one, so the machine was cloned or the data directory \
+                          is stale";
 
 #[derive(Debug, Default)]
 pub struct NodeShutdown {
-    /// Deadline for the leadership transfer. `None` if the node was not told to stop.
+    /// Deadline for the leadership transfer. `None` if no shutdown was requested.
     by_us: Option<u64>,
-    /// Whether to wait until another node leads. `false` if this node does not lead, or if too few
-    /// other nodes are left to elect a new leader.
+    /// Whether to wait for another node to become leader. `false` if this node is not the leader,
+    /// or if too few nodes remain to elect a new one.
     awaits_leader: bool,
-    /// Whether the log already says why the leadership transfer has to wait.
+    /// Whether the reason for delaying the leadership transfer has been logged.
     wait_is_logged: bool,
-    /// Number of the configuration that removed this node from the cluster. `None` as long as other
+    /// Number of the configuration that removed this node from the cluster. `None` while other
     /// nodes still need this node.
     pub(super) removed_by: Option<u32>,
-    /// When the node began to close the connections of its clients.
+    /// When the node started closing client connections.
     closes_since_us: Option<u64>,
-    /// The last slot of the log when all connections were closed.
+    /// The last log slot at the time all connections were closed.
     last_slot: Option<Slot>,
 }
 
 impl NodeShutdown {
-    /// Begins to stop the node. If it leads, the next tick transfers its leadership.
+    /// Starts a graceful shutdown. If this node is the leader, the next tick transfers its
+    /// leadership.
     pub fn begin(&mut self, consensus: &mut Consensus, now: Now) {
         consensus.announce_stop();
         if self.by_us.is_none() {
@@ -60,9 +64,8 @@ impl NodeShutdown {
         }
     }
 
-    /// Transfers the leadership of a stopping node. Call this function at each tick, because it may
-    /// have to try again. Returns the next leader or an error, and `None` if there is nothing new
-    /// to log.
+    /// Transfers leadership away from a stopping node. Call this on every tick, because it may need
+    /// to retry. Returns the next leader or an error, or `None` if there is nothing new to log.
     pub fn transfer(
         &mut self,
         consensus: &mut Consensus,
@@ -73,7 +76,8 @@ impl NodeShutdown {
             return None;
         }
         match consensus.hand_over(now, None) {
-            // Try again while the other voters form a quorum: one of them may be able to lead soon.
+            // Keep retrying while the other voters form a quorum: one of them may soon be able to
+            // take over.
             Err(refusal)
                 if refusal == HandoverRefusal::ChangeUnderWay
                     || others_are_enough(consensus, now) =>
@@ -101,13 +105,13 @@ impl NodeShutdown {
         self.by_us.is_some() || self.removed_by.is_some()
     }
 
-    /// Returns true if the cluster can continue without this stopping node. This node should then
-    /// not be elected again, and its peers should not rely on its vote.
+    /// Returns true if the cluster can continue without this stopping node. It should then not be
+    /// reelected, and its peers should not rely on its vote.
     pub fn declines_leadership(&self, consensus: &Consensus, now: Now) -> bool {
         self.by_us.is_some() && other_leads(consensus) && others_are_enough(consensus, now)
     }
 
-    /// Returns true if a node that was told to stop no longer has to wait for a new leader.
+    /// Returns true if a stopping node no longer has to wait for a new leader.
     pub fn is_over(&self, consensus: &Consensus, now: Now) -> bool {
         self.by_us.is_some_and(|by_us| {
             !self.awaits_leader || other_leads(consensus) || now.mono_us >= by_us
@@ -130,7 +134,7 @@ fn others_are_enough(consensus: &Consensus, now: Now) -> bool {
 
 impl ConsensusThread {
     pub(super) fn begin_shutdown(&mut self, now: Now) {
-        tracing::info!("stopping; if this node leads, it first transfers its leadership");
+        tracing::info!("stopping; a leader first transfers its leadership");
         self.shutdown.begin(&mut self.consensus, now);
     }
 
@@ -141,7 +145,7 @@ impl ConsensusThread {
             Some(Err(refusal)) => {
                 let why = self.refusal_text(refusal);
                 if self.shutdown.awaits_leader {
-                    tracing::info!(why, "cannot transfer leadership yet; trying again");
+                    tracing::info!(why, "cannot transfer leadership yet; retrying");
                 } else {
                     tracing::info!(why, "stopping without a leadership transfer");
                 }
@@ -149,8 +153,8 @@ impl ConsensusThread {
         }
     }
 
-    /// Returns true if this node has finished a planned stop. Call this function at each tick. It
-    /// lets the data thread disconnect the clients, and waits until this is done or takes too long.
+    /// Returns true once a graceful shutdown is complete. Tells the data thread to disconnect its
+    /// clients, and waits until it has done so or times out. Call this on every tick.
     pub(super) fn has_shut_down(&mut self, now: Now) -> bool {
         if self.shutdown.removed_by.is_none() && !self.shutdown.is_over(&self.consensus, now) {
             return false;
@@ -167,8 +171,9 @@ impl ConsensusThread {
         (has_closed && self.confirm_last_state(now)) || closing_us >= CLOSES_US_MAX
     }
 
-    /// Returns true if the last state of this node is confirmed, or if too few members are left for
-    /// this. An accepted slot counts too, because the leader may have acknowledged its writes.
+    /// Returns true if this node's final state is confirmed, or if too few members remain to
+    /// confirm it. Slots that are only accepted count too, because the leader may have acknowledged
+    /// their writes.
     fn confirm_last_state(&mut self, now: Now) -> bool {
         self.consensus.ask_for_confirmation();
         self.send_states();
@@ -176,7 +181,8 @@ impl ConsensusThread {
         let last_slot =
             *self.shutdown.last_slot.get_or_insert(replica.last_slot().unwrap_or_default());
         let running = 1 + replica.peer_views(now).iter().filter(|peer| peer.connected).count();
-        // A peer that has stopped may have sent the hash of a slot that this node still has to apply.
+        // A peer that has since stopped may have sent the hash for a slot that this node has yet to
+        // apply.
         let is_possible = running > consensus.configuration().members.len() / 2
             || consensus.first_unapplied() < consensus.first_unpassed();
         consensus.confirmed_slot() >= last_slot
@@ -184,8 +190,8 @@ impl ConsensusThread {
             || self.shutdown.removed_by.is_some()
     }
 
-    /// Returns an error if the node must stop at once and must send nothing more: its disk has
-    /// failed, it is fenced, or its data differs from the data of other nodes.
+    /// Returns an error if the node must stop immediately, without sending anything more: its disk
+    /// failed, it is fenced, or it has diverged.
     pub(super) fn check_failures(&mut self, now: Now) -> Result<()> {
         let twin = || self.consensus.runs_twice().then(|| RUNS_TWICE.to_owned());
         if let Some(reason) = self.links.fence_reason().or_else(twin) {
@@ -197,7 +203,7 @@ impl ConsensusThread {
         }
         let of_journal = self.log_writer.state.failure();
         if let Some(failure) = of_journal.or_else(|| self.snapshots.failure.clone()) {
-            let what = "the disk failed, so it is unknown which data it holds; this node stops";
+            let what = "the disk failed, so its contents are unknown; stopping this node";
             return Err(anyhow!(failure).context(what));
         }
         if let Some(differs) = self.consensus.replay.failure() {
@@ -210,14 +216,14 @@ impl ConsensusThread {
         }
         if let Some(divergence) = self.consensus.divergence.divided(now.mono_us) {
             let ((name, data_dir), contradiction) = (own(), divergence.to_string());
-            // After a restart, a snapshot of the other side could replace the last copy of lost writes.
+            // After a restart, a snapshot from the other side of the fork could overwrite the last
+            // copy of the lost writes.
             if let Some(copy) = self.peer_with_older_copy() {
-                let contradiction =
-                    format!("{copy} has run on an older copy of its disk, and {contradiction}");
+                let contradiction = format!("{copy} ran on a stale disk, and {contradiction}");
                 let confirmed = self.consensus.first_unpassed().previous();
                 let mark = Outvoted { release: program::RELEASE.clone(), confirmed, contradiction };
                 if let Err(error) = mark.write(&self.setup.scrubber.data_dir()) {
-                    tracing::error!(%error, "cannot record this on disk; do not start this node again");
+                    tracing::error!(%error, "cannot record the divergence on disk; do not restart this node");
                 }
                 return Err(mark.into_error(&data_dir, &name));
             }
@@ -226,14 +232,14 @@ impl ConsensusThread {
         Ok(())
     }
 
-    /// Returns the name of a member that this node has refused as an older copy.
+    /// Returns the name of a member that this node rejected for having a stale disk.
     fn peer_with_older_copy(&self) -> Option<String> {
         let is_copy =
             |id: &&NodeId| matches!(self.links.refused(**id), Some((_, Some(OlderCopy::OfPeer))));
         self.consensus.configuration().members.keys().find(is_copy).map(|id| self.member_name(*id))
     }
 
-    /// Syncs the last records of a node that has not failed. Returns an error, unless the node was
+    /// Fsyncs the last records of a node that has not failed. Returns an error unless the node was
     /// asked to stop or was removed from the cluster.
     pub(super) async fn finish(&mut self) -> Result<()> {
         self.consensus.want_marker();
@@ -248,7 +254,7 @@ impl ConsensusThread {
                 .context("cannot record on disk that this node was removed")?;
             tracing::warn!(
                 number,
-                "this node was removed from the cluster; it stops and will not start again"
+                "this node was removed from the cluster; it is stopping and will not start again"
             );
         } else {
             recent_starts::note_planned_stop(data_dir);
@@ -257,8 +263,8 @@ impl ConsensusThread {
         Ok(())
     }
 
-    /// If the majority has other data than this node, prevents another start of this release.
-    /// Another release must compute the state of the majority.
+    /// If this node diverged from the majority, prevents this release from starting again. A
+    /// different release must reproduce the majority's state.
     pub(super) fn record_failure(&mut self, failure: anyhow::Error) -> anyhow::Error {
         let (Some(RetiredError::Outvoted { .. }), Some(divergence)) =
             (failure.downcast_ref(), self.consensus.divergence.outvoted().cloned())
@@ -272,8 +278,8 @@ impl ConsensusThread {
         };
         if let Err(error) = mark.write(&self.setup.scrubber.data_dir()) {
             return failure.context(format!(
-                "this node must not start again, but it could not record this on disk ({error}): do \
-                 not start it by hand"
+                "this node must not be restarted, but could not record that on disk ({error}): do \
+                 not start it manually"
             ));
         }
         let mut effects = Effects::default();

@@ -1,4 +1,5 @@
-//! Gives the replica the figures by which it judges a slow leader, and reports its decision.
+//! Supplies the measurements that the replica uses to detect a slow leader, and reports the
+//! decision to step down.
 
 use api::status::Resignation;
 use paxos::{NodeId, Now, Work};
@@ -21,7 +22,7 @@ impl ConsensusThread {
         let resignation = Resignation { time_ms: now.wall_ms, own_us, successor_us, waiting };
         let (name, successor) = (&self.setup.config.name, self.member_name(to));
         tracing::warn!(
-            "{name} gives up the leadership, because {resignation}; {successor} is faster"
+            "{name} is stepping down as leader because {resignation}; {successor} is faster"
         );
         self.tracker.resignation = Some(resignation);
     }

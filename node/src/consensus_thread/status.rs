@@ -1,4 +1,4 @@
-//! The state of the node as a [`NodeStatus`], for the status pages and for commands such as `INFO`.
+//! Builds the node's [`NodeStatus`], for the HTTP endpoints and for commands such as `INFO`.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -125,7 +125,8 @@ impl ConsensusThread {
             certificate_expires_ms: self.setup.tls.as_ref().map(|tls| tls.expires_ms),
             chaos: self.faults.keys().map(ToString::to_string).collect(),
             store_version_newest: replica.store_version_newest(),
-            // Before its first snapshot, a new member knows only the first version of the cluster.
+            // Until its first snapshot, a new member knows only the cluster's initial store
+            // version.
             store_version_on_disk: self
                 .snapshots
                 .store_version_on_disk(&self.consensus)
@@ -133,7 +134,7 @@ impl ConsensusThread {
             file_differs: self.file_differs(),
             listens_elsewhere: self.listens_elsewhere(),
             time_ms: now.wall_ms,
-            // The HTTP thread sets the remaining fields when the page is read.
+            // The HTTP thread fills in the remaining fields when it serves the status.
             ..NodeStatus::default()
         }
     }
@@ -165,11 +166,13 @@ impl ConsensusThread {
     fn cannot_accept_reason(&self, now: Now, has_lost_data: bool) -> Option<String> {
         let state = &self.log_writer.state;
         if state.is_full() {
-            let reason = if has_lost_data { "the data folder is gone" } else { "the disk is full" };
+            let reason =
+                if has_lost_data { "the data directory is missing" } else { "the disk is full" };
             return Some(reason.to_owned());
         }
         let unsynced_ms = state.unsynced_us(now.mono_us) / 1_000;
-        (!state.can_write(now.mono_us)).then(|| format!("a sync has taken {unsynced_ms} ms so far"))
+        (!state.can_write(now.mono_us))
+            .then(|| format!("an fsync has taken {unsynced_ms} ms so far"))
     }
 
     fn largest_lag_slots(&self, leader: NodeId, peers: &[status::Peer]) -> Option<u64> {
@@ -180,8 +183,8 @@ impl ConsensusThread {
         is_known.then(|| peers.iter().map(|peer| peer.lag_slots).max().unwrap_or(0))
     }
 
-    /// Returns the status of each peer. The lag is 0 if this node does not lead, because only a
-    /// leader knows how far its peers lag.
+    /// Returns the status of each peer. The lag is 0 unless this node is the leader, because only
+    /// the leader knows how far its peers lag.
     fn peer_statuses(&self, now: Now, chosen_slot: u64) -> Vec<status::Peer> {
         let leading = self.consensus.replica.leading().is_some();
         let lag = |value: u64| if leading { value } else { 0 };
@@ -248,7 +251,7 @@ impl ConsensusThread {
         serves.then_some(report.store.users as u32)
     }
 
-    /// Returns the settings that switch off a protection.
+    /// Returns the settings that disable a security feature.
     fn insecure(&self) -> Vec<String> {
         let security = &self.setup.config.security;
         let words = [

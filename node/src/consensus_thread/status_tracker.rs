@@ -1,4 +1,4 @@
-//! Remembers past events for the status of the node, for example the last change of leader.
+//! Tracks past events for the node's status, such as the last leader change.
 
 use api::status::Resignation;
 use monitoring::exposition::Exposition;
@@ -11,7 +11,7 @@ use crate::status::metrics::seconds;
 
 #[derive(Default)]
 pub(super) struct StatusTracker {
-    /// When the last iteration of the event loop ended.
+    /// When the last event-loop iteration ended.
     pub(super) iteration_ended_us: u64,
     pub(super) work_clock: WorkClock,
     pub(super) load_meter: LoadMeter,
@@ -23,14 +23,13 @@ pub(super) struct StatusTracker {
     last_ballot: Ballot,
     leader_since_us: u64,
     observed_us: Option<u64>,
-    /// Why this node no longer leads. `None` again as soon as the next leader is known.
+    /// Why this node stopped being the leader. Reset to `None` once the next leader is known.
     pub(super) deposed: Option<Deposed>,
     pub(super) resignation: Option<Resignation>,
-    /// The first slot that was not chosen when the process started. Metrics count the chosen slots
-    /// from this one on.
+    /// The first unchosen slot at process start. Metrics count chosen slots from here.
     pub(super) first_slot: u64,
     chosen_slot: u64,
-    /// The last time at which a slot was chosen, or at which no proposal waited to be chosen.
+    /// The last time a slot was chosen or no proposal was pending.
     progress_us: u64,
     pub(super) chosen_history: ChosenHistory,
     pub(super) refused_writes: RefusedWrites,
@@ -39,8 +38,8 @@ pub(super) struct StatusTracker {
 }
 
 impl StatusTracker {
-    /// Measures the time without a leader, and the duration of elections. `ballot` is that of the
-    /// leader. If a lost leader returns with the same ballot, there was no election.
+    /// Measures leaderless time and election duration. `ballot` is the leader's ballot. A leader
+    /// that reappears with the same ballot does not count as an election.
     pub(super) fn observe_leader(
         &mut self,
         now: Now,
@@ -86,16 +85,17 @@ impl StatusTracker {
 }
 
 const SAMPLE_US: u64 = 100_000;
-/// With this number of samples, the older ones are merged.
+/// Once there are this many samples, older ones are merged.
 const SAMPLES_MAX: usize = 1_500;
-/// Samples are merged if their ages differ by less than 1/N. So a long lag is up to 1/N too high.
+/// Samples are merged if their ages differ by less than 1/N, so a long lag is overestimated by up
+/// to 1/N.
 const PRECISION: u64 = 50;
 
-/// Remembers when this node has learned of chosen slots, to compute for how long a follower lags.
-/// A lag that began before the start of this process counts from this start.
+/// Records when this node learned of chosen slots, in order to express a follower's lag as a
+/// duration. A lag that predates this process is measured from process start.
 #[derive(Default)]
 pub(super) struct ChosenHistory {
-    /// Each sample holds a time in microseconds, and the highest slot that was chosen at this time.
+    /// Each sample is a time in microseconds and the highest slot chosen at that time.
     samples: Vec<(u64, u64)>,
 }
 
@@ -128,7 +128,7 @@ impl ChosenHistory {
 mod tests {
     use super::*;
 
-    /// PITFALLS 51: a change of role must not reset counters.
+    /// PITFALLS 51: a role change must not reset counters.
     #[test]
     fn leaders_come_and_go() {
         let (metrics, mut tracker) = (Exposition::default(), StatusTracker::default());
@@ -166,7 +166,7 @@ mod tests {
         assert_eq!(lag_ms(9), 5_200);
         assert_eq!(lag_ms(10), 5_100);
         assert_eq!(lag_ms(25), 5_000);
-        assert_eq!(lag_ms(30), 100, "an idle time is no lag: slot 31 was chosen at 5100");
+        assert_eq!(lag_ms(30), 100, "idle time is not lag: slot 31 was chosen at 5100");
         assert_eq!(lag_ms(40), 0);
         assert_eq!(lag_ms(99), 0);
     }

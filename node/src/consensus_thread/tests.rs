@@ -1,5 +1,5 @@
-//! Tests with all parts of a real node. Both event loops run on the thread of the test. The journal
-//! is on a simulated disk that fails on request.
+//! Tests with all components of a real node. Both event loops run on the test's thread, and the
+//! journal is on a simulated disk with fault injection.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -33,10 +33,10 @@ const OPTIONS: Options = Options {
     group_bytes_max: 1 << 20,
     keep_free_bytes: 0,
 };
-/// Time limit for a test. It is far longer than any successful run takes.
+/// Test timeout, far longer than any successful run.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// A cluster of one node, which is always its own quorum.
+/// A single-node cluster, which is always its own quorum.
 pub(crate) struct Alone {
     dir: tempfile::TempDir,
     pub(crate) handle: Rc<Handle>,
@@ -50,7 +50,7 @@ impl Alone {
         files: &FaultyDisk,
         every_bytes: u64,
     ) -> (Alone, JoinHandle<Result<()>>) {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("temporary directory");
         let address = "127.0.0.1:0".parse().expect("an address");
         let mut config = NodeConfig::new(
             "00112233445566778899aabbccddeeff",
@@ -62,7 +62,7 @@ impl Alone {
         identity::format(&config).expect("format");
         let identity = identity::load(&config).expect("load");
         let process =
-            identity::next_process(&config.data_dir, identity.owner()).expect("its number");
+            identity::next_process(&config.data_dir, identity.owner()).expect("next process");
         identity::count_process(&config.data_dir, identity.owner(), &process)
             .expect("count the start");
         let member = Member {
@@ -140,16 +140,16 @@ impl Alone {
         admin::submit(Request::parse(&Vec::from_iter(words))?, &self.admin).await
     }
 
-    /// Tells the node to stop, and does not let it run in the meantime.
+    /// Sends a stop request without yielding to the node.
     pub(crate) fn stop(&self) {
         let (request, reply) = (Request::Stop, mpsc::unbounded_channel().0);
-        self.admin.try_send(AdminRequest { request, reply }).expect("the node runs");
+        self.admin.try_send(AdminRequest { request, reply }).expect("the node is running");
     }
 
     /// Accepts clients on a new port, and returns its address.
     pub(crate) async fn listen(&self) -> std::net::SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let address = listener.local_addr().expect("it has one");
+        let address = listener.local_addr().expect("local address");
         let handle = Rc::clone(&self.handle);
         tokio::task::spawn_local(data_thread::connection::accept(handle, listener));
         address
@@ -158,25 +158,26 @@ impl Alone {
 
 /// Sends a request, and returns the first bytes of the reply.
 pub(crate) async fn ask(stream: &mut TcpStream, request: &str) -> String {
-    stream.write_all(request.as_bytes()).await.expect("it is open");
+    stream.write_all(request.as_bytes()).await.expect("the connection is open");
     let mut answer = [0; 4 << 10];
-    let count = stream.read(&mut answer).await.expect("it is open");
+    let count = stream.read(&mut answer).await.expect("the connection is open");
     String::from_utf8_lossy(&answer[..count]).into_owned()
 }
 
 fn within_patience(test: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let test = async { tokio::time::timeout(PATIENCE, test).await.expect("it ends") };
+    let test = async { tokio::time::timeout(PATIENCE, test).await.expect("the test timed out") };
     tokio::task::LocalSet::new().block_on(&runtime.expect("runtime"), test);
 }
 
-/// Runs a node with its journal on `disk`. When the node is the leader, also runs `course`, the
-/// steps of the test.
+/// Runs a node with its journal on `disk`. Once the node is the leader, runs `course`, the body of
+/// the test.
 pub(crate) fn live(disk: &FaultyDisk, course: impl AsyncFnOnce(&Alone, JoinHandle<Result<()>>)) {
     within_patience(async {
         let (alone, ended) = Alone::start(disk, &FaultyDisk::new(9), 1 << 30);
         let status = async || alone.administer("status", &[]).await.expect("a status");
-        // The first entries of a leader are a no-op and a time mark. More marks may correct its clock.
+        // A leader's first entries are a no-op and a time mark. Further marks may correct its
+        // clock.
         while ["0", "1"].contains(&status().await["applied_slot"].as_str().expect("a slot")) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
@@ -184,35 +185,35 @@ pub(crate) fn live(disk: &FaultyDisk, course: impl AsyncFnOnce(&Alone, JoinHandl
     });
 }
 
-/// PITFALLS 2: a sync of the journal fails. The event loop must end and report the failure.
-/// Requests that waited for this sync must get no reply, because it is unknown whether their writes
-/// are on the disk.
+/// PITFALLS 2: a journal fsync fails. The event loop must exit and report the failure. Requests
+/// that were waiting for that fsync must get no reply, because it is unknown whether their writes
+/// are on disk.
 #[test]
 fn failed_sync_stops_the_node_without_a_reply() {
     let disk = FaultyDisk::new(1);
     live(&disk, async |alone, ended| {
-        let mut client = TcpStream::connect(alone.listen().await).await.expect("it listens");
+        let mut client = TcpStream::connect(alone.listen().await).await.expect("connect");
         assert_eq!(ask(&mut client, "SET k 1\r\n").await, "+OK\r\n");
         disk.fail_sync_after(0, FailedSync::KeepsDirty);
-        client.write_all(b"SET k 2\r\n").await.expect("it is open");
-        let ended = ended.await.expect("it does not panic");
-        let failure = format!("{:#}", ended.expect_err("it has failed"));
+        client.write_all(b"SET k 2\r\n").await.expect("the connection is open");
+        let ended = ended.await.expect("no panic");
+        let failure = format!("{:#}", ended.expect_err("the node must fail"));
         assert!(failure.starts_with("the disk failed") && failure.contains("sync"), "{failure}");
         let answer = tokio::time::timeout(Duration::from_millis(100), ask(&mut client, "")).await;
-        assert!(answer.is_err(), "it was told that this is durable");
+        assert!(answer.is_err(), "the client was told that the write is durable");
     });
 }
 
-/// PITFALLS 2: a sync of a snapshot file fails. The node must stop. Otherwise it would trim its log
-/// and rely on a snapshot that may not be on the disk.
+/// PITFALLS 2: the fsync of a snapshot file fails. The node must stop, or it would trim its log and
+/// rely on a snapshot that may not be on disk.
 #[test]
 fn a_failed_sync_of_a_snapshot_ends_the_node() {
     within_patience(async {
         let files = FaultyDisk::new(9);
         files.fail_sync_after(0, FailedSync::DropsDirty);
         let (_alone, ended) = Alone::start(&FaultyDisk::new(1), &files, 1);
-        let ended = ended.await.expect("it does not panic");
-        let failure = format!("{:#}", ended.expect_err("it has failed"));
+        let ended = ended.await.expect("no panic");
+        let failure = format!("{:#}", ended.expect_err("the node must fail"));
         assert!(failure.starts_with("the disk failed") && failure.contains("sync"), "{failure}");
     });
 }
@@ -224,16 +225,16 @@ fn bad_admin_request_gets_an_error_that_explains_it() {
             ("reboot", &[][..], "unknown verb `reboot`: `paxos-node admin --help` lists"),
             ("log-level", &[], "expected `log-level FILTER`"),
             ("status", &["now"], "expected `status`"),
-            ("transfer", &["two"], "no member is called `two`"),
+            ("transfer", &["two"], "no member is named `two`"),
             ("snapshot", &["all"], "SLOT = `all` is not a number"),
             ("chaos", &["disk", "1"], "IDS SECONDS` or `chaos disk MS SECONDS` or"),
             ("chaos", &["disk", "1", "3601"], "SECONDS = `3601` is not a number from 1 to 3600"),
-            ("member", &["remove", "n2.example"], "no member is called `n2.example`"),
+            ("member", &["remove", "n2.example"], "no member is named `n2.example`"),
             ("member", &["settings"], "`member settings [--lease-ms N]"),
-            // `paxosctl` could not read the output of `member export` with this address.
+            // With this address, `paxosctl` could not parse the output of `member export`.
             ("member", &["move", "1", "127.0.0.1:1", ":2", "h:3"], "`:2` is not host:port"),
         ] {
-            let error = alone.administer(verb, args).await.expect_err("refused").to_string();
+            let error = alone.administer(verb, args).await.expect_err("rejected").to_string();
             assert!(error.contains(expect), "{verb} {args:?}: {error}");
         }
     });
@@ -242,8 +243,7 @@ fn bad_admin_request_gets_an_error_that_explains_it() {
 #[test]
 fn injected_faults_are_active_until_they_are_healed() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
-        let active =
-            async |args: &[&str]| alone.administer("chaos", args).await.expect("an answer");
+        let active = async |args: &[&str]| alone.administer("chaos", args).await.expect("a reply");
         assert_eq!(active(&["disk", "1", "3600"]).await, json!({ "active": ["disk"] }));
         assert_eq!(
             alone.administer("status", &[]).await.expect("a status")["chaos"],
@@ -253,39 +253,36 @@ fn injected_faults_are_active_until_they_are_healed() {
     });
 }
 
-/// A removed node that knows of its removal waits until other nodes confirm it. These nodes may
-/// refuse its connections. An administrator can still make it stop by importing the configuration.
+/// A node that knows that it was removed waits for other nodes to confirm it, but they may reject
+/// its connections. An administrator can still make it stop by importing the configuration.
 #[test]
 fn import_stops_a_node_that_already_knows_of_its_removal() {
     live(&FaultyDisk::new(1), async |alone, ended| {
         let import = async |exported: &Value| {
-            alone
-                .administer("member", &["import", &exported.to_string()])
-                .await
-                .expect("it is imported")
+            alone.administer("member", &["import", &exported.to_string()]).await.expect("import")
         };
         let mut exported =
             alone.administer("member", &["export"]).await.expect("the configuration");
         assert_eq!(import(&exported).await["news"], json!(false));
         exported["removed"] = json!([1]);
         assert_eq!(import(&exported).await["news"], json!(true));
-        ended.await.expect("it does not panic").expect("a removal is no failure");
+        ended.await.expect("no panic").expect("a removal is not a failure");
         let next_start = retired::refuse(&alone.dir.path().join("data"), "n1");
-        let error = next_start.expect_err("it was removed");
+        let error = next_start.expect_err("the node was removed");
         assert!(matches!(error.downcast_ref(), Some(RetiredError::Removed { .. })), "{error}");
     });
 }
 
-/// A mistyped argument must not select a member, or inject a fault with another value.
+/// A mistyped argument must not select a member, or inject a fault with a different value.
 #[test]
 fn admin_argument_with_a_repeated_prefix_is_refused() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
         for (verb, args, expected) in [
-            ("member", &["remove", "nn1"][..], "no member is called `nn1`"),
+            ("member", &["remove", "nn1"][..], "no member is named `nn1`"),
             ("chaos", &["clock", "--5", "1"], "MS = `-5` is not a number"),
             ("chaos", &["partition", "2,n3", "1"], "ID = `n3` is not a number"),
         ] {
-            let error = alone.administer(verb, args).await.expect_err("refused").to_string();
+            let error = alone.administer(verb, args).await.expect_err("rejected").to_string();
             assert!(error.contains(expected), "{error}");
         }
     });

@@ -1,5 +1,6 @@
-//! Keeps producers out of the log while memory or disks are full. Consumers pass, so that queues drain.
-//! Also keeps long reads out of batches, because they would delay all other clients.
+//! Admission control. Rejects producers (writes that add data) while memory or disks are full, but
+//! admits consumers so that queues can drain. Also keeps long reads out of batches, where they
+//! would delay all other clients.
 
 use store::activity::CallLog;
 use store::resp::Command;
@@ -9,12 +10,13 @@ use super::Data;
 use super::clients::{Growth, LONG_REPLY_BYTES};
 use crate::log::batch::{BATCH_BYTES_MAX, Mode};
 
-/// A read with more steps than this waits until the earlier writes of its connection are applied.
+/// A read that takes more steps than this waits until its connection's earlier writes are applied.
 const BATCHED_READ_STEPS_MAX: usize = 1_024;
 
 impl Data {
-    /// Decides about a write, which is encoded in `parts`. Returns whether the leader must still refuse
-    /// it if disks become full, or the limit that refuses it now.
+    /// Decides whether to admit the write encoded in `parts`. On success, returns whether the
+    /// leader must still reject it if disks become full. Otherwise returns the limit that it
+    /// exceeds.
     pub(super) fn admit(
         &self,
         growth: Growth,
@@ -24,22 +26,22 @@ impl Data {
         let may_grow = growth.produces || growth.publishes || growth.runs_script;
         let may_consume = growth.consumes || growth.runs_script;
         if may_grow && self.consensus_status.disks_are_full {
-            // A long request would use up the reserve of the journal.
+            // A long request would exhaust the journal's reserved space.
             let is_long = parts.iter().map(|part| part.len()).sum::<usize>() > BATCH_BYTES_MAX;
             let is_producer = !may_consume
                 || is_long
                 || self.store.is_producer((sender, Command::decode(&parts.concat())));
             return if is_producer { Err(Limit::Disk) } else { Ok(false) };
         }
-        // Apply decides about all other requests.
+        // For all other requests, the decision is made at apply time.
         if growth.produces && !may_consume && self.memory_is_full() {
             return Err(Limit::Data);
         }
         Ok(may_grow)
     }
 
-    /// Tries a read on the current data. Returns its steps and the length of its reply, unless it is too
-    /// long for a batch.
+    /// Runs a read on the current data to estimate its cost. Returns its steps and reply length, or
+    /// `None` if it is too long for a batch.
     pub(super) fn try_read(&self, mode: Mode, command: Command<'_>) -> Option<(usize, usize)> {
         let reply = &mut *self.tried_reply.borrow_mut();
         reply.restart(mode.protocol, LONG_REPLY_BYTES);
@@ -56,7 +58,8 @@ impl Data {
             || self.consensus_status.others_bytes_max.is_some_and(is_reached)
     }
 
-    /// Returns the lowest `command_bytes_max` of the members, because each of them executes each write.
+    /// Returns the lowest `command_bytes_max` among the members, because every member executes
+    /// every write.
     pub fn command_bytes_max(&self) -> usize {
         self.consensus_status.command_bytes_max.unwrap_or(self.behaviour.command_bytes()) as usize
     }

@@ -1,5 +1,6 @@
-//! Passes the chosen slots to the store, and answers the requests in them. [`store::apply`] decides all that
-//! must be equal on all nodes. This file only does what each [`Applied`] asks of this node.
+//! Applies chosen slots to the store and replies to the requests they contain. [`store::apply`]
+//! makes every decision that must be identical on all nodes. This module only performs the local
+//! action that each [`Applied`] calls for.
 
 use api::crash::Position;
 use paxos::{NodeId, Now, Slot};
@@ -28,20 +29,20 @@ use crate::log::skip;
 use crate::os::crash;
 use crate::status::metrics::Op;
 
-/// The reply to a read that is not executed, because there are too many unread replies.
+/// Error for a read that is not executed because the client has too many unread replies.
 const TOO_LONG: &str =
     "TRYAGAIN The command was not executed: read the earlier replies, then retry";
 
 const PARTS_ARE_LOST: &str = "OOM the long command was not executed: disks were full, or long commands of \
      other nodes took the free memory (store_bytes_max). Try again";
 
-/// What this node knows about the log command that it applies.
+/// Local context of the log command being applied.
 struct Current {
     origin: Origin,
-    /// The position and the wall time for a crash report.
+    /// Position and wall-clock time, for crash reports.
     position: Position,
     wall_ms: u64,
-    /// `None` if this process has not sent the command.
+    /// `None` if the command was not proposed by this process.
     request: Option<BatchedRequest>,
     /// `None` unless the command is a chunk.
     chunk: Option<ChunkReplies>,
@@ -112,7 +113,8 @@ impl Data {
         self.reply_cache.limit(unused_bytes, &mut self.clients.table.memory);
     }
 
-    /// Returns the requests of this node's oldest batch, which the store executes now.
+    /// Removes this node's oldest batch, which the store is about to execute, and returns its
+    /// requests.
     fn finish_batch(&mut self, now: Now) -> Vec<BatchedRequest> {
         let requests = self.batches.remove_executed(now, &self.behaviour);
         if let Some(metrics) = &self.clients.statistics.metrics {
@@ -121,7 +123,7 @@ impl Data {
         requests
     }
 
-    /// Executes the commands of a batch, and the reads between them.
+    /// Executes the commands of a batch and the reads interleaved with them.
     fn apply_batch(&mut self, applying: Applying, batch: &Batch, requests: Vec<BatchedRequest>) {
         let is_read = |request: &BatchedRequest| matches!(request.kind, RequestKind::Read(_));
         let (mut requests, mut commands) = (requests.into_iter().peekable(), batch.commands());
@@ -152,7 +154,7 @@ impl Data {
         }
         assert!(
             requests.next().is_none(),
-            "slot {} has fewer commands than requests that wait for their replies",
+            "slot {} has fewer commands than requests awaiting replies",
             applying.slot
         );
     }
@@ -183,7 +185,7 @@ impl Data {
         }
     }
 
-    /// Does what one step asks of this node.
+    /// Performs the local action that one apply step calls for.
     fn react(&mut self, current: &mut Current, applied: Applied<'_>, log: CallLog) {
         let id = current.id();
         match applied {
@@ -192,7 +194,7 @@ impl Data {
                 if log.flushed().is_some() || self.clients.statistics.activity.is_slow(&log) {
                     self.log_write(current.origin, command, &log);
                 }
-                // The log does not say whether the command of a direct client may sleep.
+                // The log does not record whether a direct client's command may block.
                 let sleeps = current.chunk.is_none()
                     && self.blocking.sleeps_after(&mut self.clients, &self.store, id, &self.reply);
                 match sleeps {
@@ -232,13 +234,13 @@ impl Data {
                 let replies = current.chunk.take().expect("only a chunk ends");
                 self.reply_cache.keep(replies, &self.clients.table.memory);
                 self.limit_reply_cache();
-                // No limit counts a long reply that stays in the writer.
+                // Free a long reply, because no memory limit counts the writer's buffer.
                 self.reply.truncate(0);
                 self.clients.complete_with_end(id);
             }
             Applied::DeclinedChunk => self.clients.decline_chunk(id),
             Applied::VoidChunk(first) => {
-                // A void pop has had its turn. So the other nodes need not wait for it.
+                // A void pop has used its turn, so other nodes need not wait for it.
                 self.note_turn(current, first, usize::MAX);
                 self.clients.complete_with_end(id);
             }
@@ -246,7 +248,7 @@ impl Data {
             Applied::Part(Joined::Whole(write)) => {
                 self.apply_command(current, Command::decode(&write))
             }
-            // Only the last part has the request of a client.
+            // Only the last part carries the client's request.
             Applied::Part(Joined::Lost) if id != NOBODY => {
                 self.clients.statistics.count_refusal(Limit::Memory);
                 self.clients.complete(id, &current.refusal(PARTS_ARE_LOST));
@@ -263,7 +265,8 @@ impl Data {
         }
     }
 
-    /// Updates the turns of the nodes, and the connection whose write has made the current reply.
+    /// Records a write for blocking-pop fairness, and updates the state of the connection that sent
+    /// it.
     fn note_write(&mut self, current: &Current, command: Command<'_>) {
         self.note_turn(current, command, self.reply.len_bytes());
         let Some(client) = self.clients.table.get_mut(current.id().client_id) else { return };
@@ -281,7 +284,8 @@ impl Data {
 
     #[cold]
     fn log_write(&mut self, origin: Origin, command: Command<'_>, log: &CallLog) {
-        // A node without metrics loads its journal. These writes got their lines before its restart.
+        // A node without metrics is replaying its journal. These writes were already logged before
+        // the restart.
         if self.clients.statistics.metrics.is_none() {
             return;
         }
@@ -303,10 +307,10 @@ impl Data {
         self.blocking.note_turn(&self.store, other_node, write, reply_bytes);
     }
 
-    /// Counts a command of the log, and sends the current reply if its client is here.
+    /// Counts a log command, and sends the current reply if its client is connected to this node.
     fn answer_from_log(&mut self, current: &mut Current, op: Op, mut log: CallLog) {
         let (id, read_keys) = (current.id(), rule!(ReadInWriteIsTracked, log.take_read_keys()));
-        // Only its own node counts a read or a `SELECT`, as for a direct client.
+        // As for direct clients, only the originating node counts a read or a `SELECT`.
         if current.request.is_some() || matches!(op, Op::Write) {
             self.count_execution(NodeId(current.origin.node), id, log);
         }
@@ -324,7 +328,7 @@ impl Data {
         let id = current.id();
         let refusal = current.refusal(&self.store.refusal(Limit::Disk));
         match current.request.take().map(|request| request.kind) {
-            // Only the further commands of this chunk add data. So its first command tries again alone.
+            // Only this chunk's further commands add data, so retry its first command alone.
             Some(RequestKind::MixedChunk(first)) => {
                 self.clients.table.update(id.client_id, Client::drop_further_commands);
                 self.clients.restart(id, ClientRequest::Command(first));
@@ -342,7 +346,8 @@ impl Data {
         }
     }
 
-    /// Sends a postponed request to its dry run. Only the log still has its commands.
+    /// Queues a postponed request for its dry run. Its commands are restored from the log, which
+    /// has the only remaining copy.
     fn postpone(&mut self, current: &mut Current, command: Command<'_>, seed: u64) {
         let Some(BatchedRequest { id, kind }) = current.request.take() else { return };
         let request = match kind {
@@ -351,7 +356,9 @@ impl Data {
                 exec.queue.data = command.encoded()[head_bytes..].to_vec();
                 ClientRequest::Exec(exec)
             }
-            _ => ClientRequest::Command(Call::of(command).expect("it has run").into_owned()),
+            _ => ClientRequest::Command(
+                Call::of(command).expect("the command was already executed once").into_owned(),
+            ),
         };
         if self.clients.postpone(id, request, seed) {
             self.clients.table.report_postponement(id.client_id);
@@ -380,7 +387,8 @@ impl Data {
         self.clients.complete_with_end(id);
     }
 
-    /// Executes the read of a direct client behind its write. It is not in the log, so only this node does.
+    /// Executes a direct client's read that follows its write. The read is not in the log, so only
+    /// this node executes it.
     fn read_in_batch(&mut self, applying: Applying, id: RequestId, read: &OwnedCommand) {
         let table = &self.clients.table;
         let Some(client) = table.get(id.client_id) else { return };

@@ -1,4 +1,5 @@
-//! The queue of the *jobs*: long reads and dry runs, which other threads execute on copies of the store.
+//! The queue of background *tasks*: long reads and dry runs, which other threads execute on copies
+//! of the store.
 
 use std::collections::VecDeque;
 
@@ -24,7 +25,7 @@ pub(super) struct Ticket {
 }
 
 impl Ticket {
-    /// Whether the job may be endless. Each dry run counts as a script.
+    /// Whether the task may run indefinitely. Every dry run counts as a script.
     pub(super) fn is_script(&self) -> bool {
         self.kind != JobKind::Read
     }
@@ -33,7 +34,7 @@ impl Ticket {
 #[derive(Debug, Default)]
 pub(super) struct Background {
     waiting: VecDeque<Ticket>,
-    /// A cancelled job stays here until its thread has ended.
+    /// A canceled task stays here until its thread exits.
     running: Vec<Ticket>,
 }
 
@@ -42,7 +43,8 @@ impl Background {
         self.waiting.push_back(Ticket { id, kind, cancel: Cancel::default() });
     }
 
-    /// Returns the oldest job that can have a thread. At most `reads_max` reads run without a script.
+    /// Starts the oldest task that is eligible for a thread, and returns it. At most `reads_max`
+    /// non-script reads run at a time.
     pub(super) fn begin(&mut self, reads_max: usize) -> Option<Ticket> {
         if self.running.len() >= THREADS_MAX {
             return None;

@@ -1,5 +1,5 @@
-//! Collects the writes of clients in the open batch, and gives it to the consensus half. The
-//! requests of such a *sent* batch wait here until the batch comes back in a chosen slot.
+//! Collects client writes in the open batch and hands it to the consensus side. The requests of a
+//! *sent* batch wait here until the batch comes back in a chosen slot.
 
 mod long_writes;
 
@@ -13,20 +13,20 @@ use super::clients::{ClientId, Exec, OwnedCommand, RequestId, Resume};
 use crate::exchange::{ToConsensus, UsersAnswer};
 use crate::log::batch::{BatchBuilder, Mode};
 
-/// A batch takes no more requests when applying it needs this many [steps](store::STEP_BYTES), which
-/// is about one millisecond. So the pipeline of one client does not delay the others for long.
+/// A batch is full once applying it takes this many [steps](store::STEP_BYTES), about one
+/// millisecond. This bounds how long one client's pipeline can delay the others.
 pub(super) const STEPS_MAX: usize = 2 * 1024;
-/// A batch with this many commands waits for no more. With larger batches, the nodes would work in turns
-/// instead of at the same time.
+/// A batch with this many commands does not wait for more. With larger batches, the nodes would
+/// work one after another instead of in parallel.
 const GATHERED_MAX: usize = 64;
-/// A batch waits for more requests only if the last one was executed within this time. So writes between
-/// distant nodes do not wait for a second round trip.
+/// A batch waits for more requests only if the previous batch completed within this time. This
+/// spares writes between distant nodes a second round trip.
 const GATHER_US_MAX: u64 = 10_000;
-/// A new batch reserves at most this much memory for its commands.
+/// Maximum memory that a new batch preallocates for its commands.
 const RESERVED_BYTES_MAX: usize = 128 << 10;
 /// A write with more bytes than this is *large*.
 pub(super) const LARGE_BYTES: usize = 64 << 10;
-/// The lowest value of [`Batches::large_bytes_max`].
+/// Lower bound of [`Batches::large_bytes_max`].
 const LARGE_BYTES_MIN: usize = 256 << 10;
 
 #[derive(Debug)]
@@ -38,21 +38,22 @@ pub(super) struct BatchedRequest {
 #[derive(Debug)]
 pub(super) enum RequestKind {
     Write,
-    /// A chunk that may add data, although its first command adds none. If the leader refuses the chunk,
-    /// this command tries again alone.
+    /// A chunk that may add data although its first command does not. If the leader rejects the
+    /// chunk, the first command is retried alone.
     MixedChunk(OwnedCommand),
-    /// A chunk that has only further commands.
+    /// A chunk that consists only of further commands.
     Blocks,
-    /// A read. It is not written to the log: only this node executes it, after earlier writes.
+    /// A read. It is not written to the log: only this node executes it, after the preceding
+    /// writes.
     Read(OwnedCommand),
-    /// A transaction. The batch contains it as one command.
+    /// A transaction, encoded in the batch as one command.
     Exec(Box<Exec>),
     Update(Update),
     /// An operator's request (`users.rs`).
     Users(UsersAnswer),
 }
 
-/// A change of this node's numbers of subscribers (`messages.rs`).
+/// A change to this node's subscriber counts (`messages.rs`).
 #[derive(Debug)]
 pub(super) struct Update {
     pub(super) epoch: u64,
@@ -61,21 +62,21 @@ pub(super) struct Update {
 
 #[derive(Debug)]
 pub(super) enum UpdateCause {
-    /// The node has sent the update by itself.
+    /// The node initiated the update itself.
     Node,
     Command(OwnedCommand),
     Resume(Box<Resume>),
 }
 
-/// What this node remembers about one of its batches.
+/// Local bookkeeping for one of this node's batches.
 #[derive(Debug, Default)]
 struct Contents {
     requests: Vec<BatchedRequest>,
     /// The number of further commands in its chunks.
     further_count: usize,
-    /// The sum of the steps of all requests, as far as they are known in advance.
+    /// Total steps of all requests, to the extent that they are known in advance.
     steps: usize,
-    /// Size of the large writes.
+    /// Total size of the large writes.
     large_bytes: usize,
     sent_bytes: usize,
     sent_us: u64,
@@ -95,15 +96,15 @@ pub(super) struct Batches {
     /// See [`ConsensusStatus::batch_bytes_max`](crate::exchange::ConsensusStatus::batch_bytes_max).
     bytes_max: usize,
     long_write: Option<LongWrite>,
-    /// The batches that are not executed yet, oldest first.
+    /// Sent batches that have not been executed yet, oldest first.
     sent: VecDeque<Contents>,
-    /// With this many bytes of large writes in batches, further large writes wait. The log is
-    /// ordered, so each small write has to wait for them. The value grows while large writes are
-    /// executed quickly, so it is low only on a slow link.
+    /// Once the batches contain this many bytes of large writes, further large writes are held. The
+    /// log is ordered, so every small write has to wait for them. The limit grows while large
+    /// writes complete quickly, so it stays low only on a slow link.
     large_bytes_max: usize,
-    /// How often the consensus half has given up the batches.
+    /// Number of times the consensus side has abandoned the sent batches.
     give_ups: u64,
-    /// The time from the sending to the execution of the last executed batch.
+    /// Latency of the last executed batch, from sending to execution.
     last_took_us: u64,
 }
 
@@ -112,7 +113,7 @@ impl Batches {
         self.bytes_max = bytes_max;
     }
 
-    /// Adds a command to the open batch: see [`BatchBuilder::push_encoded`].
+    /// Adds a command to the open batch. See [`BatchBuilder::push_encoded`].
     pub(super) fn add_command(&mut self, mode: Mode, encoded: &[&[u8]], may_grow: bool) {
         let bytes_before = self.commands.len_bytes();
         self.commands.push_encoded(mode, encoded, may_grow);
@@ -126,13 +127,13 @@ impl Batches {
         self.open.requests.push(BatchedRequest { id, kind });
     }
 
-    /// Counts the further commands of the last request, which is a chunk.
+    /// Accounts for the further commands of the last request, which is a chunk.
     pub(super) fn add_further(&mut self, count: usize, steps: usize) {
         self.open.further_count += count;
         self.open.steps += steps;
     }
 
-    /// Counts more work for the last request.
+    /// Accounts for additional work of the last request.
     pub(super) fn add_steps(&mut self, steps: usize) {
         self.open.steps += steps;
     }
@@ -167,9 +168,10 @@ impl Batches {
         bytes > LARGE_BYTES && self.large_bytes() >= self.large_bytes_max.max(LARGE_BYTES_MIN)
     }
 
-    /// Whether the open batch waits for more requests, because each batch costs messages and syncs on all
-    /// nodes. It waits until it has as many commands as the sent batches, at the latest until these are
-    /// executed. So no timer is needed, and no request waits while no batch is in flight.
+    /// Whether the open batch should wait for more requests, since every batch costs messages and
+    /// fsyncs on all nodes. It waits until it has as many commands as the sent batches, or until
+    /// those are executed. This needs no timer, and never delays a request when no batch is in
+    /// flight.
     fn gathers(&self) -> bool {
         let in_flight = self.sent.iter().map(Contents::command_count).sum::<usize>();
         self.last_took_us < GATHER_US_MAX && self.open.command_count() < GATHERED_MAX.min(in_flight)
@@ -188,15 +190,16 @@ impl Batches {
         assert!(self.sent.iter().all(|batch| !batch.requests.is_empty()), "a sent batch is empty");
     }
 
-    /// Whether the open batch takes no more requests.
+    /// Whether the open batch accepts no more requests.
     pub(super) fn is_full(&self) -> bool {
         let Batches { commands, open, .. } = self;
         !open.requests.is_empty()
             && (commands.len_bytes() >= self.bytes_max || open.steps >= STEPS_MAX)
     }
 
-    /// Gives the open batch to the consensus half, unless it waits for more requests, or too many batches
-    /// are not executed yet. Returns true if it has done so, so that there is room for more requests.
+    /// Hands the open batch to the consensus side, unless it is waiting for more requests or too
+    /// many batches are in flight. Returns true if the batch was sent, which makes room for more
+    /// requests.
     pub(super) fn send(
         &mut self,
         now: Now,
@@ -215,7 +218,8 @@ impl Batches {
             return false;
         }
         (open.sent_bytes, open.sent_us) = (commands.len_bytes(), now.mono_us);
-        // The next batch probably has the same size. A growing buffer would be copied many times.
+        // The next batch will probably be about the same size. Preallocate to avoid repeated
+        // copying as it grows.
         let requests = Vec::with_capacity(open.requests.len());
         let next_commands = BatchBuilder::with_capacity(open.sent_bytes.min(RESERVED_BYTES_MAX));
         sent.push_back(std::mem::replace(open, Contents { requests, ..Contents::default() }));
@@ -223,13 +227,15 @@ impl Batches {
         true
     }
 
-    /// Call this function when the store executes the oldest sent batch. Returns its requests.
+    /// Removes the oldest sent batch and returns its requests. Call this when the store executes
+    /// that batch.
     pub(super) fn remove_executed(
         &mut self,
         now: Now,
         behaviour: &Behaviour,
     ) -> Vec<BatchedRequest> {
-        let sent = self.sent.pop_front().expect("an executed batch of this node was sent");
+        let sent =
+            self.sent.pop_front().expect("this node's batches are sent before they are executed");
         let took_us = now.mono_us.saturating_sub(sent.sent_us);
         self.last_took_us = took_us;
         if sent.large_bytes > 0 {
@@ -242,12 +248,14 @@ impl Batches {
         sent.requests
     }
 
-    /// Removes the oldest sent batch, which will not be applied here. Returns its requests.
+    /// Removes the oldest sent batch, which will not be applied on this node, and returns its
+    /// requests.
     pub(super) fn remove_lost(&mut self) -> Vec<BatchedRequest> {
-        self.sent.pop_front().expect("a lost batch of this node was sent").requests
+        self.sent.pop_front().expect("only a sent batch can be lost").requests
     }
 
-    /// Removes all sent batches, because the consensus half has given them up. Returns their requests.
+    /// Removes all sent batches after the consensus side has abandoned them, and returns their
+    /// requests.
     pub(super) fn remove_sent(&mut self) -> Vec<BatchedRequest> {
         self.give_ups += 1;
         self.sent.drain(..).flat_map(|sent| sent.requests).collect()
@@ -255,15 +263,15 @@ impl Batches {
 
     /// Empties the open batch, and returns its requests.
     pub(super) fn remove_open(&mut self) -> Vec<BatchedRequest> {
-        // A long write may lose parts here, so it begins again.
+        // A long write may lose parts here, so it has to start over.
         self.long_write = None;
         self.commands = BatchBuilder::default();
         std::mem::take(&mut self.open).requests
     }
 }
 
-/// Returns the work for the words of a command. A batch is full after a number of steps, so this
-/// also limits the memory of its reads.
+/// Returns the steps charged for a command's arguments alone. Batches are limited in steps, so this
+/// also bounds the memory of the reads in a batch.
 pub(super) fn own_steps(word_count: usize, bytes: usize) -> usize {
     word_count + bytes / store::STEP_BYTES
 }

@@ -1,17 +1,20 @@
-//! Commands that wait for a key, such as `BLPOP`. A waiting client is not replicated state. Otherwise a
-//! push could give its element to a client of a dead node.
+//! Blocking commands such as `BLPOP`. Blocked clients are not replicated state, because a push
+//! could otherwise hand its element to a client of a dead node.
 //!
-//! 1. A blocking command is an ordinary request that may be executed several times. The node reads no
-//!    further request from its connection until it is answered.
-//! 2. If the store has something for a pop, the pop joins a batch. Otherwise a confirmed read looks at its
-//!    keys. If they are empty, the command *sleeps*. This costs no log entry. A new pop is held while older
-//!    waiters need all elements.
-//! 3. After each log entry, the changed keys wake their oldest sleepers, one for each element. A woken
-//!    command begins again. If another client was faster, it sleeps again with its old place and deadline.
-//! 4. Only a sleeping command can time out, so no element is taken for a client that gets no reply.
-//! 5. If clients of several nodes wait for a key, these nodes take turns (`turns.rs`).
-//! 6. A consumer of a stream may have to log an [announcement](Store::announcement) before it sleeps.
-//!    With `CLAIM`, the time can wake it too (`alarms.rs`).
+//! 1. A blocking command is an ordinary request that may be executed several times. The node reads
+//!    no further requests from its connection until it has replied.
+//! 2. If the store has an element for a pop, the pop joins a batch. Otherwise a confirmed read
+//!    checks its keys, and if they are empty, the command *sleeps*. This needs no log entry. A new
+//!    pop is held if older waiters need all available elements.
+//! 3. After each log entry, every changed key wakes its oldest sleepers, one per element. A woken
+//!    command is retried. If another client was faster, it goes back to sleep, keeping its queue
+//!    position and deadline.
+//! 4. Only a sleeping command can time out, so no element is popped for a client that will not
+//!    receive it.
+//! 5. If clients on several nodes wait for the same key, the nodes are served round-robin
+//!    (`Turns`).
+//! 6. A stream consumer may have to log an [announcement](Store::announcement) before it sleeps.
+//!    With `CLAIM`, it can also be woken by the passage of time (`alarms.rs`).
 
 mod alarms;
 mod turns;
@@ -36,21 +39,22 @@ use super::clients::{
 };
 use crate::status::metrics::Op;
 
-/// Maximum number of keys for which one command waits. Each attempt looks at all of them.
+/// Maximum number of keys that one command can block on. Each attempt checks all of them.
 const KEYS_MAX: usize = 1_000;
-/// Limits for the whole command, because each look at a key parses it.
+/// Limits on the whole command, because it is parsed again whenever one of its keys is checked.
 const WORDS_MAX: usize = 2 * KEYS_MAX + 16;
 const BYTES_MAX: usize = 128 << 10;
-/// The memory of one place in a queue.
+/// Memory used by one entry in a wait queue.
 const PLACE_BYTES: usize = 96;
-/// A node keeps track of turns for this long after its last waiter, because a worker returns after its job.
+/// How long a node keeps tracking fairness after its last waiter has left, because a queue worker
+/// blocks again after each job.
 const TURNS_KEPT_US: u64 = 600_000_000;
 
 /// What a blocking command does next.
 pub(super) enum Attempt {
     /// The store executes it.
     Execute,
-    /// A confirmed read must look at its keys first.
+    /// A confirmed read must check its keys first.
     Look,
     Sleep,
     /// Older waiters get the elements first.
@@ -60,11 +64,11 @@ pub(super) enum Attempt {
 #[derive(Debug, Default)]
 pub(super) struct Blocking {
     waiters: Waiters,
-    /// The keys whose queues must be looked at, each with the client whose write has changed it.
+    /// Keys whose wait queues must be checked, each with the client whose write changed it.
     touched_keys: BTreeMap<KeyId, Option<ClientId>>,
     alarms: Alarms,
     turns: Turns,
-    /// Until when this node keeps track of turns. `None` if no client has waited for long.
+    /// When this node stops tracking fairness. `None` if no client has blocked recently.
     turns_until_us: Option<u64>,
 }
 
@@ -77,12 +81,12 @@ impl Blocking {
         !self.touched_keys.is_empty()
     }
 
-    /// Whether sleepers wait for the turn of another node.
+    /// Whether any sleepers are delayed because it is another node's turn.
     pub(super) fn has_delays(&self) -> bool {
         self.turns.has_delays()
     }
 
-    /// Whether a pop that a write of this client has woken is still on its way.
+    /// Whether a pop that was woken by this client's write is still in progress.
     pub(super) fn has_pops_woken_by(&self, id: ClientId) -> bool {
         self.waiters.is_cause(id)
     }
@@ -93,7 +97,7 @@ impl Blocking {
         deadline_us.min(self.alarms.next_due_us().unwrap_or(u64::MAX))
     }
 
-    /// Call this with the time of each log entry, and of each confirmed look.
+    /// Call this with the log time of each log entry and of each confirmed key check.
     pub(super) fn learn_time(&mut self, now_us: u64, log_ms: u64) {
         self.alarms.learn_time(now_us, log_ms);
     }
@@ -106,8 +110,8 @@ impl Blocking {
         self.waiters.check_invariants(clients);
     }
 
-    /// Adds the request for a blocking command. `timeout_ms` is 0 for no limit. Returns `None` if the
-    /// command is refused, or its connection is gone.
+    /// Adds the request for a blocking command. A `timeout_ms` of 0 means no timeout. Returns
+    /// `None` if the command is rejected or its connection is gone.
     pub(super) fn add_request(
         &mut self,
         clients: &mut Clients,
@@ -142,7 +146,8 @@ impl Blocking {
         Some(id)
     }
 
-    /// Whether a new pop needs no waiter: it finds an element, and no older command waits for its keys.
+    /// Whether a new pop can run without a waiter: an element is available, and no older command is
+    /// waiting for its keys.
     pub(super) fn can_pop_at_once(&self, store: &Store, pop: BlockingCall<'_>) -> bool {
         if !pop.spec.is_blocking_pop() || is_too_large(pop.keys().count(), pop.command) {
             return false;
@@ -159,7 +164,8 @@ impl Blocking {
         call: Call<'_>,
         now_us: u64,
     ) -> Attempt {
-        let waiter = self.waiters.get(id).expect("a blocking command has a waiter until its reply");
+        let waiter =
+            self.waiters.get(id).expect("a blocking command has a waiter until it completes");
         let log_ms = self.alarms.log_ms(now_us);
         let is_announcement = || BlockingCall::timeout_ms(call.spec, call.command).is_none();
         match (store.would_wait(waiter.call(), log_ms), waiter.is_in_queues()) {
@@ -180,8 +186,8 @@ impl Blocking {
         }
     }
 
-    /// Call this when a blocking command is served as a confirmed read, or has found nothing in the log.
-    /// Returns the command from now on.
+    /// Enqueues a blocking command under its keys, and returns the command to use from now on. Call
+    /// this when it is served as a confirmed read, or found nothing when it was applied.
     pub(super) fn join_queues(&mut self, store: &Store, id: RequestId) -> Option<&OwnedCommand> {
         if !self.waiters.get(id)?.is_in_queues() {
             self.waiters.enqueue(id.client_id, store);
@@ -189,7 +195,7 @@ impl Blocking {
         self.waiters.get(id).map(|waiter| &waiter.command)
     }
 
-    /// Continues a pop after a confirmed read has looked at its keys.
+    /// Continues a pop after a confirmed read has checked its keys.
     pub(super) fn end_look(
         &mut self,
         clients: &mut Clients,
@@ -203,7 +209,7 @@ impl Blocking {
             return clients.restart(id, ClientRequest::Command(waiter.command.clone()));
         }
         match store.announcement(call, log_ms) {
-            // Idle consumers must not use up the reserve of the journal.
+            // Idle consumers must not exhaust the journal's reserved space.
             Some(command) if !disks_are_full => {
                 clients.restart(id, ClientRequest::Command(OwnedCommand::new(call.spec, command)));
             }
@@ -211,7 +217,8 @@ impl Blocking {
         }
     }
 
-    /// Lets a woken command sleep again if it finds no leader. Returns false for any other request.
+    /// Puts a woken command back to sleep instead of rejecting it when there is no leader. Returns
+    /// false for any other request.
     pub(super) fn sleeps_instead_of_refusal(
         &mut self,
         clients: &mut Clients,
@@ -225,8 +232,8 @@ impl Blocking {
         sleeps
     }
 
-    /// Lets a blocking command sleep if the store has found nothing for it. Returns false if the client
-    /// must get this reply.
+    /// Puts a blocking command to sleep if the store found nothing for it. Returns false if `reply`
+    /// must be sent to the client.
     pub(super) fn sleeps_after(
         &mut self,
         clients: &mut Clients,
@@ -264,17 +271,17 @@ impl Blocking {
         clients.set_blocked(id, true);
     }
 
-    /// Notes the keys that a command has changed. `client` has sent it, if it is a client of this node.
+    /// Records the keys that a command changed. `client` is its sender, if connected to this node.
     pub(super) fn touch_queues(&mut self, changed: &KeyList, client: Option<ClientId>) {
-        // If a woken `BLMOVE` fills another list, the first pusher has caused that too.
+        // If a woken `BLMOVE` fills another list, attribute that to the original pusher too.
         let woken = client.and_then(|id| self.waiters.of_client(id));
         let cause = woken.and_then(|waiter| waiter.cause).or(client);
         let all = if changed.are_all() { self.waiters.all_keys() } else { Default::default() };
         self.touched_keys.extend(changed.ids().chain(all).map(|key| (key, cause)));
     }
 
-    /// Call this for each applied command, with the length of its reply. The reply itself is not kept if
-    /// the command comes from `other_node`.
+    /// Call this for each applied command, with the length of its reply. The reply itself is not
+    /// kept if the command came from `other_node`.
     pub(super) fn note_turn(
         &mut self,
         store: &Store,
@@ -298,7 +305,7 @@ impl Blocking {
         }
     }
 
-    /// Call this at each tick.
+    /// Call this on each tick.
     pub(super) fn end_overdue_turns(&mut self, now_us: u64) {
         for awaited in self.turns.take_overdue(now_us) {
             self.touched_keys.entry(awaited.key).or_default();
@@ -316,7 +323,7 @@ impl Blocking {
         self.touched_keys.extend(keys.into_iter().map(|key| (key, None)));
     }
 
-    /// Forgets the blocking command of a connection. Others may get the element that it has left.
+    /// Removes a connection's blocking command. Other waiters may get the element it leaves behind.
     pub(super) fn forget_waiter(&mut self, id: ClientId) {
         let Some(waiter) = self.waiters.remove(id) else { return };
         for key in waiter.keys() {
@@ -324,8 +331,9 @@ impl Blocking {
         }
     }
 
-    /// Wakes the sleepers whose keys are ready, and answers those whose time is over. Returns false if
-    /// no command was woken. `store` is `None` while it is dropped. `write_us` is the time of the last write.
+    /// Wakes the sleepers whose keys are ready, and replies to those that timed out. Returns false
+    /// if no command was woken. `store` is `None` while the store is dropped. `write_us` is the
+    /// latency of the last write.
     pub(super) fn wake_waiters(
         &mut self,
         clients: &mut Clients,
@@ -365,7 +373,7 @@ impl Blocking {
         }
     }
 
-    /// Makes a sleeping command an ordinary request again. Returns false if it is not asleep.
+    /// Turns a sleeping command back into an ordinary request. Returns false if it is not asleep.
     fn wake(&mut self, clients: &mut Clients, id: ClientId, cause: Option<ClientId>) -> bool {
         if !clients.table.is_blocked(id) {
             return false;
@@ -381,7 +389,7 @@ impl Blocking {
         self.waiters.sleeping_count()
     }
 
-    /// Gives a sleeping command this reply.
+    /// Completes the client's sleeping command with `reply`.
     pub(super) fn unblock(&mut self, clients: &mut Clients, id: ClientId, reply: &Reply) {
         let Some(waiter) = self.waiters.of_client(id).filter(|_| clients.table.is_blocked(id))
         else {
@@ -400,8 +408,8 @@ impl Blocking {
         self.forget_answered_waiters(clients);
     }
 
-    /// Closes the connections of all sleeping commands. All libraries then connect again, but an error
-    /// would end the workers of Celery and RQ.
+    /// Closes the connections of all sleeping commands. All client libraries then reconnect,
+    /// whereas an error reply would make Celery and RQ workers exit.
     pub(super) fn close_sleepers(&mut self, clients: &mut ClientTable) {
         while let Some((_, id)) = self.waiters.first_deadline() {
             self.forget_waiter(id);

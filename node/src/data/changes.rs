@@ -1,4 +1,5 @@
-//! What follows each applied command besides its reply: statistics, invalidations, wake-ups and messages.
+//! The side effects of an applied command other than its reply: statistics, cache invalidations,
+//! wake-ups and Pub/Sub messages.
 
 use paxos::NodeId;
 use rules::rule;
@@ -9,14 +10,14 @@ use super::Data;
 use super::clients::{ClientId, RequestId};
 
 impl Data {
-    /// Call this after each write of a log entry, behind its reply.
+    /// Call this after each write in a log entry, once its reply is queued.
     pub(super) fn pass_on_changes(&mut self, client: Option<ClientId>) {
         self.note_changed_keys(client);
         self.messages.deliver(&mut self.clients.table, &mut self.store);
     }
 
-    /// Returns the log for the execution of a request. It lists the read keys if the client may cache the
-    /// reply. Pass these keys to the trackers.
+    /// Returns the call log for executing a request. If the client may cache the reply, the log
+    /// records the keys that are read; pass those to the trackers.
     pub(super) fn call_log_for(&self, id: RequestId) -> CallLog {
         let mut log = self.clients.statistics.activity.call_log();
         if !self.trackers.is_empty()
@@ -31,7 +32,8 @@ impl Data {
         log
     }
 
-    /// Counts an applied command for its client, or for its node if the client is not here.
+    /// Attributes an applied command to its client, or to its node if the client is not connected
+    /// here.
     pub(super) fn count_execution(&mut self, node: NodeId, id: RequestId, log: CallLog) {
         match self.clients.table.get(id.client_id) {
             Some(_) => self.clients.executed(id.client_id, log),
@@ -48,7 +50,7 @@ impl Data {
         count + field_count
     }
 
-    /// Lets the store record as much about changed keys as the clients of this node need.
+    /// Configures the store to record only as much about changed keys as this node's clients need.
     pub(super) fn choose_recording(&mut self) {
         self.store.record_changed_keys(
             match (self.trackers.is_empty(), self.blocking.has_queues()) {
@@ -59,11 +61,12 @@ impl Data {
         );
     }
 
-    /// Tells trackers and blocked clients. `client` has changed the keys, if it is a client of this node.
+    /// Notifies trackers and blocked clients of changed keys. `client` is the writer, if connected
+    /// to this node.
     pub(super) fn note_changed_keys(&mut self, client: Option<ClientId>) {
         let Some(changed) = self.store.take_changed_keys() else { return };
         if !self.trackers.is_empty() {
-            // A command also removes expired keys. Its client does not know that they have changed.
+            // A command also removes expired keys, and its client is unaware of those changes.
             let has_expired_keys = rule!(ExpiryIsNoOwnWrite, self.count_expired_keys() > 0);
             self.trackers.invalidate(
                 &mut self.clients.table,

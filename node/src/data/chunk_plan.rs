@@ -1,7 +1,9 @@
-//! Decides which further commands of a chunk go into the log with its first command.
+//! Decides which further commands of a gateway's chunk enter the log together with its first
+//! command.
 //!
-//! The chunk ends before a command that the ordinary path would not just add to a batch. The gateway sends
-//! this command again. So no refusal and no reason to wait needs a second form for chunks.
+//! The chunk ends before any command that the regular path would not simply add to a batch, and the
+//! gateway resends that command. As a result, rejections and hold reasons need no chunk-specific
+//! variants.
 
 use rules::rule;
 use store::apply::{ChunkHead, ChunkKind};
@@ -14,15 +16,15 @@ use super::batching::{STEPS_MAX, own_steps};
 use super::clients::{Client, Growth, Queue, RequestId};
 use crate::log::batch::Mode;
 
-/// What a chunk adds to its first command. For the write of a direct client, `further` is empty.
+/// What a chunk adds to its first command. For a direct client's write, `further` is empty.
 #[derive(Default)]
 pub(super) struct ChunkPlan {
-    /// The words of the log command before the first command.
+    /// The arguments of the log command that precede the first command.
     pub(super) head: CommandBuf,
     pub(super) further: Load,
 }
 
-/// What commands are expected to need.
+/// The estimated cost of a group of commands.
 #[derive(Default)]
 pub(super) struct Load {
     /// The number of commands. A transaction counts as one.
@@ -33,21 +35,22 @@ pub(super) struct Load {
     pub(super) may_grow: bool,
 }
 
-/// The write or the transaction that begins a chunk.
+/// The write or transaction that starts a chunk.
 pub(super) struct First<'a> {
-    /// An upper bound of its length in the log.
+    /// Upper bound on its length in the log.
     pub(super) bytes: usize,
     pub(super) transaction: Option<&'a Queue>,
 }
 
 impl Data {
-    /// A long write gets the same plan for each of its parts, because it has no further commands.
+    /// Plans the chunk that starts with `first`. A long write has no further commands, so each of
+    /// its parts gets the same plan.
     pub(super) fn plan_chunk(&self, id: RequestId, client: &Client, first: First<'_>) -> ChunkPlan {
         let Some(chunk) = client.chunk_of(id.sequence) else {
             return ChunkPlan { head: client.direct_head(id.sequence), ..ChunkPlan::default() };
         };
         let (mode, may_sleep) = (client.mode(id.sequence), client.awaits_alone(id.sequence));
-        // The database behind such a transaction depends on whether it is executed.
+        // Which database is selected after such a transaction depends on whether it is executed.
         let selects = first.transaction.is_some_and(|queue| queue.selected_db.is_some());
         let is_alone = may_sleep
             || self.batches.has_begun(id)
@@ -62,13 +65,14 @@ impl Data {
         ChunkPlan { head: head.command(answered, mode.protocol, &logged), further }
     }
 
-    /// Plans a chunk that has only further commands. Returns `None` if none of them can join it.
+    /// Plans a chunk that consists only of further commands. Returns `None` if none of them can be
+    /// included.
     pub(super) fn plan_blocks(&self, id: RequestId, client: &Client) -> Option<ChunkPlan> {
         let (chunk, mode) = (client.chunk_of(id.sequence)?, client.mode(id.sequence));
         if self.store.version() < 3 || client.queue.is_some() || !client.wants_reply(id.sequence) {
             return None;
         }
-        // The last chunk has ended before this transaction, because it needs a dry run.
+        // The previous chunk ended before this transaction because it needs a dry run.
         if client.next_chunk_seed.is_some() && !is_shared(client) {
             return None;
         }
@@ -83,7 +87,7 @@ impl Data {
         Some(ChunkPlan { head, further })
     }
 
-    /// Returns the blocks of the `offered` commands that go into the log, each as one word.
+    /// Returns the blocks of `offered` commands that enter the log, each encoded as one argument.
     fn choose_blocks(
         &self,
         client: &Client,
@@ -143,7 +147,7 @@ impl Data {
                 let steps = steps.max(read_steps);
                 return Some(Load { count: 1, steps, reply_bytes, may_grow: false });
             }
-            // The admission would run each script on a copy, and delay the other clients.
+            // Admission would run each script on a copy of the store, delaying other clients.
             Block::Data(spec, _) if spec.runs_script && disks_are_full => return None,
             Block::Data(spec, _) => Growth::of(spec),
             Block::Transaction(..) if lacks_memory || disks_are_full => return None,

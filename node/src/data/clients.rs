@@ -1,14 +1,15 @@
-//! The clients of this node. For each connection, this module keeps the requests that have to wait,
-//! and the replies in the order of the requests. The rules are:
-//! - Replies are sent in the order of the requests (PITFALLS 36).
-//! - If a request has to wait, all later requests of its connection wait too (PITFALLS 110).
-//! - If a request is refused because it has waited too long, the later requests that wait behind it
-//!   are refused too.
-//! - The node stops reading from a connection that has too many or too large requests, and from all
-//!   but the modest ones if they take too much memory together (`memory_limit.rs`).
+//! This node's clients. For each connection, this module keeps the held requests and the replies,
+//! in request order. The rules are:
+//! - Replies are sent in request order (PITFALLS 36).
+//! - If a request is held, all later requests on its connection are held too (PITFALLS 110).
+//! - If a request is rejected because it waited too long, the requests held behind it are rejected
+//!   too.
+//! - The node stops reading from a connection whose requests are too many or too large. If all
+//!   connections together use too much memory, it reads only from those below the memory floor
+//!   (`memory_limit.rs`).
 //!
-//! Give a function the smallest of these parts that it needs: the [`MemoryLimit`], the [`Statistics`], the
-//! [`ClientTable`] of the connections, or all [`Clients`] if it adds or answers requests.
+//! Pass a function only the smallest component it needs: the [`MemoryLimit`], the [`Statistics`],
+//! the [`ClientTable`] of connections, or all of [`Clients`] if it adds or completes requests.
 
 mod call;
 mod chunks;
@@ -49,7 +50,7 @@ pub use resume::Resume;
 pub use statistics::Statistics;
 pub use table::ClientTable;
 
-/// Identifies one connection. An id is not used again while the process runs.
+/// Identifies a connection. IDs are never reused within a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientId(pub u64);
 
@@ -63,10 +64,10 @@ pub struct RequestId {
     pub sequence: Sequence,
 }
 
-/// Stands for the client of a log command that gets no reply.
+/// Placeholder for a log command that has no client to reply to.
 pub(super) const NOBODY: RequestId = RequestId { client_id: ClientId(0), sequence: Sequence(0) };
 
-/// Memory that a request takes until it is answered.
+/// Returns the memory that a request uses until it completes.
 pub fn request_bytes(command: Command<'_>) -> usize {
     command.encoded().len() + REQUEST_BYTES
 }
@@ -74,56 +75,59 @@ pub fn request_bytes(command: Command<'_>) -> usize {
 #[derive(Debug, Default)]
 pub struct Client {
     pub connection: ConnectionState,
-    /// Earlier logins of this connection. Their requests and subscriptions may outlive an `AUTH`.
+    /// Identities that this connection previously authenticated as. Their requests and
+    /// subscriptions may outlive an `AUTH`.
     former_logins: Vec<LoginId>,
-    /// The command that waits for a barrier (`data/users.rs`).
+    /// The command that is waiting for a barrier (`data/users.rs`).
     deferred: Option<CommandBuf>,
     chunk: Option<LinkChunk>,
-    /// The commands whose replies the link's current settle asks for.
+    /// Indexes of the commands whose replies the current settle request asks for.
     pub(super) settled_indexes: Option<std::ops::Range<usize>>,
     postponement: Option<(Sequence, Postponement)>,
-    /// The seed of the long write that has ended the last chunk. The next chunk begins with this write.
+    /// Seed of the long write that ended the previous chunk. The next chunk starts with that write.
     pub(super) next_chunk_seed: Option<u64>,
     replies: ReplyQueue,
-    /// The commands that the client has sent since `MULTI`. `None` outside a transaction.
+    /// The commands queued since `MULTI`. `None` outside a transaction.
     pub queue: Option<Queue>,
     pub watches: Watches,
-    /// The memory of its subscriptions.
+    /// Memory used by its subscriptions.
     pub(super) subscribed_bytes: usize,
-    /// The memory of the keys and prefixes that it tracks.
+    /// Memory used by its tracked keys and prefixes.
     pub(super) tracked_bytes: usize,
-    /// The unanswered request of [`Clients::await_alone`].
+    /// The pending request that was passed to [`Clients::await_alone`].
     alone: Option<Sequence>,
     /// Slot of the client's last write; 0 before its first write.
     pub last_write_slot: u64,
     held: VecDeque<HeldRequest>,
     memory: ClientMemory,
-    /// Whether to close the connection when the replies that are ready have been sent.
+    /// Whether to close the connection once the ready replies have been sent.
     closing: bool,
     /// Whether all further replies are dropped.
     pub drops_replies: bool,
-    /// Whether to close the connection after all requests that have arrived are answered.
+    /// Whether to close the connection once all received requests have completed.
     closes_when_idle: bool,
-    /// Whether this connection has only asked for the status of the node, as a gateway does.
+    /// Whether this connection has only ever requested the node's status, like a gateway's
+    /// heartbeat connection.
     pub is_heartbeat: bool,
     dirty: bool,
 }
 
-/// Memory that a request or a watched key takes in addition to its own bytes.
+/// Memory overhead of a request or a watched key, on top of its own bytes.
 pub(super) const REQUEST_BYTES: usize = 96;
-/// Maximum number of requests that one connection may have in batches at the same time. Only
-/// reads and transactions are limited.
+/// Maximum number of reads and transactions that one connection may have in batches at a time.
+/// Other requests do not count.
 const VALUES_MAX: u32 = 256;
-/// A read with a longer reply joins no batch, because all replies to a batch are made at the same time.
+/// A read with a longer reply does not join a batch, because all replies of a batch are produced at
+/// once.
 pub const LONG_REPLY_BYTES: usize = store::CHUNK_LIMITS.read_bytes_max;
 /// With this many unread bytes, a client gets no more replies until it reads.
 pub const OUT_BYTES_PAUSE: usize = 8 << 20;
-/// Like `OUT_BYTES_PAUSE`, for a client that has not logged in. All its replies are short.
+/// Like `OUT_BYTES_PAUSE`, for an unauthenticated client, whose replies are all short.
 const UNAUTHENTICATED_OUT_BYTES_PAUSE: usize = 4 << 10;
-/// If a client has this many unread bytes, its next reads in a batch get an error instead of a
-/// value. This is rare, because a read joins a batch only below `OUT_BYTES_PAUSE`, and then at most
-/// `VALUES_MAX` short values are expected. But an unapplied write can make a value longer than it
-/// was when the read joined its batch.
+/// Once a client has this many unread bytes, its remaining reads in a batch get an error instead of
+/// a value. This is rare: a read joins a batch only below `OUT_BYTES_PAUSE`, and at most
+/// `VALUES_MAX` short values are expected on top of that. However, an unapplied write can make a
+/// value longer than it was when the read joined its batch.
 pub(super) const OUT_BYTES_REFUSE: usize = OUT_BYTES_PAUSE + VALUES_MAX as usize * LONG_REPLY_BYTES;
 
 impl Client {
@@ -131,12 +135,12 @@ impl Client {
         self.alone == Some(sequence)
     }
 
-    /// Whether a read of this connection is being confirmed or served.
+    /// Whether a read on this connection is being confirmed or served.
     pub(super) fn is_reading(&self) -> bool {
         self.count_in(Stage::Read) > 0
     }
 
-    /// Whether the batches may have another read or transaction of this connection.
+    /// Whether this connection may add another read or transaction to a batch.
     pub(super) fn has_room_for_value(&self) -> bool {
         self.count_in(Stage::ValueInBatch) < VALUES_MAX
     }
@@ -150,8 +154,8 @@ impl Client {
         self.reply_bytes() < self.out_bytes_pause()
     }
 
-    /// Like `reads_replies`, for one request. Replies that wait for the reply to this request do
-    /// not count, because the client cannot read them yet.
+    /// Like `reads_replies`, for one request. Replies queued behind this request do not count,
+    /// because the client cannot read them yet.
     pub fn has_room_for_reply(&self, sequence: Sequence) -> bool {
         let is_first = self.is_first(sequence);
         let bytes = if is_first { self.ready_bytes() } else { self.reply_bytes() };
@@ -166,7 +170,7 @@ impl Client {
         }
     }
 
-    /// Whether to close the connection when the replies that are ready have been sent.
+    /// Whether to close the connection once the ready replies have been sent.
     pub fn is_closing(&self) -> bool {
         self.closing || (self.closes_when_idle && !self.has_pending())
     }
@@ -187,8 +191,8 @@ impl Client {
 pub struct Clients {
     pub table: ClientTable,
     pub statistics: Statistics,
-    /// Connections with waiting requests, in the order in which they are retried. A connection stays
-    /// here until its next retry, even if its requests were refused.
+    /// Connections with held requests, in retry order. A connection stays here until its next
+    /// retry, even if its requests were rejected.
     holding: VecDeque<ClientId>,
     /// See [`Clients::take_answered_alone`].
     answered_alone: Vec<ClientId>,
@@ -200,7 +204,7 @@ impl Clients {
         self.statistics.activity.set_time(now.wall_ms);
     }
 
-    /// Counts the commands of a client's request, after their last execution.
+    /// Records statistics for the commands of a client's request, after their final execution.
     pub(super) fn executed(&mut self, id: ClientId, log: CallLog) {
         if let Some(limit) = log.refusal() {
             self.statistics.count_refusal(limit);
@@ -239,7 +243,7 @@ impl Clients {
         Some(RequestId { client_id, sequence })
     }
 
-    /// Adds a request and its reply. Replies are sent in the order of the requests.
+    /// Adds a request that already has its reply. Replies are sent in request order.
     pub fn answer(&mut self, client_id: ClientId, op: Op, reply: &Reply) {
         if let Some(id) = self.add_request(client_id, op, 0) {
             self.complete(id, reply);
@@ -257,8 +261,9 @@ impl Clients {
         });
     }
 
-    /// Stores the reply to an executed write. It is too late to refuse the write. So if the reply had no
-    /// room, the connection is closed, and the client knows that the outcome is unknown.
+    /// Stores the reply to an executed write. It is too late to reject the write, so if the reply
+    /// did not fit in memory, the connection is closed, which tells the client that the outcome is
+    /// unknown.
     pub fn complete_or_close(&mut self, id: RequestId, reply: &mut ReplyWriter) {
         if reply.is_complete() {
             return self.complete_written(id, reply);
@@ -275,7 +280,7 @@ impl Clients {
         self.set_stage(id, Stage::ValueInBatch, reply_bytes);
     }
 
-    /// Like [`Clients::complete`], for a reply of the store. It must be complete.
+    /// Like [`Clients::complete`], for a reply written by the store. The reply must be complete.
     pub fn complete_written(&mut self, id: RequestId, reply: &mut ReplyWriter) {
         let code = self.statistics.count_error(reply.error_code());
         self.finish(id, code, |client| match reply.as_short() {
@@ -304,8 +309,8 @@ impl Clients {
         }
     }
 
-    /// Makes a request the only one that its connection executes: it begins after all earlier replies, and
-    /// the node reads no further request until it is answered.
+    /// Makes a request exclusive on its connection: it starts after all earlier requests have their
+    /// replies, and the node reads no further requests until it completes.
     pub(super) fn await_alone(&mut self, id: RequestId) {
         self.table.update(id.client_id, |client| {
             client.pause_behind(id.sequence);
@@ -313,13 +318,14 @@ impl Clients {
         });
     }
 
-    /// Returns the connections whose request of [`Clients::await_alone`] was answered since the last call.
+    /// Returns the connections whose exclusive request ([`Clients::await_alone`]) has completed
+    /// since the last call.
     pub(super) fn take_answered_alone(&mut self) -> Vec<ClientId> {
         std::mem::take(&mut self.answered_alone)
     }
 
-    /// Sets whether a request sleeps. Its time of sleep counts neither as a latency, nor as a wait for a
-    /// leader.
+    /// Marks a request as sleeping or awake. Time spent asleep counts neither as latency nor as
+    /// time spent waiting for a leader.
     pub(super) fn set_blocked(&mut self, id: RequestId, is_blocked: bool) {
         let now_us = self.table.now_us;
         self.table.change(id.client_id, |client| {
@@ -328,7 +334,7 @@ impl Clients {
         });
     }
 
-    /// Answers the first request of a connection with bytes that `CLIENT REPLY` cannot switch off.
+    /// Completes a connection's first request with bytes that `CLIENT REPLY` cannot suppress.
     pub(super) fn complete_with_unasked(&mut self, id: RequestId, bytes: &[u8]) {
         self.finish(id, Code::Ok, |client| {
             if !client.wants_reply(id.sequence) {
@@ -338,7 +344,7 @@ impl Clients {
         });
     }
 
-    /// Answers invalid bytes with an error, then closes the connection.
+    /// Replies to invalid input with an error, then closes the connection.
     pub fn refuse_protocol(&mut self, id: ClientId, bytes: &[u8]) {
         let Some(id) = self.add_request(id, Op::Invalid, 0) else { return };
         self.finish(id, Code::Error, |client| client.complete(id.sequence, bytes));
@@ -351,8 +357,7 @@ impl Clients {
         self.table.progressed(id.client_id);
     }
 
-    /// Stores what happens to a request now (its `stage`), and the expected size of values in its
-    /// reply.
+    /// Sets a request's current `stage` and the expected size of the values in its reply.
     pub fn set_stage(&mut self, id: RequestId, stage: Stage, reply_bytes: usize) {
         self.table.update(id.client_id, |client| client.set_stage(id.sequence, stage, reply_bytes));
     }
@@ -361,8 +366,8 @@ impl Clients {
         self.table.update(id, |client| client.watches = Watches::default());
     }
 
-    /// Call this if a `WATCH` gets an error. The next `EXEC` then aborts, because the node would
-    /// not notice changes of these keys.
+    /// Call this if a `WATCH` fails. The next `EXEC` then aborts, because the node would not notice
+    /// changes to those keys.
     pub(super) fn watch_failed(&mut self, id: ClientId) {
         self.table.update(id, |client| client.watches.failed = true);
     }
@@ -388,7 +393,7 @@ impl Clients {
         }
     }
 
-    /// Checks that `stored` has exactly the unanswered requests in these stages. Ignores closing
+    /// Checks that `stored` contains exactly the pending requests in these stages. Ignores closing
     /// connections, because a request with an unknown outcome is dropped without a reply.
     pub(super) fn check_stages(&self, stages: &[Stage], stored: impl Iterator<Item = RequestId>) {
         let is_open =

@@ -1,7 +1,7 @@
-//! Serves reads from the store after they were confirmed (`reads.rs`). The connections take turns,
-//! and the reads of one connection are served in order. If a client does not read its replies, its
-//! further reads wait. A read that needs many steps or has a long reply is given up, and another thread
-//! serves it from a copy of the store.
+//! Serves confirmed reads (`reads.rs`) from the store. Connections are served round-robin, and each
+//! connection's reads in order. If a client does not read its replies, its remaining reads wait. A
+//! read that takes many steps or has a long reply is aborted and rerun by another thread on a copy
+//! of the store.
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
@@ -18,19 +18,19 @@ use store::activity::CallLog;
 use store::resp::{Args, Reply, ReplyWriter, longer_than};
 use store::{Limit, PastDeadline, Reading, Unfinished};
 
-/// One iteration makes about this many bytes of replies to reads. The rest waits for the next
-/// iteration, so that new requests of other clients are not delayed.
+/// Approximate budget for read replies per iteration. The remaining reads wait for the next
+/// iteration, so that other clients' new requests are not delayed.
 pub(super) const ITERATION_BYTES: usize = 512 << 10;
-/// After this many bytes of replies, the reads of the next connection are served.
+/// Reply bytes served to one connection before moving on to the next.
 const TURN_BYTES: usize = 64 << 10;
-/// Each step of a read counts like this many bytes of its reply.
+/// Each step of a read is charged as this many reply bytes.
 const STEP_REPLY_BYTES: usize = 128;
-/// A read is long if it needs more steps than this, or if its reply has more than `SHORT_BYTES_MAX`.
+/// A read is long if it takes more steps than this, or if its reply exceeds `SHORT_BYTES_MAX`.
 const SHORT_STEPS_MAX: usize = store::CHUNK_LIMITS.read_steps_max;
 const SHORT_BYTES_MAX: usize = 2 << 20;
 
 impl Data {
-    /// Turns all reads into held requests again, which are routed again or refused.
+    /// Turns all reads back into held requests, to be routed again or rejected.
     pub(super) fn restart_reads(&mut self) {
         self.background.cancel(|ticket| ticket.kind != JobKind::DryRun);
         let reads = self.reads.take_all();
@@ -42,10 +42,11 @@ impl Data {
         self.hold_reads(reads);
     }
 
-    /// This is safe, because a read changes no data.
+    /// Holds reads for a retry, which is safe because they change no data.
     fn hold_reads(&mut self, reads: impl Iterator<Item = WaitingRead>) {
         let mut reads = Vec::from_iter(reads);
-        // Sort the newest first. Each request is then inserted at the front of its queue, which is fast.
+        // Sort newest first, so that each request is inserted at the front of its queue, which is
+        // cheap.
         reads.sort_by_key(|read| (read.id.client_id, Reverse(read.id.sequence)));
         for WaitingRead { id, command, .. } in reads {
             self.clients
@@ -82,7 +83,7 @@ impl Data {
             } else if read.is_long
                 || (has_value && !self.clients.table.has_memory_for_short_reply(id))
             {
-                // At the memory limit, the queue of jobs decides which read gets memory first.
+                // At the memory limit, the task queue decides which read gets memory first.
                 let runs_script = read.command.as_ref().is_some_and(|it| it.spec.runs_script);
                 let kind = if runs_script { JobKind::ReadingScript } else { JobKind::Read };
                 self.background.add(read.id, kind);
@@ -117,12 +118,13 @@ impl Data {
         }
     }
 
-    /// Returns the time and the random seed for a read. The time decides which keys have expired.
+    /// Returns the time and random seed for a read. The time determines which keys have expired.
     pub(super) fn reading(&mut self, clock_ms: u64) -> Reading {
         Reading { clock_ms: clock_ms.max(self.store.time_ms()), seed: self.random.next_u64() }
     }
 
-    /// Answers a read unless it is long. Returns its steps, including those for the reply.
+    /// Serves a read unless it is long. Returns the steps it took, including those charged for the
+    /// reply.
     fn serve_read(&mut self, read: &WaitingRead, mode: Mode) -> Result<usize, Unfinished> {
         let reading = self.reading(read.clock_ms);
         let Some(call) = read.command.as_ref().map(OwnedCommand::call) else {
@@ -130,7 +132,7 @@ impl Data {
             return Ok(1);
         };
         let command = call.command;
-        // The store checks the rights only for the commands that it executes.
+        // The store checks permissions only for the commands that it executes.
         if !call.spec.is_read()
             && let Err(refusal) = self.clients.check_rights(&self.users, read.id, call)
         {
@@ -142,7 +144,7 @@ impl Data {
             self.clients.complete(read.id, &reply.map_err(|_| Unfinished::PastDeadline)?);
             return Ok(command.len());
         }
-        // A blocking pop has only looked.
+        // For a blocking pop, the read only checks its keys.
         if call.spec.is_write() {
             self.blocking.learn_time(self.clients.table.now_us, reading.clock_ms);
             let disks_are_full = self.consensus_status.disks_are_full;
@@ -173,7 +175,7 @@ impl Data {
         Ok(steps)
     }
 
-    /// The read has seen the slots below `below`.
+    /// Replies to a read that saw the slots below `below`.
     pub(super) fn answer_read(
         &mut self,
         read: &WaitingRead,
@@ -207,8 +209,8 @@ impl Data {
             let refusal = format!("ERR the watched keys are {}", longer_than(bytes_max));
             return Ok(Reply::error(refusal));
         }
-        // A watched key may have expired by the clock, but not by the time stamps in the log. Its
-        // later deletion would abort the transaction. So the `WATCH` waits for a new time stamp.
+        // A watched key may have expired by the clock but not yet by the log's timestamps. Its
+        // later deletion would abort the transaction, so the `WATCH` waits for a new timestamp.
         self.store.check_deadlines(reading, db, keys.clone())?;
         let slot = self.first_unapplied.previous().0;
         self.clients

@@ -1,4 +1,4 @@
-//! Sends a request on its [`Route`], or holds it. New requests and retries take the same way.
+//! Sends a request along its [`Route`], or holds it. New requests and retries take the same path.
 
 use rules::rule;
 use store::apply::SessionAction;
@@ -31,7 +31,7 @@ impl Data {
         let bytes = exec.len_bytes() + REQUEST_BYTES;
         let Some(id) = self.clients.add_request(client_id, Op::Write, bytes) else { return };
         let Some(client) = self.clients.table.get_mut(client_id) else { return };
-        // The database of the next request depends on whether this transaction is executed.
+        // The next request's database depends on whether this transaction is executed.
         if exec.queue.selected_db.is_some() {
             rule!(RequestWaitsForQueuedSelect, client.pause_behind(id.sequence));
         }
@@ -72,7 +72,7 @@ impl Data {
         }
     }
 
-    /// Dispatches a request that is in no queue. After an error, the caller must hold it.
+    /// Dispatches a request that is not in any queue. On error, the caller must hold it.
     pub(super) fn attempt(&mut self, held: &mut HeldRequest) -> Result<(), Hold> {
         self.collect_watches(held);
         let (id, request) = (held.id, &mut held.request);
@@ -85,7 +85,8 @@ impl Data {
         )
     }
 
-    /// Moves the watched keys of a connection into its `EXEC`, as soon as no earlier `WATCH` can add more.
+    /// Moves a connection's watched keys into its `EXEC`, as soon as no earlier `WATCH` can add
+    /// more.
     pub(super) fn collect_watches(&mut self, held: &mut HeldRequest) {
         let ClientRequest::Exec(exec) = &mut held.request else { return };
         self.clients.table.update(held.id.client_id, |client| {
@@ -101,7 +102,7 @@ impl Data {
         id: RequestId,
         find_route: impl FnOnce(&Data, &Client) -> Routed<'a>,
     ) -> Result<(), Hold> {
-        // Drop the request if the node has given up an earlier one, because it must not overtake it.
+        // Drop the request if the node abandoned an earlier one, which it must not overtake.
         let Some(client) = self.clients.table.get(id.client_id).filter(|it| !it.is_closing())
         else {
             return Ok(());

@@ -1,7 +1,8 @@
-//! The requests of gateways. `resp/src/gateway.rs` defines them, and `clients/links.rs` has the ways to
-//! answer and to end a link.
+//! Handles gateway requests. `resp/src/gateway.rs` defines them, and `clients/links.rs` implements
+//! replying on and closing upstream connections.
 //!
-//! These requests are not in the table of commands. So no statistic, monitor or error text shows them.
+//! These requests are not in the command table, so they never appear in statistics, `MONITOR`
+//! output or error messages.
 
 use rules::rule;
 use store::apply::SessionAction;
@@ -14,26 +15,27 @@ use super::clients::{ClientId, ClientRequest, REQUEST_BYTES, Resume};
 use super::name_index::entry_bytes;
 use crate::status::metrics::Op;
 
-/// It does not repeat the argument, which may have the id of a session.
+/// Does not echo the argument, which may contain a session ID.
 const INVALID: &str = "ERR GATEWAY is only for `paxosctl gateway`";
 
-/// A longer request is invalid, because a list of short names takes several times its length in memory.
+/// Longer requests are invalid, because a decoded list of short names uses several times its
+/// encoded length in memory.
 const REQUEST_BYTES_MAX: usize = 4 << 20;
 
-/// The facts for gateways that do not come from the consensus half.
+/// The parts of the status reported to gateways that do not come from the consensus side.
 #[derive(Clone, Debug, Default)]
 pub struct Profile {
     pub cluster_uuid: String,
     pub cluster_name: String,
     pub node: u32,
-    /// Whether a client without a login has all rights.
+    /// Whether clients have full permissions without authenticating.
     pub is_open: bool,
-    /// Whether the consensus thread hangs, so that its last verdict means nothing.
+    /// Whether the consensus thread is hung, which makes its last status meaningless.
     pub is_consensus_silent: bool,
 }
 
 impl Data {
-    /// Processes a command with the name `GATEWAY`.
+    /// Processes a `GATEWAY` command.
     pub(super) fn gateway_request(&mut self, id: ClientId, command: Command<'_>) {
         let Some(client) = self.clients.table.get_mut(id) else { return };
         let is_short = command.encoded().len() <= REQUEST_BYTES_MAX;
@@ -101,7 +103,7 @@ impl Data {
             let error = format!("ERR the subscriptions would be {}", longer_than(bytes_max));
             return self.clients.complete(id, &Reply::error(error));
         }
-        // If this node has old rules, the gateway tries another node.
+        // If this node's ACL rules are stale, the gateway tries another node.
         if let Err(error) = resume.check_rights(&self.clients, &self.users, id) {
             return self.clients.complete(id, &error);
         }
@@ -109,7 +111,7 @@ impl Data {
         self.begin(id, ClientRequest::Resume(Box::new(resume)));
     }
 
-    /// Sends an error without a frame. The commands behind the request are not executed.
+    /// Sends an unframed error. The commands that follow the request are not executed.
     fn refuse_gateway(&mut self, id: ClientId, why: &str) {
         self.clients.refuse_protocol(id, format!("-ERR {why}\r\n").as_bytes());
     }

@@ -1,5 +1,5 @@
-//! Retries the held requests, and refuses requests that cannot be executed in time. If a request is
-//! refused, the held requests behind it are refused too.
+//! Retries held requests, and rejects those that cannot be executed in time. When a request is
+//! rejected, so are the requests held behind it.
 
 use paxos::Now;
 use store::UsersRefusal;
@@ -12,7 +12,7 @@ use super::hold::Hold;
 use super::route::{Route, hold_of_unconfirmed};
 
 impl Data {
-    /// Routes the held requests again, one connection after the other.
+    /// Routes the held requests again, one connection at a time.
     pub(super) fn retry_held(&mut self) {
         for _ in 0..self.clients.holding_count() {
             if self.batches.is_full() {
@@ -26,31 +26,32 @@ impl Data {
         }
     }
 
-    /// Refuses all requests that are not in a sent batch, because this node is about to stop.
+    /// Rejects all requests that are not in a sent batch, because this node is about to stop.
     pub fn refuse_unsent(&mut self) {
         self.restart_reads();
         self.refuse_open_batch();
         self.refuse_connections(|_, _| Some(Hold::NoLeader));
     }
 
-    /// Refuses the requests whose deadline has passed.
+    /// Rejects the requests whose deadline has passed.
     pub(super) fn refuse_overdue(&mut self, now: Now) {
         self.refuse_connections(|data, first| data.overdue_reason(now, first));
     }
 
-    /// Routes the request again, because its reason may have changed since its last retry.
+    /// Returns the hold reason if the request is overdue. Routes the request again, because the
+    /// reason may have changed since the last retry.
     fn overdue_reason(&mut self, now: Now, held: &mut HeldRequest) -> Option<Hold> {
         self.collect_watches(held);
         let (client, hold_us) =
             (self.clients.table.get(held.id.client_id)?, self.behaviour.hold_ms * 1_000);
         let arrived_us = client.unanswered(held.id.sequence).arrived_us;
-        // No reason has an earlier deadline.
+        // No hold reason has an earlier deadline.
         if now.mono_us < arrived_us + hold_us {
             return None;
         }
         let reason = match self.route(held.id, client, &mut held.request) {
             Err(reason) => reason,
-            // The leader has not confirmed this read in time, or a full batch has stopped the retries.
+            // The leader did not confirm this read in time, or a full batch stopped the retries.
             Ok(Route::Read(_)) => match hold_of_unconfirmed(held.id, client) {
                 Hold::NoLeader if self.batches.is_full() => Hold::FullBatch,
                 reason => reason,
@@ -61,8 +62,8 @@ impl Data {
         (reason.deadline_us(arrived_us, self.served_us, hold_us)? <= now.mono_us).then_some(reason)
     }
 
-    /// Refuses all held requests of a connection if `why` returns a reason for the first one. Skips the
-    /// connections whose earlier requests are still being executed.
+    /// Rejects all held requests of a connection if `why` returns a reason for the first one. Skips
+    /// connections whose earlier requests are still executing.
     fn refuse_connections(&mut self, why: impl Fn(&mut Data, &mut HeldRequest) -> Option<Hold>) {
         for _ in 0..self.clients.holding_count() {
             let Some((client_id, mut requests)) = self.clients.remove_next_held() else { break };
@@ -80,7 +81,7 @@ impl Data {
         }
     }
 
-    /// Refuses a held request. `reply` says that it was not executed.
+    /// Rejects a held request with `reply`, which states that it was not executed.
     fn refuse_held(&mut self, held: &HeldRequest, reply: &Reply) {
         let HeldRequest { id, request, .. } = held;
         if self.blocking.sleeps_instead_of_refusal(&mut self.clients, &self.store, *id) {
@@ -110,7 +111,8 @@ impl Data {
         self.clients.complete(*id, reply);
     }
 
-    /// Closes the connections that wait for the oldest sent batch, because its outcome is unknown.
+    /// Closes the connections that are waiting for the oldest sent batch, because its outcome is
+    /// unknown.
     pub(super) fn close_oldest_batch(&mut self) {
         for request in self.batches.remove_lost() {
             self.give_up(request.kind);
@@ -118,9 +120,10 @@ impl Data {
         }
     }
 
-    /// Call this for each request of a batch that will not be applied here.
+    /// Call this for each request in a batch that will not be applied on this node.
     fn give_up(&mut self, kind: RequestKind) {
-        const UNKNOWN: &str = "this node got no answer from a leader, so a change may still take effect: list the users again";
+        const UNKNOWN: &str = "this node got no reply from a leader, so a change may still take effect: list the \
+             users again";
         match kind {
             RequestKind::Update(update) => {
                 self.messages.give_up_update(&mut self.clients.table, &update)
@@ -134,8 +137,8 @@ impl Data {
         }
     }
 
-    /// Ends all batches. The outcome of the oldest `unknown` ones is unknown. The others are
-    /// certainly not executed.
+    /// Abandons all batches. The oldest `unknown` batches have an unknown outcome. The others are
+    /// guaranteed not to be executed.
     pub(super) fn give_up_batches(&mut self, unknown: usize) {
         (0..unknown).for_each(|_| self.close_oldest_batch());
         let requests = self.batches.remove_sent();
@@ -148,8 +151,7 @@ impl Data {
         self.refuse_batched(requests);
     }
 
-    /// Refuses requests that will certainly not be executed, and the requests that wait behind
-    /// them.
+    /// Rejects requests that are guaranteed not to be executed, and the requests held behind them.
     fn refuse_batched(&mut self, requests: Vec<BatchedRequest>) {
         let reply = Hold::NoLeader.refusal(self.consensus_status.service);
         for request in requests {

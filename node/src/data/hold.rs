@@ -1,4 +1,5 @@
-//! Why a request is held. The reason decides the deadline, the error and the label in the metrics.
+//! The reasons for holding a request. The reason determines the deadline, the error and the metrics
+//! label.
 
 use store::resp::Reply;
 
@@ -6,26 +7,28 @@ use crate::exchange::Service;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hold {
-    /// This node cannot serve, or its leader does not answer.
+    /// This node cannot serve, or its leader is not responding.
     NoLeader,
-    /// An earlier request of the connection is held, or must be answered first.
+    /// An earlier request on the connection is held, or must complete first.
     EarlierRequest,
-    /// An earlier read of the connection must not see this write.
+    /// An earlier read on the connection must not see this write.
     EarlierRead,
-    /// The request must see earlier writes of its connection, and cannot follow them into a batch.
+    /// The request must see earlier writes on its connection, but cannot follow them into a batch.
     EarlierWrite,
     FullBatch,
-    /// Other large writes are in batches, and each small write has to wait for all of them.
+    /// Other large writes are already in batches, and every small write has to wait for all of
+    /// them.
     LargeWrites,
-    /// The write goes in parts, and waits for the next batch or for another such write.
+    /// The write is split into parts, and is waiting for the next batch or for another long write.
     LongWrite,
     /// The client must first read its earlier replies.
     UnreadReplies,
-    /// All clients together have reached their memory limit.
+    /// The shared client memory limit has been reached.
     ClientMemory,
-    /// Blocked clients must first get their elements. In Redis, a push and these pops are one step.
+    /// Blocked clients must get their elements first. In Redis, a push and the pops it unblocks are
+    /// atomic.
     OlderPops,
-    /// The request runs on a copy of the store (`clients/postponement.rs`).
+    /// The request is in a dry run on a copy of the store (`clients/postponement.rs`).
     DryRun,
 }
 
@@ -56,17 +59,18 @@ impl Hold {
             Hold::UnreadReplies => "unread_replies",
             Hold::ClientMemory => "client_memory",
             Hold::OlderPops => "older_pops",
-            // Release 0.2 has given the label this name.
+            // The label keeps the name it had in release 0.2.
             Hold::DryRun => "trial",
         }
     }
 
-    /// Returns when the request is refused. `served_us` is when this node has last been able to serve.
-    /// Returns `None` if the request waits for other requests or for its client, which have their own limits.
+    /// Returns the time at which the request is rejected. `served_us` is when this node was last
+    /// able to serve. Returns `None` if the request is waiting for other requests or for its
+    /// client, which have their own timeouts.
     pub(super) fn deadline_us(self, arrived_us: u64, served_us: u64, hold_us: u64) -> Option<u64> {
         match self {
             Hold::NoLeader | Hold::FullBatch | Hold::ClientMemory => Some(arrived_us + hold_us),
-            // On a slow link, the parts may take any time.
+            // On a slow link, the parts can take arbitrarily long.
             Hold::LongWrite => Some(arrived_us.max(served_us) + hold_us),
             Hold::EarlierRequest
             | Hold::EarlierRead
@@ -78,7 +82,7 @@ impl Hold {
         }
     }
 
-    /// Returns the error for a request that is refused while it waits for this reason.
+    /// Returns the error for a request that is rejected while held for this reason.
     pub(super) fn refusal(self, service: Service) -> Reply {
         const OVERLOADED: &str = "TRYAGAIN The cluster is overloaded, the command was not executed";
         let why = match service.why_not() {

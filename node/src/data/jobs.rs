@@ -1,4 +1,4 @@
-//! Begins, cancels and finishes the jobs of `background.rs`.
+//! Starts, cancels and finishes the background tasks queued in `background.rs`.
 
 use paxos::Slot;
 use store::activity::CallLog;
@@ -16,7 +16,7 @@ pub struct Job(Ticket, Work);
 pub struct FinishedJob(Ticket, Outcome);
 
 enum Outcome {
-    /// The read has seen the slots below this one.
+    /// The read saw the slots below this one.
     Read(Slot, Result<ReplyWriter, PastDeadline>, Box<CallLog>),
     DryRun(Result<u64, Limit>),
 }
@@ -29,9 +29,10 @@ impl Job {
 }
 
 impl Data {
-    /// Call this directly after [`Data::turn`]. Run the job on another thread, then call [`Data::finish_job`].
+    /// Returns the next task to run. Call this right after [`Data::turn`], run the task on another
+    /// thread, then call [`Data::finish_job`].
     pub fn begin_job(&mut self) -> Option<Job> {
-        // The memory limit counts a reply only when it is finished.
+        // The memory limit counts a reply only once it is complete.
         let memory = &self.clients.table.memory;
         let free_bytes = memory.bytes_max().saturating_sub(memory.bytes());
         let reads_max = (free_bytes / self.store.reply_bytes_max()).max(1);
@@ -96,7 +97,8 @@ impl Data {
             Outcome::DryRun(Err(limit)) => self.refuse_job(&ticket, limit),
             Outcome::Read(below, reply, log) => {
                 let mut reads = self.reads.confirmed.remove(ticket.id.client_id);
-                let read = reads.pop_front().expect("a long read stays first in its connection");
+                let read =
+                    reads.pop_front().expect("a long read stays first in its connection's queue");
                 match reply {
                     Ok(mut reply) => self.answer_read(&read, below, *log, &mut reply),
                     Err(_) => reads.push_front(WaitingRead { retry_after: Some(below), ..read }),
@@ -121,7 +123,8 @@ impl Data {
         self.background.running_scripts().next().is_some()
     }
 
-    /// Call this if memory is short. A copy keeps all values that other clients replace.
+    /// Cancels and rejects the scripts that are running on copies of the store. Call this when
+    /// memory is low, because a copy retains every value that other clients overwrite.
     pub fn refuse_scripts_on_copies(&mut self) {
         self.cancel_needless_scripts();
         for ticket in Vec::from_iter(self.background.running_scripts().cloned()) {
@@ -133,7 +136,8 @@ impl Data {
     pub(super) fn cancel_needless_scripts(&mut self) {
         let store = (!self.has_dropped_store).then_some(&self.store);
         for Ticket { id, kind, .. } in Vec::from_iter(self.background.scripts().cloned()) {
-            // A direct client that has closed its sending side may still read. A gateway does not.
+            // A direct client that has half-closed its connection may still be reading. A gateway
+            // never is.
             if self.clients.table.get(id.client_id).is_some_and(|client| client.is_ending()) {
                 self.clients.table.end_link(id.client_id);
             }

@@ -1,13 +1,13 @@
-//! Subscriptions, and the delivery of messages.
+//! Pub/Sub: subscriptions and message delivery.
 //!
-//! Every node applies each `PUBLISH`, and delivers it to its own subscribers. A subscription takes effect
-//! at a slot of the log too: the node logs the change of its numbers of subscribers, and answers the client
-//! when it applies this *update*. So the reply of `PUBLISH` counts exactly the clients that get the message,
-//! and a change of leader loses no message.
+//! Every node applies every `PUBLISH` and delivers it to its own subscribers. Subscriptions also
+//! take effect at a log slot: the node logs an *update* to its subscriber counts, and replies to
+//! the client when that update is applied. As a result, the reply to `PUBLISH` counts exactly the
+//! clients that receive the message, and a leader change loses no messages.
 //!
-//! If this node may have missed messages or an update, it closes all its subscribers, and begins again
-//! with numbers of zero. So no subscriber has a gap in silence. A subscriber behind a gateway then
-//! continues at another node (`resuming.rs`).
+//! If this node may have missed messages or an update, it disconnects all its subscribers and
+//! resets its counts to zero, so that no subscriber silently misses a message. A subscriber behind
+//! a gateway then resumes on another node (`resuming.rs`).
 
 mod missed;
 mod resuming;
@@ -33,27 +33,29 @@ use super::clients::{Call, ClientId, ClientTable, Clients, NOBODY, RequestId, St
 use super::name_index::{Name, entry_bytes};
 use crate::log::batch::Mode;
 
-/// A node with subscribers renews the lease of their numbers three times in each lease.
+/// A node with subscribers renews the lease on its subscriber counts three times per lease period.
 const RENEWAL_US: u64 = SubscriberUpdate::LEASE_MS * 1_000 / 3;
 const LEASE_ENDED: &str = "the cluster has not heard from this node for too long";
-/// Maximum length of an update. It is not sent in parts, so it must fit into one log entry.
+/// Maximum length of an update. Updates are not split into parts, so each must fit in one log
+/// entry.
 const UPDATE_BYTES_MAX: usize = crate::wire::VALUE_BYTES_MAX / 2;
 
 #[derive(Debug, Default)]
 pub(super) struct Messages {
     subscribers: Subscribers,
-    /// The subscribers that have not logged in (`sentinel.rs`).
+    /// Unauthenticated subscribers (`sentinel.rs`).
     unauthenticated: Subscribers,
     /// Subscriptions of closed connections that the log still counts.
     departed: VecDeque<(Topic, Name)>,
-    /// Increases whenever the node begins again with numbers of zero.
+    /// Incremented whenever the node resets its subscriber counts to zero.
     epoch: u64,
-    /// Whether the log has numbers of this epoch, or will have them after the updates in flight.
+    /// Whether the log has counts for this epoch, or will have once the in-flight updates are
+    /// applied.
     has_numbers: bool,
-    /// Whether the log still counts closed subscribers of the former epoch.
+    /// Whether the log still counts disconnected subscribers from the previous epoch.
     has_stale_numbers: bool,
     last_update_us: u64,
-    /// The log time from which `PUBLISH` no longer counts the subscribers of this node.
+    /// The log time from which `PUBLISH` no longer counts this node's subscribers.
     lease_end_ms: u64,
     counts: MessageCounts,
     ring: Ring,
@@ -63,7 +65,7 @@ pub(super) struct Messages {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct MessageCounts {
     pub delivered: u64,
-    /// Subscribers that were closed because they could miss messages.
+    /// Subscribers that were disconnected because they might have missed messages.
     pub subscribers_closed: u64,
 }
 
@@ -92,21 +94,24 @@ impl Messages {
     }
 
     pub(super) fn check_invariants(&self) {
-        assert!(self.has_numbers || !self.has_subscribers(), "the log does not count a subscriber");
+        assert!(
+            self.has_numbers || !self.has_subscribers(),
+            "a subscriber is not counted in the log"
+        );
         for topic in Topic::ALL {
             self.subscribers.of(topic).check_invariants();
             self.unauthenticated.of(topic).check_invariants();
         }
     }
 
-    /// Returns the number of subscribers, and the number of their names for each topic.
+    /// Returns the number of subscribers, and the number of subscribed names per topic.
     pub(super) fn subscriber_counts(&self) -> (usize, [usize; 3]) {
         let subscribers = &self.subscribers;
         (subscribers.clients().len(), subscribers.name_counts())
     }
 
-    /// Adds the update for a client's command to the open batch, or answers the command. `bytes_max`
-    /// limits the memory of its subscriptions.
+    /// Adds the update for a client's command to the open batch, or replies immediately if none is
+    /// needed or allowed. `bytes_max` limits the memory used by the client's subscriptions.
     pub(super) fn request(
         &mut self,
         clients: &mut Clients,
@@ -167,9 +172,9 @@ impl Messages {
         );
     }
 
-    /// Whether the next update begins with numbers of zero.
+    /// Whether the next update resets the counts to zero first.
     fn begins_numbers(&self, batches: &Batches) -> bool {
-        // Without subscribers, the node has not renewed its lease.
+        // A node without subscribers has not been renewing its lease.
         let is_idle = !self.has_subscribers() && self.departed.is_empty() && !batches.has_updates();
         !self.has_numbers || is_idle
     }
@@ -191,7 +196,7 @@ impl Messages {
         self.last_update_us = clients.now_us;
     }
 
-    /// Logs the subscriptions that have ended without a command, and renews the lease.
+    /// Logs the subscriptions that ended without an unsubscribe command, and renews the lease.
     pub(super) fn log_own_update(&mut self, clients: &ClientTable, batches: &mut Batches) {
         let is_old = clients.now_us >= self.last_update_us + RENEWAL_US;
         let is_due = self.has_stale_numbers
@@ -209,7 +214,8 @@ impl Messages {
         self.log_update(clients, batches, NOBODY, &update, UpdateCause::Node);
     }
 
-    /// Call this when the store has applied an update. `request` is `None` if this process has not sent it.
+    /// Call this when the store has applied an update. `request` is `None` if the update was not
+    /// proposed by this process.
     pub(super) fn finish_update(
         &mut self,
         clients: &mut Clients,
@@ -233,7 +239,8 @@ impl Messages {
             UpdateCause::Command(command) => {
                 let call = command.call();
                 let change = change_of(call.spec).expect("only subscriptions have updates");
-                // The rules may have changed since the command arrived. The log counts it already.
+                // The ACL rules may have changed since the command arrived, but the log has already
+                // counted it.
                 if clients.check_rights(store.users(), id, call).is_err() {
                     clients.table.dismiss_now(id.client_id);
                 }
@@ -245,7 +252,7 @@ impl Messages {
         }
     }
 
-    /// Executes a client's command, and sends one confirmation for each name.
+    /// Executes a client's command, and sends one confirmation per name.
     fn change_subscriptions(
         &mut self,
         clients: &mut Clients,
@@ -298,8 +305,8 @@ impl Messages {
         });
     }
 
-    /// Ends all subscriptions of a client without a reply, because it was closed or has sent `RESET`. If
-    /// an update of the client is in flight, wait for it.
+    /// Removes all of a client's subscriptions without a reply, because it disconnected or sent
+    /// `RESET`. If the client has an update in flight, call this only after that update is applied.
     pub(super) fn unsubscribe_all(&mut self, clients: &mut ClientTable, id: ClientId) {
         for topic in Topic::ALL {
             self.unauthenticated.of_mut(topic).remove_client(id);
@@ -309,14 +316,15 @@ impl Messages {
         self.count_subscriptions(clients, id);
     }
 
-    /// Call this for an update that will not be applied here.
+    /// Call this for an update that will not be applied on this node.
     pub(super) fn give_up_update(&mut self, clients: &mut ClientTable, update: &Update) {
         if rule!(LostUpdateClosesSubscribers, update.epoch == self.epoch) {
             self.close_subscribers(clients, "this node could not reach a leader");
         }
     }
 
-    /// Closes all subscribers after the messages that they have got, and begins again with numbers of zero.
+    /// Disconnects all subscribers after the messages already queued for them, and resets the
+    /// counts to zero.
     pub(super) fn close_subscribers(&mut self, clients: &mut ClientTable, because: &str) {
         let former = std::mem::take(self);
         let has_stale_numbers =
@@ -328,7 +336,10 @@ impl Messages {
         let count = closed.len();
         self.counts.subscribers_closed += count as u64;
         if count > 0 {
-            tracing::warn!(count, "closed all subscribers, which could miss messages: {because}");
+            tracing::warn!(
+                count,
+                "disconnected all subscribers because they could miss messages: {because}"
+            );
         }
         for id in closed.into_iter().chain(unauthenticated.clients()) {
             clients.close_after_sent_writes(id);
@@ -342,7 +353,8 @@ impl Messages {
         self.unauthenticated.deliver(&message, None, clients);
     }
 
-    /// Call this after each command of a log entry, and after its time mark, because keys expire there.
+    /// Delivers the store's new messages. Call this after each command in a log entry, and after
+    /// the entry's time mark, which can expire keys.
     pub(super) fn deliver(&mut self, clients: &mut ClientTable, store: &mut Store) {
         let has_lost_events = store.take_has_lost_events();
         let has_gap = store.take_has_lost_unheard() || has_lost_events;
@@ -351,9 +363,9 @@ impl Messages {
             return;
         }
         if has_lost_events && self.has_subscribers() {
-            self.close_subscribers(clients, "a write had too many keyspace events");
+            self.close_subscribers(clients, "a write generated too many keyspace events");
         }
-        // Without a lease, the store has not counted the subscribers of this node for these messages.
+        // Without a lease, the store did not count this node's subscribers for these messages.
         let has_ended = store.time_ms() >= self.lease_end_ms;
         if rule!(NoMessageAfterEndedLease, has_ended) && self.has_subscribers() {
             self.close_subscribers(clients, LEASE_ENDED);
@@ -372,13 +384,14 @@ impl Messages {
         }
     }
 
-    /// Call this after each slot. No message may remain for the next slot, because a snapshot would lack it.
+    /// Call this after each slot. No message may be carried over to the next slot, because it would
+    /// be missing from a snapshot.
     pub(super) fn end_slot(&mut self, clients: &mut ClientTable, store: &mut Store, slot: Slot) {
         self.deliver(clients, store);
         self.ring.begin_slot(slot.next());
     }
 
-    /// Call this when a snapshot with the slots below `below` has replaced the store.
+    /// Call this when the store has been replaced by a snapshot of the slots below `below`.
     pub(super) fn skip_to(&mut self, below: Slot) {
         self.ring.begin_slot(below);
         rule!(SnapshotIsGap, self.ring.clear());

@@ -1,4 +1,4 @@
-//! Sends the executed commands to the clients that have sent `MONITOR`.
+//! Streams executed commands to clients that have sent `MONITOR`.
 
 use store::activity::Activity;
 
@@ -15,7 +15,7 @@ impl Monitors {
         activity.is_monitored = true;
     }
 
-    /// Call this at the end of each iteration. A monitor that would miss a line is closed.
+    /// Call this at the end of each iteration. A monitor that would miss a line is disconnected.
     pub(super) fn send_lines(&mut self, clients: &mut ClientTable, activity: &mut Activity) {
         if self.0.is_empty() {
             return;
@@ -30,7 +30,9 @@ impl Monitors {
                 Some(lines)
                     if lines.is_empty() || clients.get(*id).is_some_and(Client::has_pending) => {}
                 Some(lines) => _ = clients.send_unasked(*id, lines),
-                None => clients.cut_off(*id, "commands are executed too fast for a monitor"),
+                None => {
+                    clients.cut_off(*id, "commands are executing faster than a monitor can follow")
+                }
             }
         }
         activity.is_monitored = !self.0.is_empty();

@@ -1,4 +1,4 @@
-//! Which clients listen to which names, such as channels or tracked keys.
+//! A two-way index between clients and the names they listen to, such as channels or tracked keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -10,7 +10,7 @@ use super::clients::ClientId;
 
 pub(super) type Name = Arc<[u8]>;
 
-/// A set of *entries*. An entry is a client with a name.
+/// A set of *entries*, each of which is a pair of a client and a name.
 #[derive(Debug, Default)]
 pub(super) struct NameIndex {
     by_name: BTreeMap<Name, BTreeSet<ClientId>>,
@@ -24,7 +24,7 @@ struct OwnNames {
     bytes: usize,
 }
 
-/// Returns the memory of an entry, if no other client has its name.
+/// Returns the memory used by an entry, assuming that no other client shares its name.
 pub(super) fn entry_bytes(name: &[u8]) -> usize {
     256 + name.len()
 }
@@ -66,19 +66,19 @@ impl NameIndex {
         self.by_client.get(&id).is_some_and(|own| own.names.contains(name))
     }
 
-    /// Returns the next higher name. The lowest name follows the highest one.
+    /// Returns the next name in sort order, wrapping around after the last.
     pub(super) fn name_after(&self, name: &[u8]) -> Option<Name> {
         let higher = self.by_name.range::<[u8], _>((Bound::Excluded(name), Bound::Unbounded));
         higher.chain(&self.by_name).next().map(|(name, _)| Name::clone(name))
     }
 
-    /// Returns the names with which `text` begins.
+    /// Returns the names that are prefixes of `text`.
     pub(super) fn prefixes_of(&self, mut text: &[u8]) -> Vec<Name> {
         let mut prefixes = Vec::new();
         while let Some((name, _)) =
             self.by_name.range::<[u8], _>((Bound::Unbounded, Bound::Included(text))).next_back()
         {
-            // All remaining prefixes are lower than `name`, so they are prefixes of `name` too.
+            // All remaining prefixes sort before `name`, so they are also prefixes of `name`.
             let common_len = text.iter().zip(name.iter()).take_while(|(a, b)| a == b).count();
             text = &text[..common_len];
             if common_len == name.len() {
@@ -124,7 +124,7 @@ impl NameIndex {
 
     fn remove_from_name(&mut self, id: ClientId, name: &[u8]) {
         self.bytes -= entry_bytes(name);
-        let clients = self.by_name.get_mut(name).expect("both maps have each entry");
+        let clients = self.by_name.get_mut(name).expect("every entry is in both maps");
         clients.remove(&id);
         if clients.is_empty() {
             self.by_name.remove(name);
@@ -134,7 +134,7 @@ impl NameIndex {
     pub(super) fn check_invariants(&self) {
         let (mut count, mut bytes) = (0, 0);
         for (name, clients) in &self.by_name {
-            assert!(!clients.is_empty(), "the index keeps a name without clients");
+            assert!(!clients.is_empty(), "the index contains a name without clients");
             for id in clients {
                 assert!(self.has(*id, name), "{id:?} is listed for a name that it does not have");
                 count += 1;
@@ -142,7 +142,7 @@ impl NameIndex {
             }
         }
         assert_eq!(self.entry_count(), count, "a client is not listed for one of its names");
-        assert_eq!(self.bytes, bytes, "the memory of all names is miscounted");
+        assert_eq!(self.bytes, bytes, "the total memory of the names is wrong");
     }
 }
 

@@ -1,10 +1,11 @@
-//! Reads that the node serves from its store, without a log entry. First a read must be
-//! *confirmed*: the node makes sure that its store has all writes that were answered before the
-//! read arrived. The lease of a leader shows this at once. Otherwise the consensus half runs a
-//! *round* for all reads that wait. Then the read is served (`confirmed_reads.rs`).
+//! Linearizable reads, served from the local store without a log entry. A read must first be
+//! *confirmed*: the node ensures that its store contains all writes that were acknowledged before
+//! the read arrived. A leader's lease proves this immediately. Otherwise the consensus side runs
+//! one *round* for all waiting reads. The read is then served (`confirmed_reads.rs`).
 //!
-//! A confirmed read gets the time of the leader's clock. A key that has expired by this clock, but
-//! not in the log, lets the read wait for a time mark. So all nodes agree which keys exist.
+//! A confirmed read is stamped with the leader's clock. If it finds a key that has expired by that
+//! clock but not yet in the log, it waits for a time mark (a log entry with a new timestamp), so
+//! that all nodes agree on which keys exist.
 
 mod confirmed;
 
@@ -21,7 +22,7 @@ use crate::exchange::Lease;
 
 #[derive(Debug, Default)]
 pub(super) struct PendingReads {
-    /// Reads that are not confirmed yet, and for which no round has started.
+    /// Unconfirmed reads for which no round has started yet.
     waiting: Vec<WaitingRead>,
     in_rounds: BTreeMap<u64, Vec<WaitingRead>>,
     last_round: u64,
@@ -29,7 +30,7 @@ pub(super) struct PendingReads {
 }
 
 impl PendingReads {
-    /// Returns the number of rounds in progress, plus 1 if confirmed reads wait.
+    /// Returns the number of rounds in progress, plus 1 if confirmed reads are waiting.
     pub(super) fn count(&self) -> usize {
         self.in_rounds.len() + usize::from(!self.confirmed.is_empty())
     }
@@ -50,7 +51,7 @@ impl PendingReads {
         self.confirmed.remove(id);
     }
 
-    /// Removes and returns the reads of the round `last` and of all earlier rounds.
+    /// Removes and returns the reads of round `last` and all earlier rounds.
     fn take_rounds(&mut self, last: u64) -> impl Iterator<Item = WaitingRead> + use<> {
         let later = self.in_rounds.split_off(&(last + 1));
         std::mem::replace(&mut self.in_rounds, later).into_values().flatten()
@@ -67,7 +68,10 @@ impl PendingReads {
 
     pub(super) fn check_invariants(&self) {
         for round in self.in_rounds.keys() {
-            assert!(*round <= self.last_round, "reads wait for round {round}, which has not begun");
+            assert!(
+                *round <= self.last_round,
+                "reads are waiting for round {round}, which has not started"
+            );
         }
         self.confirmed.check_invariants();
     }
@@ -84,15 +88,16 @@ impl PendingReads {
         });
     }
 
-    /// Whether only barriers wait for their confirmation.
+    /// Whether only barriers are waiting for confirmation.
     pub(super) fn are_only_barriers(&self) -> bool {
         self.waiting.iter().all(|read| read.command.is_none())
     }
 
-    /// Confirms the waiting reads by the lease, or returns the number of a new round for all of them.
+    /// Confirms the waiting reads using the lease, or else starts a new round for all of them and
+    /// returns its number.
     ///
-    /// `now` is later than the arrival of the reads. If the lease is valid at this time, no newer
-    /// leader has chosen a value before they arrived (PITFALLS 29).
+    /// `now` is later than the arrival of the reads. If the lease is valid at that time, no newer
+    /// leader can have chosen a value before they arrived (PITFALLS 29).
     pub(super) fn confirm_waiting(&mut self, now: Now, lease: Option<Lease>) -> Option<u64> {
         for read in &mut self.waiting {
             read.accepted_us = now.mono_us;
@@ -110,8 +115,8 @@ impl PendingReads {
         Some(self.last_round)
     }
 
-    /// Confirms the reads of a round and of all earlier rounds. So the reads of a connection stay in
-    /// order, even if the answers do not.
+    /// Confirms the reads of a round and of all earlier rounds. This keeps each connection's reads
+    /// in order even if the leader's replies are reordered.
     pub(super) fn confirm_round(&mut self, round: u64, clock_ms: u64, leads: bool) {
         let reads = self.take_rounds(round);
         self.confirm(reads, clock_ms, if leads { ReadPath::Round } else { ReadPath::Follower });
@@ -137,8 +142,8 @@ impl PendingReads {
         now: Now,
     ) -> bool {
         let (hold_us, resend_us) = (behaviour.hold_ms * 1_000, behaviour.resend_ms * 1_000);
-        // A read may have used up `hold_us` behind other requests, or behind a long write. So the leader
-        // always gets `resend_us` for its answer.
+        // A read may have used up `hold_us` waiting behind other requests or a long write, so the
+        // leader always gets at least `resend_us` to reply.
         let is_overdue = |read: &WaitingRead| {
             now.mono_us >= read.accepted_us + resend_us
                 && clients.get(read.id.client_id).is_none_or(|client| {

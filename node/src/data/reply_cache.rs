@@ -1,12 +1,15 @@
-//! The replies to the last chunk of each session. A gateway asks for them if its link has broken.
+//! Caches the replies to each session's last chunk. A gateway requests them after its upstream
+//! connection breaks.
 //!
-//! They are not replicated state: each node computes them when it applies the chunk, also in the replay
-//! after a restart. A node may drop them at any time. The gateway then asks another node.
+//! The cache is not replicated state: every node computes the replies when it applies the chunk,
+//! including during replay after a restart. A node may drop them at any time, in which case the
+//! gateway asks another node.
 //!
-//! The replies first use the memory that the data leaves free, because a pop frees as much as its reply needs.
-//! Beyond that, they get a third of the memory for clients.
+//! The cache first uses the unused part of the data limit, because a pop frees as much memory as
+//! its reply needs. Beyond that, it gets a third of the client memory limit.
 //!
-//! A chunk ends behind a *long* reply. It is kept and dropped apart, because the others may have other clients.
+//! A chunk ends after a *long* reply. That reply is stored and evicted separately, because the
+//! other replies may belong to other clients.
 
 use std::collections::{BTreeMap, BinaryHeap};
 use std::ops::Range;
@@ -20,20 +23,20 @@ use store::resp::gateway::{ChunkId, Frame, SessionId, split_frames};
 
 use super::clients::{MemoryLimit, SharedBytes};
 
-/// Replies are dropped when the node has served for this many seconds since their chunk.
+/// Replies expire once the node has been serving for this many seconds since their chunk.
 const KEPT_SECONDS: u64 = 60;
-/// The memory of an entry without its frames.
+/// Memory overhead of an entry, excluding its frames.
 const ENTRY_BYTES: usize = 160;
 
 #[derive(Default)]
 pub(super) struct ReplyCache {
     by_session: BTreeMap<SessionId, Kept>,
     bytes: usize,
-    /// The part of the data limit that the data does not use.
+    /// The unused part of the data limit.
     unused_bytes: usize,
-    /// The number of chunks that were kept so far.
+    /// Number of chunks cached so far.
     chunk_count: u64,
-    /// The clock by which replies expire. It stops while this node cannot serve.
+    /// The clock used for expiry. It pauses while this node cannot serve.
     second: u64,
     next_second_us: u64,
 }
@@ -56,11 +59,11 @@ impl Kept {
     }
 }
 
-/// The replies of the chunk that the node applies.
+/// The replies of the chunk being applied.
 pub(super) struct ChunkReplies {
     head: ChunkHead,
     short: Vec<u8>,
-    /// The last frame. Empty if it is not long, or if it is too long to keep.
+    /// The last frame if it is long. Empty if it is short, or too long to cache.
     long: Vec<u8>,
     reply_count: usize,
     reply_bytes: usize,
@@ -68,7 +71,7 @@ pub(super) struct ChunkReplies {
 }
 
 impl ChunkReplies {
-    /// A longer reply is not kept.
+    /// Longer replies are not cached.
     pub(super) fn bytes_max(&self) -> usize {
         self.bytes_max
     }
@@ -76,7 +79,8 @@ impl ChunkReplies {
     pub(super) fn add(&mut self, reply: &mut ReplyWriter) {
         self.reply_bytes += reply.len_bytes();
         self.reply_count += 1;
-        // The store does not count the replies to `MULTI` and queued commands, so its chunk may go on.
+        // The store does not count the replies to `MULTI` and queued commands, so the chunk may
+        // continue after a long reply.
         self.short.append(&mut self.long);
         if self.reply_bytes > self.bytes_max {
             return;
@@ -84,7 +88,7 @@ impl ChunkReplies {
         let is_long = self.reply_bytes >= CHUNK_LIMITS.reply_bytes_max;
         let frames = if is_long { &mut self.long } else { &mut self.short };
         let reply = if self.head.is_muted { b"" } else { reply.in_one_piece() };
-        // The header needs no allocation of its own.
+        // Reserve room for the header too, to avoid a second allocation.
         frames.reserve(size_of::<u64>() + reply.len());
         Frame::Executed(reply).put(frames);
     }
@@ -96,13 +100,14 @@ impl ReplyCache {
         ChunkReplies { head, short, long, reply_count: 0, reply_bytes: 0, bytes_max }
     }
 
-    /// The limit for the frames of one chunk, and for all frames after an eviction. The longest value takes at
-    /// most a quarter of the memory for clients.
+    /// Returns the size limit for one chunk's frames, and for all frames after an eviction. The
+    /// largest value uses at most a quarter of the client memory limit.
     fn bytes_max(&self, memory: &MemoryLimit) -> usize {
         self.unused_bytes.saturating_add(memory.bytes_max() / 3)
     }
 
-    /// Returns the frames of the executed commands with these indexes. `None` if one of them is dropped.
+    /// Returns the frames of the executed commands at these indexes, or `None` if any of them was
+    /// dropped.
     pub(super) fn get(
         &self,
         id: ChunkId,
@@ -127,12 +132,12 @@ impl ReplyCache {
         Some(pieces)
     }
 
-    /// Replaces the frames of a session. Call [`ReplyCache::limit`] next.
+    /// Replaces a session's frames. Call [`ReplyCache::limit`] afterward.
     pub(super) fn keep(&mut self, replies: ChunkReplies, memory: &MemoryLimit) {
         let id = replies.head.id;
         assert!(
             replies.reply_count > 0,
-            "{id:?} was executed but has no reply, so its gateway would send it again"
+            "{id:?} was executed but has no reply, so its gateway would resend it"
         );
         let kept = Kept {
             number: id.number,
@@ -155,7 +160,7 @@ impl ReplyCache {
         }
     }
 
-    /// Call this at each tick while the node serves.
+    /// Call this on each tick while the node is serving.
     pub(super) fn tick(&mut self, now_us: u64, memory: &mut MemoryLimit) {
         if now_us >= self.next_second_us {
             self.next_second_us = now_us + 1_000_000;
@@ -168,11 +173,11 @@ impl ReplyCache {
         self.limit(self.unused_bytes, memory);
     }
 
-    /// Call this when the data or the replies have grown.
+    /// Enforces the size limit. Call this when the data or the cache has grown.
     pub(super) fn limit(&mut self, unused_bytes: usize, memory: &mut MemoryLimit) {
         self.unused_bytes = unused_bytes;
         let bytes_max = self.bytes_max(memory);
-        // The margin makes evictions rare, because each one sorts all replies.
+        // The margin keeps evictions rare, because each one sorts all entries.
         if self.bytes.saturating_sub(memory.bytes_max() / 24) > bytes_max {
             self.evict(bytes_max);
         }
@@ -180,8 +185,9 @@ impl ReplyCache {
         memory.set_borrowed_bytes(frame_bytes.min(unused_bytes));
     }
 
-    /// Drops the replies with the highest product of size and age. So a long reply never pushes out a
-    /// much shorter one. The age is counted in chunks, because many long replies can come in one second.
+    /// Evicts the replies with the highest product of size and age, so that a long reply never
+    /// displaces a much shorter one. Age is measured in chunks, because many long replies can
+    /// arrive within one second.
     fn evict(&mut self, bytes_max: usize) {
         let chunk_count = self.chunk_count;
         let weight = |kept: &Kept| kept.bytes() as u64 * (chunk_count - kept.index);
@@ -190,7 +196,7 @@ impl ReplyCache {
         while self.bytes > bytes_max
             && let Some((_, id)) = order.pop()
         {
-            let kept = self.by_session.get_mut(&id).expect("the order has each session once");
+            let kept = self.by_session.get_mut(&id).expect("the heap contains each session once");
             if let Some(long) = kept.long.take() {
                 self.bytes -= long.as_slice().len();
                 order.push((weight(kept), id));
@@ -245,7 +251,7 @@ mod tests {
                 let pieces = cache.get(chunk(1), indexes.clone(), &memory);
                 let got =
                     pieces.map(|all| Vec::from_iter(all.iter().map(|it| it.as_slice())).concat());
-                assert!(got == expected, "{indexes:?} of {count}, with {kept_count} kept");
+                assert!(got == expected, "{indexes:?} of {count}, with {kept_count} cached");
             }
         }
     }

@@ -1,4 +1,5 @@
-//! The arrival of a command: checks it, and makes it a request of its connection (`dispatch.rs`).
+//! The entry point for commands: validates each one and turns it into a request on its connection
+//! (`dispatch.rs`).
 
 use paxos::Now;
 use rules::rule;
@@ -13,7 +14,7 @@ use store::resp::{Command, Reply, gateway};
 
 impl Data {
     /// Processes a client's command. If the command needs neither the store nor the log, returns
-    /// its [`Spec`]: the caller must then answer the command.
+    /// its [`Spec`], and the caller must execute it and reply.
     pub fn command(
         &mut self,
         now: Now,
@@ -31,7 +32,7 @@ impl Data {
         self.process(now, id, command, rule!(RefusalWaitsForCurrentUsers, true))
     }
 
-    /// Like [`Data::command`], for a command that has waited for the current users.
+    /// Like [`Data::command`], for a command that was deferred until the users were up to date.
     pub fn resume(&mut self, now: Now, deferred: &Deferred) -> Option<&'static Spec> {
         let (id, command) = (deferred.id, deferred.command.as_command());
         if let Some(failure) = &deferred.failure {
@@ -41,8 +42,8 @@ impl Data {
         self.process(now, id, command, false)
     }
 
-    /// Finds the table entry of a command, and checks whether this client may send it. Returns `None` if
-    /// the command is deferred, or its connection is gone.
+    /// Looks up a command and checks that this client may run it. Returns `None` if the command is
+    /// deferred or its connection is gone.
     fn check(
         &mut self,
         now: Now,
@@ -119,8 +120,8 @@ impl Data {
         None
     }
 
-    /// Begins a command such as `SUBSCRIBE`. The next request waits for its reply, because a subscriber
-    /// may send only a few commands.
+    /// Starts a command such as `SUBSCRIBE`. The next request waits for its reply, because only a
+    /// few commands are allowed in subscriber mode.
     fn request_subscription(&mut self, client_id: ClientId, call: Call<'_>) {
         let op =
             if self.clients.table.is_unauthenticated(client_id) { Op::Local } else { Op::Write };
@@ -130,8 +131,8 @@ impl Data {
         }
     }
 
-    /// Sends the reply to a command that [`Data::command`] has left to the caller. After `MULTI`,
-    /// the reply is queued, and `EXEC` returns it.
+    /// Sends the reply to a command that [`Data::command`] left to the caller. Inside `MULTI`, the
+    /// reply is queued and returned by `EXEC`.
     pub fn answered(&mut self, now: Now, id: ClientId, spec: &'static Spec, reply: Reply) {
         self.clients.set_time(now);
         if self.clients.table.get(id).is_some_and(|client| client.connection.is_monitor) {
@@ -152,7 +153,8 @@ impl Data {
     }
 }
 
-/// Whether a link would write without a number. Its gateway could then send the write again.
+/// Whether this is a write on an upstream connection that is not part of a numbered chunk. The
+/// gateway could otherwise resend it and execute it twice.
 fn lacks_chunk(client: &Client, spec: &Spec) -> bool {
     let is_exec = matches!(spec.handler, Handler::Transaction(TransactionStep::Exec));
     let writes = if client.queue.is_some() { is_exec } else { spec.is_write() };

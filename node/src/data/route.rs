@@ -1,6 +1,7 @@
-//! Decides where a request goes next, or why it is held. This file changes no state: `dispatch.rs` does.
+//! Decides where a request goes next, or why it is held. This module changes no state;
+//! `dispatch.rs` does.
 //!
-//! A held request is routed again in each iteration, and it may have a million arguments. So the
+//! A held request is routed again in every iteration and may have a million arguments, so the
 //! checks that need only its size come first.
 
 use rules::rule;
@@ -24,7 +25,8 @@ pub(super) enum Route<'a> {
         chunk: ChunkPlan,
         may_grow: bool,
     },
-    /// The transaction joins the open batch as one command, which begins with `chunk.head` and `head`.
+    /// The transaction joins the open batch as one command, which starts with `chunk.head` and
+    /// `head`.
     Exec {
         exec: &'a mut Box<Exec>,
         chunk: ChunkPlan,
@@ -34,7 +36,7 @@ pub(super) enum Route<'a> {
     /// The chunk joins the open batch. Its `head` is the whole log command.
     Blocks(ChunkPlan),
     DeclineChunk,
-    /// The read joins the open batch, so that it sees the earlier writes of its connection.
+    /// The read joins the open batch, so that it sees the earlier writes on its connection.
     ReadInBatch {
         call: Call<'a>,
         steps: usize,
@@ -51,7 +53,7 @@ pub(super) enum Route<'a> {
     /// The transaction needs no log entry.
     LocalExec(&'a mut Exec),
     Unwatch(&'a Reply),
-    /// The client must ask the leader.
+    /// The client is redirected to the leader.
     Redirect {
         reply: Reply,
         is_watch: bool,
@@ -59,7 +61,7 @@ pub(super) enum Route<'a> {
     Refuse(Limit, Reply),
 }
 
-/// If a request has several reasons to wait, the result is the one with the latest deadline.
+/// If several hold reasons apply, the error is the one with the latest deadline.
 pub(super) type Routed<'a> = Result<Route<'a>, Hold>;
 
 fn hold_if(condition: bool, reason: Hold) -> Result<(), Hold> {
@@ -136,8 +138,8 @@ impl Data {
         self.check_batch(id, bytes)
     }
 
-    /// Checks whether a request can begin that its connection executes alone. It does not wait until its
-    /// client reads, because other clients wait behind a woken pop.
+    /// Checks whether an exclusive request can start. It does not wait for its client to read
+    /// earlier replies, because other clients may be queued behind a woken pop.
     fn check_alone(&self, id: RequestId, client: &Client, bytes: usize) -> Result<(), Hold> {
         hold_if(!client.is_first(id.sequence), Hold::EarlierRequest)?;
         self.check_batch(id, bytes)
@@ -155,7 +157,7 @@ impl Data {
         hold_if(batches.is_full(), Hold::FullBatch)
     }
 
-    /// Checks whether a batch can take another request whose reply may be long.
+    /// Checks whether a batch can accept another request whose reply may be long.
     fn check_value(&self, id: RequestId, client: &Client) -> Result<(), Hold> {
         hold_if(!client.has_room_for_value(), Hold::EarlierWrite)?;
         hold_if(!self.clients.table.has_memory_for_value(id.client_id), Hold::ClientMemory)
@@ -189,7 +191,8 @@ impl Data {
         client: &Client,
         call: Call<'a>,
     ) -> Routed<'a> {
-        // An earlier write can make a script endless. Outside a batch, it delays no other client.
+        // An earlier write can make a script loop forever. Outside a batch, that delays no other
+        // client.
         hold_if(call.spec.runs_script, Hold::EarlierWrite)?;
         hold_if(call.is_watch() || call.len_bytes() > LARGE_BYTES, Hold::EarlierWrite)?;
         self.check_write(id, client, 0)?;
@@ -222,7 +225,8 @@ impl Data {
             return self.route_to_leader(|| exec.hash_slot(), false);
         }
         self.check_write(id, client, exec.len_bytes())?;
-        // A large transaction does not wait for free memory, because only its execution frees its own.
+        // A large transaction does not wait for free memory, because the memory it holds is freed
+        // only by executing it.
         if exec.len_bytes() <= LARGE_BYTES && !self.batches.has_begun(id) {
             self.check_value(id, client)?;
         }
@@ -247,7 +251,8 @@ impl Data {
         })
     }
 
-    /// Whether this node leaves a client to the leader, because of the setting `redirect`.
+    /// Whether this node redirects the client to the leader, as configured by the `redirect`
+    /// setting.
     fn redirects(&self, client: &Client) -> bool {
         self.behaviour.redirect
             && !self.consensus_status.service.leads()
@@ -260,7 +265,8 @@ impl Data {
     }
 }
 
-/// Returns why a read waits that no leader confirms. It may have spent its time behind unread replies.
+/// Returns the hold reason for a read that no leader has confirmed. It may have spent its time
+/// waiting behind unread replies.
 pub(super) fn hold_of_unconfirmed(id: RequestId, client: &Client) -> Hold {
     if client.has_room_for_reply(id.sequence) { Hold::NoLeader } else { Hold::UnreadReplies }
 }

@@ -1,15 +1,18 @@
-//! Client-side caching (`CLIENT TRACKING`). A *tracker* is a client that has turned it on. It gets an
-//! *invalidation* when a key changes that it has read, or that begins with one of its prefixes.
+//! Client-side caching (`CLIENT TRACKING`). A *tracker* is a client that has enabled it. It
+//! receives an *invalidation* when a key changes that it has read or that matches one of its
+//! prefixes.
 //!
-//! None of this is replicated. Every node applies all writes, and invalidates the caches of its own clients.
+//! None of this state is replicated. Every node applies all writes and invalidates the caches of
+//! its own clients.
 //!
-//! 1. The store lists the keys that a read looks at. The node tracks them when it makes the reply, before
-//!    it applies another write. So it does not matter how the read was confirmed.
-//! 2. An invalidation is sent behind all replies that are made so far. So it never overtakes its value.
-//! 3. Only a long read has a value of an earlier slot. The keys that have changed since this slot are
-//!    invalidated directly behind its reply.
+//! 1. The store lists the keys that a read accesses. The node starts tracking them when it produces
+//!    the reply, before it applies another write, so it does not matter how the read was confirmed.
+//! 2. An invalidation is sent after all replies produced so far, so it never overtakes the value it
+//!    invalidates.
+//! 3. Only a long read can return a value from an earlier slot. Keys that have changed since that
+//!    slot are invalidated immediately after its reply.
 //! 4. If the node cannot name or remember a key, it invalidates more than necessary.
-//! 5. If the node may have missed a write, it closes the trackers.
+//! 5. If the node may have missed a write, it disconnects the trackers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,20 +25,20 @@ use store::{KeyList, Store};
 use super::clients::{Client, ClientId, ClientTable};
 use super::name_index::{Name, NameIndex};
 
-/// The tracked keys take at most a quarter of the memory for clients, and at most this much. Other
-/// clients wait while the node forgets all keys of a tracker.
+/// Tracked keys use at most a quarter of the client memory limit, and never more than this. Other
+/// clients wait while the node removes all of a tracker's keys.
 const KEYS_BYTES_MAX: usize = 64 << 20;
-/// A subscriber in RESP2 gets invalidations as messages of this channel.
+/// A RESP2 subscriber receives invalidations as messages on this channel.
 const CHANNEL: &str = "__redis__:invalidate";
 
 #[derive(Debug, Default)]
 pub(super) struct Trackers {
     ids: BTreeSet<ClientId>,
-    /// The keys that trackers have read since their last invalidation. As in Redis, a name stands for
-    /// the keys of all databases.
+    /// The keys that trackers have read since their last invalidation. As in Redis, a name covers
+    /// that key in all databases.
     keys: NameIndex,
     prefixes: NameIndex,
-    /// The keys are evicted in the order of their names.
+    /// Eviction cursor. Keys are evicted in name order.
     last_evicted: Name,
 }
 
@@ -54,12 +57,15 @@ impl Trackers {
         self.keys.check_invariants();
         self.prefixes.check_invariants();
         for id in self.keys.clients().chain(self.prefixes.clients()) {
-            assert!(self.ids.contains(&id), "{id:?} tracks keys, but is no tracker");
+            assert!(self.ids.contains(&id), "{id:?} tracks keys but is not a tracker");
         }
         for &id in &self.ids {
-            let client = clients.get(id).expect("a tracker ends with its connection");
+            let client = clients.get(id).expect("a tracker is removed with its connection");
             let bytes = self.keys.bytes_of(id) + self.prefixes.bytes_of(id);
-            assert_eq!(client.tracked_bytes, bytes, "the tracked keys of {id:?} are miscounted");
+            assert_eq!(
+                client.tracked_bytes, bytes,
+                "the size of the tracked keys of {id:?} is wrong"
+            );
         }
     }
 
@@ -73,7 +79,7 @@ impl Trackers {
         }
     }
 
-    /// Call this when the [`Tracking`] of a connection may have changed, or the connection was removed.
+    /// Call this when a connection's [`Tracking`] may have changed, or the connection was removed.
     pub(super) fn update(&mut self, clients: &mut ClientTable, id: ClientId) {
         match tracking_of(clients, id).map(|tracking| tracking.prefixes.clone()) {
             Some(prefixes) => {
@@ -91,18 +97,18 @@ impl Trackers {
         self.count_tracked(clients, id);
     }
 
-    /// Closes all trackers and their targets of `REDIRECT`.
+    /// Disconnects all trackers and their `REDIRECT` targets.
     pub(super) fn close_all(&mut self, clients: &mut ClientTable, because: &str) {
         let ids = std::mem::take(self).ids;
         if !ids.is_empty() {
             let count = ids.len();
             tracing::warn!(
                 count,
-                "closed all tracking clients, which could miss writes: {because}"
+                "disconnected all tracking clients because they could miss writes: {because}"
             );
         }
         for id in ids {
-            // Such a connection stays open until its writes are answered.
+            // Such a connection stays open until its writes have completed.
             if clients.get(id).is_some_and(|client| client.count_in_batches() > 0) {
                 send_invalidation(clients, id, Invalidation::All);
             }
@@ -120,8 +126,8 @@ impl Trackers {
         clients.update(id, |client| client.tracked_bytes = bytes);
     }
 
-    /// Call this directly after a reply, with the keys that its client may cache. If the store has changed
-    /// since the read, `old` has the store and the first slot that the read has not seen.
+    /// Call this right after a reply, with the keys that its client may cache. If the store has
+    /// changed since the read, `old` holds the store and the first slot that the read did not see.
     pub(super) fn track(
         &mut self,
         clients: &mut ClientTable,
@@ -163,7 +169,8 @@ impl Trackers {
         }
     }
 
-    /// Call this after each command of a log entry. `client` knows all changes, because it has sent the command.
+    /// Call this after each command in a log entry. `client` sent the command, and so already knows
+    /// about all these changes.
     pub(super) fn invalidate(
         &mut self,
         clients: &mut ClientTable,
@@ -192,7 +199,7 @@ impl Trackers {
         }
     }
 
-    /// The client `skipped` still tracks the key afterwards, because it may cache the value that it wrote.
+    /// The `skipped` client keeps tracking the key, because it may cache the value that it wrote.
     fn invalidate_key(
         &mut self,
         clients: &mut ClientTable,
@@ -221,7 +228,7 @@ fn tracking_of(clients: &ClientTable, id: ClientId) -> Option<&Tracking> {
     clients.get(id)?.connection.tracking.as_ref()
 }
 
-/// Sends an invalidation to a tracker, or to its target of `REDIRECT`.
+/// Sends an invalidation to a tracker, or to its `REDIRECT` target.
 fn send_invalidation(clients: &mut ClientTable, id: ClientId, invalidation: Invalidation<'_>) {
     let Some(redirect) = tracking_of(clients, id).map(|tracking| tracking.redirect) else { return };
     let receiver = redirect.map_or(id, ClientId);
@@ -241,7 +248,7 @@ fn send_invalidation(clients: &mut ClientTable, id: ClientId, invalidation: Inva
     }
 }
 
-/// Tells a tracker that its target has missed an invalidation. Does nothing without `REDIRECT`.
+/// Notifies a tracker that its target missed an invalidation. Does nothing without `REDIRECT`.
 fn report_broken_redirect(clients: &mut ClientTable, id: ClientId) {
     let Some(connection) = clients.get_mut(id).map(|it| &mut it.connection) else {
         return;

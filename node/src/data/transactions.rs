@@ -1,8 +1,8 @@
 //! Handles `MULTI`, `EXEC`, `DISCARD`, `WATCH` and `UNWATCH`.
 //!
-//! The node queues the commands after `MULTI`, and writes them to the log as one command at `EXEC`.
-//! The store aborts the transaction if a watched key was changed after the slot of its `WATCH`. So
-//! a transaction survives a change of leader (DESIGN §6).
+//! The node queues the commands after `MULTI`, and writes them to the log as one command on `EXEC`.
+//! The store aborts the transaction if a watched key changed after the slot of its `WATCH`. A
+//! transaction therefore survives a leader change (DESIGN §6).
 
 use super::Data;
 use super::clients::{Call, ClientId, ClientRequest, Exec, Queue, REQUEST_BYTES};
@@ -14,7 +14,7 @@ use store::resp::{Command, Reply, longer_than, whole_bytes_max};
 const QUEUED: Reply = Reply::Simple(std::borrow::Cow::Borrowed("QUEUED"));
 
 impl Data {
-    /// Sends an error for a refused command. After `MULTI`, the next `EXEC` then fails too.
+    /// Sends an error for a rejected command. Inside `MULTI`, this also makes the next `EXEC` fail.
     pub(super) fn refuse(&mut self, id: ClientId, reply: &Reply) {
         if let Some(queue) = self.queue_of(id) {
             queue.refused = true;
@@ -22,8 +22,8 @@ impl Data {
         self.clients.answer(id, Op::Invalid, reply);
     }
 
-    /// Sends an error for an invalid or forbidden command. If the command is `EXEC`, this also ends
-    /// the transaction.
+    /// Sends an error for an invalid or forbidden command. If the command is `EXEC`, this also
+    /// discards the transaction.
     pub(super) fn refuse_command(&mut self, id: ClientId, command: Command<'_>, reply: &Reply) {
         let spec = commands::find(command).ok();
         if let Some(spec) = spec {
@@ -39,7 +39,7 @@ impl Data {
         }
     }
 
-    /// Ends the transaction of this connection without executing it, and the watching of keys.
+    /// Discards this connection's transaction and clears its watched keys.
     pub(super) fn discard(&mut self, id: ClientId, reply: Reply) {
         self.clients.table.update(id, |client| client.queue = None);
         if let Some(request) = self.clients.add_request(id, Op::Local, REQUEST_BYTES) {
@@ -83,8 +83,8 @@ impl Data {
                 self.clients.executed_at_once(id, call);
                 return self.submit_command(id, call);
             }
-            // After `MULTI`, `UNWATCH` has no effect, because `EXEC` checks the watched keys before
-            // it executes the queued commands.
+            // Inside `MULTI`, `UNWATCH` has no effect, because `EXEC` checks the watched keys
+            // before it executes the queued commands.
             (Step::Unwatch, true) => return self.queue_answered(id, Reply::OK),
             (Step::Unwatch, false) => {
                 self.clients.executed_at_once(id, call);
@@ -94,8 +94,8 @@ impl Data {
         self.clients.answer(id, Op::Invalid, &Reply::error(error));
     }
 
-    /// Queues or refuses a command after `MULTI`. Returns false for a command that must be executed
-    /// now. The caller must then execute it, and pass the reply to [`Data::answered`].
+    /// Queues or rejects a command inside `MULTI`. Returns false if the command must be executed
+    /// immediately; the caller must then execute it and pass the reply to [`Data::answered`].
     pub(super) fn queue_command(&mut self, id: ClientId, call: Call<'_>) -> bool {
         let Call { spec, command } = call;
         let database = || commands::database(spec.arguments(command).next()?).ok();
@@ -118,8 +118,8 @@ impl Data {
         self.queue(id, |queue, bytes_max| queue.push_answered(reply, bytes_max));
     }
 
-    /// Calls `push` with the queue of this client and its maximum size in bytes. Sends `QUEUED`, or
-    /// an error if the queue would become too long.
+    /// Calls `push` with this client's queue and its maximum size in bytes. Replies with `QUEUED`,
+    /// or with an error if the queue would become too large.
     fn queue(&mut self, id: ClientId, push: impl FnOnce(&mut Queue, usize) -> bool) {
         let bytes_max = self.command_bytes_max();
         let Some(queue) = self.queue_of(id) else { return };

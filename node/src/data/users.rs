@@ -1,12 +1,14 @@
-//! The users at one node. The store checks the rights of each request when it executes it, so a lagging
-//! node can never allow too much. This file does the rest:
+//! Node-local handling of users. The store checks each request's permissions when it executes it,
+//! so a lagging node can never allow too much. This module does the rest:
 //!
-//! - An operator's request joins a batch, and gets its answer at apply.
-//! - A change of the users closes the connections that have lost their login. New rules close only
-//!   connections that get data without a request, such as subscribers, and links that could not move.
-//! - The node checks logins and rights when a command arrives, but its copy of the users may be
-//!   old. So before it refuses a command, it *defers* the command and waits for a *barrier*. The
-//!   barrier is confirmed like a read, so the node then has the current users, and decides again.
+//! - An operator's request joins a batch, and gets its reply when it is applied.
+//! - A change to the users closes the connections whose credentials were removed. New ACL rules
+//!   close only connections that receive data without a request, such as subscribers, and upstream
+//!   connections that could no longer be rerouted.
+//! - The node checks credentials and permissions when a command arrives, but its copy of the users
+//!   may be stale. Before it rejects a command, it therefore *defers* the command and waits for a
+//!   *barrier*. The barrier is confirmed like a read, after which the node has the current users
+//!   and decides again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,8 +23,8 @@ use super::clients::{Client, ClientId, NOBODY, RequestId};
 use crate::exchange::UsersAnswer;
 use crate::log::batch::Mode;
 
-/// A deferred command whose barrier has ended. Pass it to [`Data::resume`] before you read from its
-/// connection again.
+/// A deferred command whose barrier has completed. Pass it to [`Data::resume`] before reading from
+/// its connection again.
 pub struct Deferred {
     pub id: ClientId,
     pub command: CommandBuf,
@@ -35,8 +37,8 @@ impl Data {
         &self.users
     }
 
-    /// Adds an operator's request about users to the open batch. The request does not count as new
-    /// data, so it also works with full disks.
+    /// Adds an operator's user management request to the open batch. The request does not count as
+    /// new data, so it works even when disks are full.
     pub fn request_users(&mut self, request: &UsersRequest, answer: UsersAnswer) {
         if let Some(why) = self.consensus_status.service.why_not() {
             return answer.send(Err(UsersRefusal::TryAgain(why.to_lowercase())));
@@ -47,8 +49,8 @@ impl Data {
         self.batches.add_request(NOBODY, RequestKind::Users(answer), own_steps(0, encoded.len()));
     }
 
-    /// Call this when the store has applied an operator's request. `request` is `None` if this process has
-    /// not sent it.
+    /// Call this when the store has applied an operator's request. `request` is `None` if it was
+    /// not proposed by this process.
     pub(super) fn finish_users_request(
         &mut self,
         outcome: Result<(), UsersRefusal>,
@@ -60,7 +62,7 @@ impl Data {
         }
     }
 
-    /// Counts for each password the connections that its removal would close.
+    /// Returns, for each password, the number of connections that removing it would close.
     fn connections_by_login(&self) -> BTreeMap<LoginId, u32> {
         let mut counts = BTreeMap::new();
         for (_, client) in self.clients.table.iter() {
@@ -71,8 +73,8 @@ impl Data {
         counts
     }
 
-    /// Takes over the users of the store, and closes the connections that a change affects. Call
-    /// this when the users may have changed.
+    /// Adopts the store's users, and closes the connections affected by any change. Call this when
+    /// the users may have changed.
     pub(super) fn adopt_users(&mut self) {
         let former = std::mem::replace(&mut self.users, Arc::clone(self.store.users()));
         let must_close =
@@ -93,7 +95,7 @@ impl Data {
             .filter(|(_, it)| it.logins().any(|login| must_close(it, login)));
         let ids = Vec::from_iter(affected.map(|(id, _)| id));
         if !ids.is_empty() {
-            tracing::info!(count = ids.len(), "the users have changed; closing their connections");
+            tracing::info!(count = ids.len(), "users changed; closing the affected connections");
         }
         for id in ids {
             self.clients.table.dismiss_now(id);
@@ -106,7 +108,7 @@ impl Data {
         }
     }
 
-    /// Returns the commands whose barriers have ended. Call this after each [`Data::turn`].
+    /// Returns the commands whose barriers have completed. Call this after each [`Data::turn`].
     pub fn take_deferred(&mut self) -> Vec<Deferred> {
         std::mem::take(&mut self.deferred)
     }

@@ -1,13 +1,13 @@
-//! The lines in the log file about flushes and slow writes. They contain no keys and no values.
+//! Logs flushes and slow writes to the log file. The lines contain no keys or values.
 //!
-//! Each node writes them, so they survive the loss of the client's node. In a flood, one line stands
-//! for many similar writes.
+//! Every node writes them, so they survive the loss of the client's node. Under heavy load, one
+//! line summarizes many similar writes.
 
 use std::collections::BTreeMap;
 
 use store::activity::Databases;
 
-/// In each period, this many flushes get a line at once, and as many slow writes.
+/// In each period, this many flushes and this many slow writes are logged immediately.
 const LINES_MAX: u64 = 10;
 const PERIOD_US: u64 = 5_000_000;
 
@@ -20,7 +20,7 @@ pub(super) struct WriteKind {
     pub flushed: Option<Databases>,
 }
 
-/// The number of some writes, and the time and the slot of the slowest one.
+/// The number of writes that one line covers, and the duration and slot of the slowest.
 #[derive(Default)]
 struct Writes {
     count: u64,
@@ -31,10 +31,10 @@ struct Writes {
 #[derive(Default)]
 pub(super) struct WriteLogging {
     period_began_us: u64,
-    /// The numbers of flushes and of slow writes in this period.
+    /// Number of flushes, and number of slow writes, in this period.
     flush_count: u64,
     slow_count: u64,
-    /// The writes that get their line at the end of this period.
+    /// Writes to be summarized at the end of this period.
     waiting: BTreeMap<WriteKind, Writes>,
 }
 

@@ -1,5 +1,6 @@
-//! One client connection. Its task reads requests and passes them to the data half. The event loop
-//! writes the replies, and the task writes the rest if the socket does not take all of them.
+//! Serves one client connection. Its task reads requests and submits them to the data side. The
+//! event loop writes the replies, and the task writes whatever the socket did not accept
+//! immediately.
 
 use std::cell::{Cell, RefCell};
 use std::io::{self, ErrorKind};
@@ -29,13 +30,15 @@ use store::resp::{Command, ProtocolError, Reply, RequestLimits, RequestParser};
 
 /// After the last reply, the node waits this long for the client to close the connection.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Like `READ_BYTES`, for the heartbeats of a gateway. It is enough for one of them in a record of TLS.
+/// Like `READ_BYTES`, for a gateway's heartbeat connection. Enough for one heartbeat in a TLS
+/// record.
 const HEARTBEAT_READ_BYTES: usize = 64;
-/// A client that has not logged in is disconnected after this time without a complete request. A
-/// client of Redis Sentinel, which never logs in, stays connected as long as it asks often enough, or
-/// has subscribed.
+/// An unauthenticated client is disconnected after this long without a complete request. A Redis
+/// Sentinel client, which never authenticates, stays connected as long as it polls often enough or
+/// has a subscription.
 const UNAUTHENTICATED_IDLE_MAX: Duration = Duration::from_secs(60);
-/// Time between two checks of an unauthenticated client, or of a client that leaves replies unread.
+/// Interval between timeout checks for a client that is unauthenticated or is not reading its
+/// replies.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 thread_local! {
@@ -43,7 +46,7 @@ thread_local! {
     static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; READ_BYTES].into());
 }
 
-/// Accepts clients until the shutdown.
+/// Accepts clients until shutdown.
 pub async fn accept(handle: Rc<Handle>, listener: TcpListener) {
     let mut stop_accepting = handle.thread.borrow().connections.stop_accepting.subscribe();
     loop {
@@ -54,9 +57,10 @@ pub async fn accept(handle: Rc<Handle>, listener: TcpListener) {
             _ = stop_accepting.wait_for(|stop| *stop) => break,
         }
     }
-    // Also serve connections that the kernel has accepted: closing the listener would reset them.
+    // Also serve connections that the kernel has already accepted, because closing the listener
+    // would reset them.
     if let Ok(listener) = listener.into_std() {
-        // The limits end this loop during a flood of connections.
+        // These limits bound the loop during a connection flood.
         let waiting = std::iter::from_fn(|| listener.accept().ok()).take(sockets::BACKLOG as usize);
         for (stream, peer) in waiting {
             match stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream)) {
@@ -67,9 +71,9 @@ pub async fn accept(handle: Rc<Handle>, listener: TcpListener) {
     }
 }
 
-/// Starts to serve the client `first`, and further clients that have already connected. All new
-/// clients together get the turn of one connection in the scheduler. If they must log in, this is the
-/// turn of an unauthenticated client. So a flood of connections cannot keep other clients waiting.
+/// Starts serving `first` and any other clients that have already connected. In the scheduler, all
+/// new clients share a single connection's turn, which counts as an unauthenticated client's if
+/// authentication is required. A connection flood therefore cannot starve other clients.
 async fn welcome_waiting(
     handle: &Rc<Handle>,
     listener: &TcpListener,
@@ -82,7 +86,8 @@ async fn welcome_waiting(
     };
     let mut next = Poll::Ready(Ok(first));
     while let Poll::Ready(Ok((stream, peer))) = next {
-        // If few descriptors are left, connections that have lost their place must end first.
+        // If few file descriptors are left, displaced connections must close before more are
+        // accepted.
         let is_last = descriptors::is_reserved(&stream);
         welcome(handle, stream, peer);
         if is_last || handle.scheduler.is_over() {
@@ -92,7 +97,7 @@ async fn welcome_waiting(
     }
 }
 
-/// Starts to serve a client.
+/// Starts serving a client.
 fn welcome(handle: &Rc<Handle>, stream: TcpStream, peer: SocketAddr) {
     let _ = stream.set_nodelay(true);
     let socket = socket2::SockRef::from(&stream);
@@ -123,10 +128,12 @@ fn welcome(handle: &Rc<Handle>, stream: TcpStream, peer: SocketAddr) {
         let until_closed = async {
             let ended_here = Task::new(&handle, id, &connection).serve().await.is_ok();
             // If a command was too long, the client sends the rest of it before it reads the error.
-            // Before login, commands must be short, so the node ignores only few bytes.
+            // Unauthenticated commands must be short, so the node discards only a few bytes in that
+            // case.
             let ignored_bytes_max = 4 * handle.thread.borrow().request_limits(id).command_bytes_max;
             handle.thread.borrow_mut().data.close(id);
-            // Other clients may get the element of a blocked one, and the log counts a subscriber.
+            // Other clients may now get a blocked client's element, and a departed subscriber must
+            // be logged.
             handle.mailboxes.wake_data.notify_one();
             if ended_here {
                 connection.transport.announce_end(&connection.stream);
@@ -147,14 +154,15 @@ struct Task<'a> {
     id: ClientId,
     connection: &'a ClientSocket,
     parser: RequestParser,
-    /// The received bytes that are not passed on yet.
+    /// Received bytes that have not been submitted yet.
     rest: BytesMut,
-    /// True if `parse_requests` has stopped early, so that `rest` may hold complete requests.
+    /// True if `parse_requests` stopped early, so `rest` may contain complete requests.
     has_requests: bool,
-    /// True if the client has closed its sending side behind the requests in `rest`.
+    /// True if the client half-closed the connection after the requests in `rest`.
     has_sent_all: bool,
-    /// True if a login has arrived with the connection. It is read before the next connections are
-    /// accepted. Otherwise clients could not log in fast enough, and would displace each other.
+    /// True if data, presumably credentials, arrived together with the connection. It is read
+    /// before more connections are accepted. Otherwise clients could not authenticate fast enough,
+    /// and would displace each other.
     is_early: bool,
     next_heartbeat_at: Cell<Instant>,
 }
@@ -174,8 +182,8 @@ impl<'a> Task<'a> {
         }
     }
 
-    /// Succeeds when all replies are sent, and the caller has to close the connection. Fails if the
-    /// connection was lost or has timed out.
+    /// Serves the client. Returns `Ok` once all replies are sent, and the caller must then close
+    /// the connection. Fails if the connection was lost or timed out.
     async fn serve(mut self) -> io::Result<()> {
         let ClientSocket { stream, transport, backlog, paused, wake, .. } = self.connection;
         let mut check_at = Instant::now() + CHECK_INTERVAL;
@@ -282,7 +290,8 @@ impl<'a> Task<'a> {
     fn read(&mut self, pass: &mut WorkPermit<'_>, is_unauthenticated: bool) -> io::Result<()> {
         let Task { handle, id, connection, .. } = *self;
         let ClientSocket { stream, transport, .. } = connection;
-        // Other connections may have reached the memory limit while this task waited for its turn.
+        // Other connections may have reached the memory limit while this task was waiting for its
+        // turn.
         if !handle.thread.borrow().data.clients.table.has_room(id) {
             return Ok(());
         }
@@ -296,7 +305,8 @@ impl<'a> Task<'a> {
             handle.mailboxes.wake_data.notify_one();
             return Ok(());
         }
-        // A long read would let each modest client exceed the memory limit by much.
+        // Large reads would let every client below the memory floor overshoot the memory limit
+        // considerably.
         let is_at_limit = handle.thread.borrow().data.clients.table.limits_reading(id);
         let read_bytes = match (is_unauthenticated, is_at_limit) {
             (true, _) if self.is_heartbeat() => HEARTBEAT_READ_BYTES,
@@ -314,7 +324,7 @@ impl<'a> Task<'a> {
         })
     }
 
-    /// Keeps requests in `rest` that the node cannot begin yet.
+    /// Buffers requests that the node cannot start yet in `rest`.
     fn read_ahead(&mut self) -> io::Result<()> {
         let mut bytes = [0; READ_BYTES];
         let mut thread = self.handle.thread.borrow_mut();
@@ -340,8 +350,8 @@ impl<'a> Task<'a> {
         Ok(())
     }
 
-    /// Called when the client has closed its sending side. The client may still read, as `nc -N` does,
-    /// so close the connection only when all replies are sent.
+    /// Called when the client half-closes the connection. It may still be reading, as `nc -N` does,
+    /// so the connection is closed only after all replies are sent.
     fn end_input(&mut self) {
         self.parser = RequestParser::default();
         self.rest = BytesMut::new();
@@ -353,8 +363,8 @@ impl<'a> Task<'a> {
     }
 }
 
-/// Passes on the received requests. Stops early if the event loop has to run, or if the
-/// client has reached a limit. Returns true if `rest` may still hold complete requests.
+/// Parses and submits the received requests. Stops early if the event loop has to run or the client
+/// has reached a limit. Returns true if `rest` may still contain complete requests.
 pub(super) fn parse_requests(
     handle: &Rc<Handle>,
     id: ClientId,
@@ -372,7 +382,7 @@ pub(super) fn parse_requests(
     let buffer: &[u8] = if had_rest { rest } else { bytes };
     let (mut consumed, mut stops) = (0, false);
     let commands_before = thread.connections.commands;
-    // This loop ends after about a millisecond, so one look at the clocks is enough.
+    // This loop runs for about a millisecond at most, so reading the clocks once is enough.
     let now = clock::now();
     while !stops {
         let limits = thread.request_limits(id);
@@ -402,19 +412,21 @@ pub(super) fn parse_requests(
             }
         }
     }
-    // An idle connection must not keep the buffers of its last request: no memory limit counts them.
+    // An idle connection must not keep the buffers from its last request, because no memory limit
+    // counts them.
     if consumed > 0 {
         *parser = RequestParser::default();
     }
     consumed += parser.release();
-    // A copy frees the consumed bytes. Of a long pipeline, it is made only at each halving.
+    // Copying frees the consumed bytes. For a long pipeline, copy only each time its length halves.
     let left_bytes = buffer.len() - consumed;
     if had_rest && left_bytes > READ_BYTES && left_bytes.ilog2() == buffer.len().ilog2() {
         rest.advance(consumed);
     } else if consumed > 0 || !had_rest {
         *rest = buffer[consumed..].into();
     }
-    // The memory limit counts only received bytes. So `rest` must not reserve space for missing ones.
+    // The memory limit counts only received bytes, so `rest` must not reserve space for bytes that
+    // have not arrived.
     thread.data.clients.table.received(id, rest.len() + parser.released_bytes());
     thread.data.clients.table.announced(id, parser.lacking_bytes());
     let requests = thread.connections.commands - commands_before;
@@ -443,7 +455,7 @@ impl DataThread {
         }
     }
 
-    /// Passes a request to the data half, or answers it here if it does not need the store.
+    /// Submits a request to the data side, or executes it here if it does not need the store.
     fn command(&mut self, now: Now, id: ClientId, command: Command<'_>) {
         self.connections.commands += 1;
         if let Some(spec) = self.data.command(now, id, command) {
@@ -451,7 +463,7 @@ impl DataThread {
         }
     }
 
-    /// Executes a command that needs no store.
+    /// Executes a command that does not need the store.
     pub(super) fn answer(
         &mut self,
         now: Now,
@@ -476,7 +488,7 @@ impl DataThread {
             let is_unauthenticated = connection.is_unauthenticated();
             let was_unauthenticated = client.connection.is_unauthenticated();
             client.replace_connection(connection);
-            // The subscriptions of an unauthenticated client would miss the messages of the log in silence.
+            // Subscriptions made before authentication would silently miss the messages in the log.
             closes |=
                 was_unauthenticated && !is_unauthenticated && client.connection.is_subscriber();
             if is_unauthenticated != was_unauthenticated {
@@ -495,8 +507,8 @@ impl DataThread {
         }
     }
 
-    /// Closes a connection at once. Otherwise its waiting requests would be executed when it reads, at
-    /// any time.
+    /// Closes a connection immediately. Otherwise its held requests could be executed at any later
+    /// time, whenever the client resumes reading.
     pub(super) fn kill(&mut self, id: ClientId) {
         self.data.clients.table.dismiss_now(id);
         self.flush_replies(id);

@@ -1,14 +1,14 @@
-//! Divides time between client connections and the event loop. The tasks of the connections work
-//! one after another, together for one millisecond (an interval). Then the event loop runs, so that
-//! it sends the open batch and answers the requests that wait.
+//! Shares the data thread's time between client connections and the event loop. Connection tasks
+//! run one at a time, for a total of one millisecond (an *interval*). The event loop then runs, to
+//! send the open batch and reply to waiting requests.
 //!
-//! All clients that have not logged in share one place in the queue. So a user waits for at most
-//! one of them, even if thousands of them are busy. Together they get at most a quarter of the
-//! time. The heartbeats of gateways have no login either. They wait like users, but get only a few short
-//! turns in a second.
+//! All unauthenticated clients share one position in the queue, so an authenticated client waits
+//! for at most one of them, even if thousands are busy. Together they get at most a quarter of the
+//! time. Gateway heartbeats are unauthenticated too. They queue like authenticated clients, but get
+//! only a few short turns per second.
 //!
-//! Clients with pipelines share the places for [`PIPELINED_MAX`] requests. So a client with single
-//! requests waits for a few pipelines, even if thousands of them have arrived.
+//! Pipelining clients share a queue budget of [`PIPELINED_MAX`] requests, so a client that sends
+//! single requests waits for only a few pipelines, even if thousands have arrived.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -17,47 +17,47 @@ use std::time::Duration;
 use tokio::sync::{Mutex, MutexGuard, Notify, Semaphore};
 use tokio::time::{Instant, sleep_until};
 
-/// Client connections may work for this long (an interval). Then the event loop runs.
-/// A single long command may take longer.
+/// How long client connections may run before the event loop gets a turn. A single long command may
+/// overrun this.
 const INTERVAL: Duration = Duration::from_millis(1);
-/// After an unauthenticated client has worked, all of them pause. Work and pause
-/// together are this many times as long as the work.
+/// After an unauthenticated client has run, all of them pause. The work and the pause together last
+/// this many times as long as the work.
 const UNAUTHENTICATED_SHARE: u32 = 4;
-/// The longest turn of an unauthenticated client, and its longest turn in a TLS handshake, which may
-/// sign with a large RSA key. A longer time means that the process was paused, which is not the
-/// unauthenticated client's fault.
+/// The maximum time charged for an unauthenticated client's turn, and for a turn during a TLS
+/// handshake, which may sign with a large RSA key. A longer turn means that the process was paused,
+/// which is not the client's fault.
 const TURN_MAX: Duration = Duration::from_millis(2);
 const HANDSHAKE_TURN_MAX: Duration = Duration::from_millis(20);
-/// Minimum time between two turns for the heartbeats of one gateway. It is half of their interval.
+/// Minimum time between turns for one gateway's heartbeats: half the heartbeat interval.
 const HEARTBEAT_PAUSE: Duration = Duration::from_millis(50);
-/// A connection has a *pipeline* if it had more requests than this in its last turn. A short
-/// transaction is no pipeline.
+/// A connection counts as *pipelining* if it sent more requests than this in its last turn. A short
+/// transaction does not count as a pipeline.
 const FEW_REQUESTS: u32 = 8;
-/// The pipelines in the queue have at most this many requests together. Reading them takes about one
-/// interval.
+/// Maximum total number of requests in the queued pipelines. Reading them takes about one interval.
 const PIPELINED_MAX: u32 = 512;
 
 pub(super) struct ConnectionScheduler {
-    /// Holds a single permit, which a task must have while it works. After each [`INTERVAL`] of
-    /// work, no task gets the permit until the event loop has run.
+    /// Has a single permit, which a task must hold while it runs. After each [`INTERVAL`] of work,
+    /// the permit is withheld until the event loop has run.
     permits: Semaphore,
-    /// A connection with a pipeline must hold one of these for each request, while it waits for `permits`.
+    /// A pipelining connection must hold one of these permits per request while it waits for
+    /// `permits`.
     pipelined: Semaphore,
     /// An unauthenticated client must hold this before it may wait for `permits`.
     unauthenticated: Mutex<()>,
-    /// The time at which unauthenticated clients have used no more than their share again.
+    /// The time at which unauthenticated clients are back within their time share.
     unauthenticated_due_at: Cell<Instant>,
-    /// True while no task gets the permit, because the event loop must run first.
+    /// True while the permit is withheld because the event loop must run first.
     is_closed: Cell<bool>,
     interval_ends_at: Cell<Option<Instant>>,
     /// Notified when `is_closed` becomes true.
     pub(super) closed: Notify,
 }
 
-/// The permission of a task to work. The task must not wait while it holds this permit.
+/// A task's permission to run. The task must not await while it holds this permit.
 pub(super) struct WorkPermit<'a> {
     scheduler: &'a ConnectionScheduler,
-    /// For an unauthenticated client: its place in the queue, and when it began to work.
+    /// For an unauthenticated client: its position in the queue, and when it started running.
     unauthenticated_client: Option<(MutexGuard<'a, ()>, Instant)>,
     turn_max: Duration,
 }
@@ -77,15 +77,15 @@ impl Default for ConnectionScheduler {
 }
 
 impl ConnectionScheduler {
-    /// Waits in a queue until this task may work.
+    /// Waits in the queue until this task may run.
     pub(super) async fn enter(&self) -> WorkPermit<'_> {
         self.permits.acquire().await.expect("the semaphore is never closed").forget();
         self.interval_ends_at.update(|end| end.or_else(|| Some(Instant::now() + INTERVAL)));
         WorkPermit { scheduler: self, unauthenticated_client: None, turn_max: TURN_MAX }
     }
 
-    /// Like `enter`, for a client that has logged in, and had `last_requests` in its last turn. The node
-    /// has not read the new requests yet, so it expects the same number again.
+    /// Like `enter`, for an authenticated client that sent `last_requests` requests in its last
+    /// turn. The new requests have not been read yet, so the same number is assumed.
     pub(super) async fn enter_as_user(&self, last_requests: u32) -> WorkPermit<'_> {
         if last_requests <= FEW_REQUESTS {
             return self.enter().await;
@@ -95,9 +95,9 @@ impl ConnectionScheduler {
         self.enter().await
     }
 
-    /// Like `enter`, for a client that has not logged in. It first waits for other unauthenticated
-    /// clients from its address, then for one from each address of its network, and then for one from
-    /// each other network.
+    /// Like `enter`, for an unauthenticated client. It first waits for the other unauthenticated
+    /// clients from its address, then for one from each address in its network, and then for one
+    /// from each other network.
     pub(super) async fn enter_as_unauthenticated(
         &self,
         turns: &[Rc<Mutex<()>>; 2],
@@ -113,8 +113,9 @@ impl ConnectionScheduler {
         permit
     }
 
-    /// Like `enter`, for the heartbeats of a gateway. They must not wait behind the logins of its own links,
-    /// or the gateway would move these links again. `next_at` is the earliest time for the next turn.
+    /// Like `enter`, for a gateway's heartbeats. They must not wait while the gateway's own
+    /// upstream connections authenticate, or the gateway would reroute those again. `next_at` is
+    /// the earliest time of the next turn.
     pub(super) async fn enter_as_heartbeat(&self, next_at: &Cell<Instant>) -> WorkPermit<'_> {
         if next_at.get() > Instant::now() {
             sleep_until(next_at.get()).await;
@@ -123,13 +124,13 @@ impl ConnectionScheduler {
         self.enter().await
     }
 
-    /// Returns true if connections have worked for `INTERVAL` since the event loop last ran. The
-    /// task should then stop after its current request.
+    /// Returns true if connections have run for `INTERVAL` since the event loop last ran. The task
+    /// should then stop after its current request.
     pub(super) fn is_over(&self) -> bool {
         self.interval_ends_at.get().is_some_and(|end| Instant::now() >= end)
     }
 
-    /// Lets the tasks of connections work again, after an iteration of the event loop.
+    /// Lets connection tasks run again after an event loop iteration.
     pub(super) fn reopen(&self) {
         self.interval_ends_at.set(None);
         if self.is_closed.replace(false) {
@@ -164,7 +165,8 @@ impl Drop for WorkPermit<'_> {
 mod tests {
     use super::*;
 
-    /// A user waits behind many unauthenticated clients. Only one of them may work before the user.
+    /// An authenticated client queues behind many unauthenticated ones. Only one of them may run
+    /// first.
     #[tokio::test(start_paused = true)]
     async fn user_waits_for_at_most_one_unauthenticated_client() {
         const UNAUTHENTICATED_CLIENTS: usize = 150;
@@ -189,16 +191,17 @@ mod tests {
                 }
             });
             tokio::task::yield_now().await;
-            // Use up the interval, as on a busy machine. `reopen` takes the place of the event loop.
+            // Use up the interval, as on a busy machine. `reopen` stands in for the event loop.
             tokio::time::advance(INTERVAL).await;
             drop(pass);
             scheduler.reopen();
-            assert_eq!(user.await.expect("it does not panic"), 1);
+            assert_eq!(user.await.expect("the task does not panic"), 1);
         };
         tokio::task::LocalSet::new().run_until(test).await;
     }
 
-    /// A thousand pipelines wait. A client with one request passes most of them, and all get their turn.
+    /// A thousand pipelines are queued. A client with a single request overtakes most of them, and
+    /// all eventually run.
     #[tokio::test(start_paused = true)]
     async fn single_request_waits_for_only_a_few_pipelines() {
         const REQUESTS: u32 = 100;
@@ -225,14 +228,14 @@ mod tests {
             drop(pass);
             scheduler.reopen();
             for task in tasks {
-                task.await.expect("it does not panic");
+                task.await.expect("the task does not panic");
             }
         };
         tokio::task::LocalSet::new().run_until(test).await;
     }
 
-    /// Unauthenticated clients from many addresses of one network wait. A login from another network
-    /// passes them.
+    /// Unauthenticated clients from many addresses in one network are queued. A client from another
+    /// network overtakes them.
     #[tokio::test(start_paused = true)]
     async fn login_waits_for_at_most_one_unauthenticated_client_of_each_network() {
         let test = async {
@@ -257,7 +260,8 @@ mod tests {
         tokio::task::LocalSet::new().run_until(test).await;
     }
 
-    /// An unauthenticated client always has work. It must pause, although no other client waits.
+    /// An unauthenticated client always has work. It must pause even though no other client is
+    /// waiting.
     #[tokio::test(start_paused = true)]
     async fn unauthenticated_clients_get_only_a_share_of_the_time() {
         let (scheduler, began_at) = (ConnectionScheduler::default(), Instant::now());
@@ -270,7 +274,7 @@ mod tests {
         assert_eq!(began_at.elapsed(), 10 * UNAUTHENTICATED_SHARE * INTERVAL + INTERVAL);
     }
 
-    /// A signature with a large RSA key takes several intervals.
+    /// Signing with a large RSA key takes several intervals.
     #[tokio::test(start_paused = true)]
     async fn long_handshake_counts_in_full_against_the_share_of_unauthenticated_clients() {
         let (scheduler, began_at) = (ConnectionScheduler::default(), Instant::now());
@@ -282,8 +286,8 @@ mod tests {
         assert_eq!(due_after, 6 * UNAUTHENTICATED_SHARE * INTERVAL);
     }
 
-    /// Five connections have work for a whole interval each. The scheduler must let one of them
-    /// work in each interval, in order, and must let the event loop run after each interval.
+    /// Five connections each have a full interval of work. The scheduler must run one of them per
+    /// interval, in order, and must let the event loop run after each interval.
     #[tokio::test(start_paused = true)]
     async fn busy_connections_take_turns_with_the_event_loop_in_between() {
         const TASKS: usize = 5;
@@ -294,14 +298,14 @@ mod tests {
                 let (scheduler, done) = (Rc::clone(&scheduler), Rc::clone(&done));
                 tokio::task::spawn_local(async move {
                     let _pass = scheduler.enter().await;
-                    assert_eq!(done.replace(place + 1), place, "in the order in which they came");
+                    assert_eq!(done.replace(place + 1), place, "tasks run in arrival order");
                     tokio::time::advance(INTERVAL).await;
                 });
             }
             for interval in 1..=TASKS {
                 scheduler.closed.notified().await;
                 tokio::task::yield_now().await;
-                assert_eq!(done.get(), interval, "one task in each interval");
+                assert_eq!(done.get(), interval, "one task runs per interval");
                 scheduler.reopen();
             }
         };

@@ -1,4 +1,4 @@
-//! The connections of clients to this node, and the limits for their number.
+//! This node's client sockets, and the limits on their number.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,63 +20,64 @@ use crate::os::sockets::{
 };
 use crate::status::logging::LogLimiter;
 
-/// Maximum number of clients that have not logged in. If one more connects, it gets the place of an
-/// older one.
+/// Maximum number of unauthenticated clients. Beyond this, a new one displaces an older one.
 const UNAUTHENTICATED_MAX: usize = 1_000;
-/// This many unauthenticated clients can count as heartbeats of gateways. Further ones get no priority,
-/// because anybody can send a heartbeat.
+/// Maximum number of unauthenticated clients that are treated as gateway heartbeats. Additional
+/// ones get no priority, because anyone can send a heartbeat.
 const HEARTBEATS_MAX: usize = UNAUTHENTICATED_MAX / 4;
-/// Maximum number of refused clients that are still reading the error.
+/// Maximum number of rejected clients that are still reading the error.
 const REFUSED_MAX: usize = 16;
-/// A refused client must read the error within this time.
+/// A rejected client must read the error within this time.
 const REFUSED_READS_WITHIN: Duration = Duration::from_secs(1);
-/// A refused client that sends more than this is disconnected at once.
+/// A rejected client that sends more than this is disconnected immediately.
 const REFUSED_BYTES_MAX: usize = 64 << 10;
 
 pub(super) struct ClientSocket {
     pub(super) stream: TcpStream,
-    /// Requests and replies must pass through this, and not directly through `stream`.
+    /// Requests and replies must go through this, never directly through `stream`.
     pub(super) transport: Transport,
     address: IpAddr,
     opened_at: Instant,
-    /// The unauthenticated clients from one address share the first lock, and those from one network
-    /// the second. Only the holder of both may wait in the scheduler, so that they delay other logins
-    /// only once.
+    /// Unauthenticated clients from the same address share the first lock, and those from the same
+    /// network share the second. Only the holder of both may queue in the scheduler, so that each
+    /// source delays other clients' authentication by only one turn.
     pub(super) turns: [Rc<Mutex<()>>; 2],
-    /// Wakes the task of the connection, so that it writes, reads again, or closes the connection.
+    /// Wakes the connection's task, so that it writes, resumes reading, or closes the connection.
     pub(super) wake: Notify,
-    /// True if the task of the connection has to write replies that the socket did not take.
+    /// True if the connection's task has to write replies that the socket did not accept.
     pub(super) backlog: Cell<bool>,
-    /// Whether the task has stopped reading, because the client has reached a limit.
+    /// Whether the task has stopped reading because the client reached a limit.
     pub(super) paused: Cell<bool>,
-    /// When the last complete request arrived. Before the first one, when the client connected.
+    /// When the last complete request arrived, or when the client connected if there has been none.
     pub(super) last_request_at: Cell<Instant>,
     /// The number of requests in the last turn that had any.
     pub(super) last_requests: Cell<u32>,
-    /// Ends the task of the connection at once, because it has lost its place or its user.
+    /// Stops the connection's task immediately, because the connection was displaced or its user
+    /// was removed.
     pub(super) ends_now: Notify,
 }
 
 #[derive(Default)]
 pub(super) struct Connections {
     pub(super) sockets: FxHashMap<ClientId, Rc<ClientSocket>>,
-    /// The clients that have not logged in. Ids increase, so the oldest client comes first.
+    /// The unauthenticated clients. IDs increase, so the oldest comes first.
     unauthenticated: BTreeMap<ClientId, Rc<ClientSocket>>,
-    /// The unauthenticated clients that are heartbeats of gateways.
+    /// The unauthenticated clients that are gateway heartbeats.
     heartbeats: BTreeSet<ClientId>,
     quiet: LogLimiter,
-    /// Failed logins have their own limit, so that they cannot hide other lines.
+    /// Authentication failures have their own rate limit, so that they cannot suppress other log
+    /// lines.
     quiet_logins: LogLimiter,
     refused: Places,
     /// Set to true when the node must stop accepting clients.
     pub(super) stop_accepting: watch::Sender<bool>,
-    /// Number of requests since the start of the process.
+    /// Number of requests since the process started.
     pub(super) commands: u64,
 }
 
 impl Connections {
-    /// Returns the connection of a new client, if there is a place for it. Otherwise sends an error,
-    /// and closes the connection when the client has read the error.
+    /// Returns a new client's stream if there is room for it. Otherwise sends an error, and closes
+    /// the connection once the client has read it.
     pub(super) fn admit(
         &mut self,
         stream: TcpStream,
@@ -100,7 +101,7 @@ impl Connections {
         let Some(limit) = limit.filter(|_| !has_made_place) else { return Some(stream) };
         let text = format!("-ERR max number of clients reached: {limit}\r\n");
         self.quiet.log(limit.clone(), |more| {
-            tracing::warn!(%from, "refused a client, because the limit is {limit}{more}");
+            tracing::warn!(%from, "rejected a client because the connection limit is {limit}{more}");
         });
         tokio::task::spawn_local(self.refused.take(from.ip(), REFUSED_MAX).keep(async move {
             limit_unauthenticated(&stream);
@@ -169,15 +170,16 @@ impl Connections {
         });
     }
 
-    /// The line does not have the name of the user, because a client may send its password there.
+    /// The log line omits the user name, because a client may have sent its password in that
+    /// position.
     pub(super) fn log_failed_login(&self, id: ClientId) {
         let Some(socket) = self.sockets.get(&id) else { return };
         self.quiet_logins.log(socket.address.to_string(), |more| {
-            tracing::warn!(client = %socket.address, "a login failed: wrong user or password{more}");
+            tracing::warn!(client = %socket.address, "authentication failed: wrong user or password{more}");
         });
     }
 
-    /// Call this when a client has logged in, and when it has logged out with `RESET`.
+    /// Call this when a client authenticates, and when it logs out with `RESET`.
     pub(super) fn set_unauthenticated(&mut self, id: ClientId, is_unauthenticated: bool) {
         if is_unauthenticated {
             self.make_place(None);
@@ -193,15 +195,15 @@ impl Connections {
         }
     }
 
-    /// Makes a place for one more client, if `limit` is reached or if there are too many
-    /// unauthenticated clients. Closes one of their connections, because users who have logged in never
-    /// lose their place. Returns false if no connection had to be closed, or if there is no
-    /// unauthenticated client.
+    /// Makes room for one more client if `limit` is reached or there are too many unauthenticated
+    /// clients. Only an unauthenticated connection is ever closed. Returns false if none had to be
+    /// closed, or if there is none.
     fn make_place(&mut self, limit: Option<&str>) -> bool {
         if limit.is_none() && self.unauthenticated.len() < UNAUTHENTICATED_MAX {
             return false;
         }
-        // The heartbeat of a gateway is older than its new links, so it would lose its place first.
+        // A gateway's heartbeat connection is older than its new upstream connections, so it would
+        // otherwise be displaced first.
         let spares_heartbeats = 2 * self.heartbeats.len() <= self.unauthenticated.len();
         let candidates = self
             .unauthenticated
@@ -216,8 +218,8 @@ impl Connections {
         self.quiet.log(socket.address.to_string(), |more| {
             tracing::warn!(
                 client = %socket.address,
-                "closed a connection that has not logged in, because a new client needs its place: \
-                 there are at most {UNAUTHENTICATED_MAX} connections without login, and {} in all{more}",
+                "closed an unauthenticated connection to make room for a new client: the limit is \
+                 {UNAUTHENTICATED_MAX} unauthenticated connections, and {} in total{more}",
                 limit.unwrap_or("more")
             );
         });

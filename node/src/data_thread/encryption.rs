@@ -1,4 +1,4 @@
-//! Decides which clients must use TLS, and replaces the TLS settings while the node runs.
+//! Decides which clients must use TLS, and replaces the TLS settings at runtime.
 
 use std::io;
 
@@ -15,8 +15,8 @@ impl DataThread {
         self.tls.as_ref().is_some_and(|tls| !tls.allows_plain)
     }
 
-    /// Looks at the first byte of a client. Returns false if the client gets an error instead of
-    /// replies, because it does not use TLS.
+    /// Peeks at the client's first byte to choose between TLS and plaintext. Returns false if the
+    /// client is rejected for not using TLS.
     pub(super) fn choose_transport(
         &mut self,
         id: ClientId,
@@ -26,18 +26,21 @@ impl DataThread {
         let is_refused = self.requires_tls() && socket.transport.is_plain();
         if is_refused {
             self.data.clients.refuse_protocol(id, TLS_REQUIRED);
-            self.connections.log_tls_failure(socket, "the client does not use TLS");
+            self.connections.log_tls_failure(socket, "the client is not using TLS");
         }
         Ok(!is_refused)
     }
 
-    /// New connections get the new certificate, and open TLS connections stay. If TLS is now
-    /// required, closes the plain connections.
+    /// Replaces the TLS settings. New connections get the new certificate, and existing TLS
+    /// connections stay open. If TLS is now required, plaintext connections are closed.
     pub(super) fn replace_tls(&mut self, tls: Option<ClientTls>) {
         self.tls = tls;
         let plain: Vec<ClientId> = self.connections.plain().collect();
         if self.requires_tls() && !plain.is_empty() {
-            tracing::warn!(count = plain.len(), "TLS is now required; closing plain connections");
+            tracing::warn!(
+                count = plain.len(),
+                "TLS is now required; closing plaintext connections"
+            );
             for id in plain {
                 self.kill(id);
             }

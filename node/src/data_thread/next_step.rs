@@ -1,32 +1,32 @@
-//! Decides what the task of a connection may do next. This file does no I/O.
+//! Decides what a connection's task may do next. This module performs no I/O.
 
 use crate::data::clients::{Client, ClientId, ClientTable};
 
 pub(super) const READ_BYTES: usize = 64 << 10;
-/// Like `READ_BYTES`, for a client that has not logged in. It is enough for `HELLO 3 AUTH …`, and
-/// other unauthenticated clients need not wait for long. At the memory limit, it applies outside of
-/// arguments.
+/// Like `READ_BYTES`, for an unauthenticated client. It is enough for `HELLO 3 AUTH …`, and keeps
+/// the wait short for other unauthenticated clients. At the memory limit, it applies to all
+/// clients, except in the middle of an argument.
 pub(super) const SHORT_READ_BYTES: usize = 1 << 10;
-/// The node reads at most this much of the requests behind a blocked one.
+/// Maximum number of bytes that the node reads ahead after a blocked request.
 const BLOCKED_BYTES_MAX: usize = 1 << 20;
 
-/// What the task has received, but not passed on.
+/// Input that the task has received but not yet submitted.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Unparsed {
     pub(super) bytes: usize,
-    /// Whether these bytes may hold complete requests.
+    /// Whether these bytes may contain complete requests.
     pub(super) has_requests: bool,
-    /// Whether the client has closed its sending side behind them.
+    /// Whether the client half-closed the connection after these bytes.
     pub(super) is_last: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Intake {
-    /// Pass on the requests that were received earlier.
+    /// Submit the requests that were already received.
     Parse,
-    /// Read from the socket, and pass on its requests.
+    /// Read from the socket and submit the requests.
     Read,
-    /// Read from the socket, but keep the bytes.
+    /// Read from the socket, but only buffer the bytes.
     ReadAhead,
     Pause,
 }
@@ -35,8 +35,8 @@ pub(super) enum Intake {
 pub(super) struct NextStep {
     pub(super) intake: Intake,
     pub(super) is_unauthenticated: bool,
-    /// Whether a time limit runs: for an unauthenticated client, or for a client that may leave its
-    /// replies unread.
+    /// Whether a timeout applies, because the client is unauthenticated or may not be reading its
+    /// replies.
     pub(super) needs_checks: bool,
 }
 
@@ -49,7 +49,7 @@ pub(super) fn next_step(
     let is_unauthenticated = client.connection.is_unauthenticated();
     let is_blocked = client.connection.is_blocked && !client.is_ending();
     let ahead_bytes_max = if is_blocked {
-        // The node must notice the end of the connection, or it takes an element for nobody.
+        // The node must notice a disconnect, or it would pop an element that no client receives.
         if clients.memory.is_reached() { SHORT_READ_BYTES } else { BLOCKED_BYTES_MAX }
     } else if client.reads_replies()
         || client.is_ending()
@@ -59,7 +59,7 @@ pub(super) fn next_step(
     {
         0
     } else {
-        // Many libraries send a whole pipeline before they read its first reply.
+        // Many client libraries send a whole pipeline before they read the first reply.
         command_bytes_max
     };
     let intake = match clients.has_room(id) {

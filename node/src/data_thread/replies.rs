@@ -9,15 +9,15 @@ use super::DataThread;
 use crate::data::clients::ClientId;
 
 impl DataThread {
-    /// Writes replies to a client with one system call. The task of the connection writes the rest.
+    /// Writes a client's replies with one system call. The connection's task writes the rest.
     pub fn flush_replies(&mut self, id: ClientId) {
         let Some(connection) = self.connections.sockets.get(&id) else { return };
         let Some(client) = self.data.clients.table.get_mut(id) else { return };
         let mut written_bytes = 0;
         if client.has_unsent() && !connection.backlog.get() {
             if client.is_closing() {
-                // Let the kernel send the last reply together with the end of the stream. The
-                // client then knows that it must send its next request on another connection.
+                // Have the kernel send the last reply together with the FIN, so that the client
+                // knows to send its next request on another connection.
                 let _ = SockRef::from(&connection.stream).set_tcp_cork(true);
             }
             match connection.transport.try_write(&connection.stream, client.next_write()) {
@@ -49,7 +49,7 @@ impl DataThread {
         }
     }
 
-    /// If all clients together use too much memory, disconnects one of them. When memory is free
+    /// Evicts one client if the shared client memory limit requires it. Once memory is available
     /// again, wakes the connections that had stopped reading. Call this in each iteration.
     pub(super) fn keep_within_budget(&mut self, now: Now) {
         self.data.clients.table.evict(now.mono_us);

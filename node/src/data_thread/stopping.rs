@@ -1,5 +1,5 @@
-//! The last step of a planned stop. The node accepts no more clients. It answers all requests that
-//! have arrived, and closes each connection immediately after its last reply.
+//! The last phase of a graceful shutdown. The node stops accepting clients, replies to all requests
+//! it has received, and closes each connection immediately after its last reply.
 //!
 //! The node reads all requests before it closes a connection, because closing a socket with unread
 //! data resets the connection. The client could then lose replies, and would not know whether its
@@ -13,8 +13,9 @@ use crate::data::clients::{Client, ClientId, ClientTable};
 use crate::exchange::Contact;
 use crate::mailboxes::REFUSES_AFTER_US;
 
-/// A stopping node waits this long for the next request of a client that waits for no reply. A busy
-/// client sends it much sooner. Its connection then ends after a reply, not during a request.
+/// How long a stopping node waits for the next request from a client with no pending request. A
+/// busy client sends it much sooner, so its connection closes after a reply rather than in the
+/// middle of a request.
 const NEXT_REQUEST_US: u64 = 100_000;
 
 impl DataThread {
@@ -23,7 +24,8 @@ impl DataThread {
         self.connections.stop_accepting.send_replace(true);
     }
 
-    /// Continues to disconnect the clients, if the node stops. Returns true when this is done.
+    /// Continues disconnecting clients if the node is stopping. Returns true once all are
+    /// disconnected.
     pub(super) fn continue_stop(&mut self, now: Now) -> bool {
         let Some(since_us) = self.stopping_since_us else { return false };
         let closing_us = now.mono_us.saturating_sub(since_us);
@@ -32,7 +34,7 @@ impl DataThread {
             Contact::Electing | Contact::NoLeader | Contact::Removed
         );
         if has_no_leader || closing_us >= REFUSES_AFTER_US {
-            // The clients then know that these requests were not executed.
+            // This tells the clients that these requests were not executed.
             self.data.refuse_unsent();
         }
         self.data.close_sleepers();
@@ -56,7 +58,7 @@ impl DataThread {
     }
 }
 
-/// Closes a connection after its last reply, unless the node still has to read bytes of a request.
+/// Closes a connection after its last reply, unless there are still request bytes to read.
 pub(super) fn close_if_all_is_read(clients: &mut ClientTable, id: ClientId, socket: &ClientSocket) {
     let is_between_requests =
         |client: &Client| !client.is_ending() && !client.has_partial_request();

@@ -1,4 +1,4 @@
-//! Tests of the data thread with real sockets, in a cluster of one node.
+//! Tests the data thread with real sockets, in a single-node cluster.
 
 use std::io::{Read, Write};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::consensus_thread::tests::{Alone, ask, live};
 mod gateways;
 mod unauthenticated;
 
-/// Waits until `holds` returns true. Checks this between iterations.
+/// Waits until `holds` returns true, checking between iterations.
 async fn until(handle: &Handle, holds: impl Fn(&DataThread) -> bool) {
     while !holds(&handle.thread.borrow()) {
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -22,7 +22,8 @@ async fn until(handle: &Handle, holds: impl Fn(&DataThread) -> bool) {
 #[test]
 fn announced_length_of_a_value_takes_no_memory() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
-        let _client = std::net::TcpStream::connect(alone.listen().await).expect("it listens");
+        let _client =
+            std::net::TcpStream::connect(alone.listen().await).expect("the node is listening");
         until(&alone.handle, |thread| {
             thread.data.clients.statistics.activity.totals.connections_received == 1
         })
@@ -37,66 +38,69 @@ fn announced_length_of_a_value_takes_no_memory() {
     });
 }
 
-/// The event loop has new work after each iteration, as under the long writes of another node. It
-/// must read the requests of its own clients in between.
+/// The event loop has new work after every iteration, as it would under long writes from another
+/// node. It must still read its own clients' requests between iterations.
 #[test]
 fn busy_event_loop_reads_requests_between_two_iterations() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
-        let mut client = std::net::TcpStream::connect(alone.listen().await).expect("it listens");
+        let mut client =
+            std::net::TcpStream::connect(alone.listen().await).expect("the node is listening");
         until(&alone.handle, |thread| {
             thread.data.clients.statistics.activity.totals.connections_received == 1
         })
         .await;
-        client.write_all(b"PING\r\n").expect("it is open");
-        client.set_nonblocking(true).expect("it is open");
+        client.write_all(b"PING\r\n").expect("the connection is open");
+        client.set_nonblocking(true).expect("the connection is open");
         (0..20).for_each(|_| alone.handle.mailboxes.order(Order::Sleep(Duration::from_millis(1))));
         let (send, has_reply) = tokio::sync::oneshot::channel();
-        let look = move |_| send.send(client.read(&mut [0; 64]).is_ok()).expect("the test waits");
+        let look =
+            move |_| send.send(client.read(&mut [0; 64]).is_ok()).expect("the test is waiting");
         alone.handle.mailboxes.order(Order::SetOpen(true, Box::new(look)));
         assert_eq!(has_reply.await, Ok(true));
     });
 }
 
-/// The node is told to stop while its sockets still hold unread requests. It must answer them, and
-/// then close the connections without a reset, because a reset would drop the replies.
+/// The node is told to stop while its sockets still hold unread requests. It must reply to them,
+/// and then close the connections without a reset, which would drop the replies.
 #[test]
 fn stopping_node_answers_requests_that_have_arrived() {
     live(&FaultyDisk::new(1), async |alone, ended| {
         let address = alone.listen().await;
-        let connect = || std::net::TcpStream::connect(address).expect("it listens");
+        let connect = || std::net::TcpStream::connect(address).expect("the node is listening");
         let (mut known, mut unread) = (connect(), String::new());
-        known.write_all(b"SET k 1\r\n").expect("it is open");
+        known.write_all(b"SET k 1\r\n").expect("the connection is open");
         until(&alone.handle, |thread| thread.connections.commands == 1).await;
-        // Connect, send the request and tell the node to stop, without an await in between. So the
-        // node cannot read the request before it is told to stop.
+        // Connect, send the request and stop the node with no await in between, so that the node
+        // cannot read the request before it is told to stop.
         let mut at_the_door = connect();
-        at_the_door.write_all(b"PING\r\n").expect("it is open");
-        known.write_all(b"INCR k\r\nGET k\r\n").expect("it is open");
+        at_the_door.write_all(b"PING\r\n").expect("the connection is open");
+        known.write_all(b"INCR k\r\nGET k\r\n").expect("the connection is open");
         alone.stop();
-        ended.await.expect("it does not panic").expect("a planned stop");
-        known.read_to_string(&mut unread).expect("it is not reset");
+        ended.await.expect("the node does not panic").expect("a graceful shutdown");
+        known.read_to_string(&mut unread).expect("the connection is not reset");
         assert_eq!(unread, "+OK\r\n:2\r\n$1\r\n2\r\n");
         unread.clear();
-        at_the_door.read_to_string(&mut unread).expect("it is not reset");
+        at_the_door.read_to_string(&mut unread).expect("the connection is not reset");
         assert_eq!(unread, "+PONG\r\n");
         let verdict = alone.handle.thread.borrow().latest_status.check_service();
         assert_eq!(verdict, Err("this node is stopping".to_owned()));
     });
 }
 
-/// A client sends its next request a moment after the stop has begun. It must see the end of the
-/// connection as soon as it has the reply.
+/// A client sends its next request just after shutdown has started. It must see EOF as soon as it
+/// has the reply.
 #[test]
 fn stopping_node_closes_a_connection_together_with_its_last_reply() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
-        let mut client = std::net::TcpStream::connect(alone.listen().await).expect("it listens");
+        let mut client =
+            std::net::TcpStream::connect(alone.listen().await).expect("the node is listening");
         until(&alone.handle, |thread| {
             thread.data.clients.statistics.activity.totals.connections_received == 1
         })
         .await;
         alone.handle.thread.borrow_mut().begin_stop(clock::now());
-        client.write_all(b"PING\r\n").expect("it is open");
-        client.set_nonblocking(true).expect("it is open");
+        client.write_all(b"PING\r\n").expect("the connection is open");
+        client.set_nonblocking(true).expect("the connection is open");
         let mut reply = [0; 64];
         let count = loop {
             match client.read(&mut reply) {
@@ -105,6 +109,6 @@ fn stopping_node_closes_a_connection_together_with_its_last_reply() {
             }
         };
         assert_eq!(&reply[..count], b"+PONG\r\n");
-        assert_eq!(client.read(&mut reply).expect("the end has arrived"), 0);
+        assert_eq!(client.read(&mut reply).expect("EOF has arrived"), 0);
     });
 }

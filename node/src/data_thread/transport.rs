@@ -1,8 +1,8 @@
-//! Reads and writes the bytes of one client, with or without TLS. Both kinds of clients use the same
-//! port: the first byte of TLS is never the first byte of a Redis request.
+//! Reads and writes one client's bytes, with or without TLS. Both kinds of client use the same
+//! port, because the first byte of a TLS connection is never the first byte of a Redis request.
 //!
-//! No function here waits. The task of the connection calls them during its turn, so a handshake counts
-//! against the limits for unauthenticated clients like any other request.
+//! All I/O here is non-blocking. The connection's task performs it during its turn, so a handshake
+//! counts against the limits for unauthenticated clients like any other request.
 
 use std::cell::RefCell;
 use std::io::{self, BufRead, ErrorKind, IoSlice, Write};
@@ -19,14 +19,14 @@ use crate::os::sockets::forget_readiness;
 
 /// The first byte of a TLS connection: the type of a handshake record.
 const HANDSHAKE_RECORD: u8 = 0x16;
-/// A client may send this much before the handshake is complete. A hello has up to 2 KiB, and may come
-/// twice. A much longer one would take milliseconds to parse.
+/// Maximum number of bytes that a client may send before the handshake completes. A ClientHello has
+/// up to 2 KiB and may be sent twice. A much longer one would take milliseconds to parse.
 const HANDSHAKE_BYTES_MAX: usize = 8 << 10;
 
 pub(super) struct Transport(RefCell<State>);
 
 enum State {
-    /// TLS is on, and the client has sent no byte yet.
+    /// TLS is enabled, and the client has not sent anything yet.
     Undecided,
     Plain,
     Tls(Box<Session>),
@@ -34,13 +34,13 @@ enum State {
 
 struct Session {
     tls: ServerConnection,
-    /// Number of bytes that were received during the handshake.
+    /// Number of bytes received during the handshake.
     handshake_bytes: usize,
     /// Decrypted bytes that did not fit into the buffer of the last read.
     unread: BytesMut,
-    /// True if the client has announced the end of its requests.
+    /// True once the client has sent `close_notify`.
     has_ended: bool,
-    /// Number of bytes of the replies that are encrypted, but not completely in the socket.
+    /// Number of reply bytes that are encrypted but not yet fully written to the socket.
     encrypted_bytes: usize,
 }
 
@@ -65,7 +65,7 @@ impl Transport {
         }
     }
 
-    /// Chooses TLS or plain by the first byte, and leaves this byte in the socket.
+    /// Chooses TLS or plaintext by peeking at the first byte.
     pub(super) fn decide(&self, stream: &TcpStream, tls: Option<&ClientTls>) -> io::Result<()> {
         let mut first = [0];
         let peek = || Ok(recv(stream, &mut first, RecvFlags::PEEK)?);
@@ -85,7 +85,7 @@ impl Transport {
         Ok(())
     }
 
-    /// Whether a read returns something that has already left the socket.
+    /// Whether a read would return data, or an EOF, that was already taken from the socket.
     pub(super) fn has_unread(&self) -> bool {
         matches!(&*self.0.borrow(), State::Tls(session) if session.has_unread())
     }
@@ -95,7 +95,7 @@ impl Transport {
         if self.has_unread() { Ok(()) } else { stream.readable().await }
     }
 
-    /// Like [`TcpStream::try_read`]. A violation of TLS is an error of the kind `InvalidData`.
+    /// Like [`TcpStream::try_read`]. TLS protocol violations are reported as `InvalidData`.
     pub(super) fn try_read(&self, stream: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
         match &mut *self.0.borrow_mut() {
             State::Undecided => Err(ErrorKind::WouldBlock.into()),
@@ -104,10 +104,11 @@ impl Transport {
         }
     }
 
-    /// Like [`TcpStream::try_write`]. After `WouldBlock`, the next call must begin with the same bytes.
+    /// Like [`TcpStream::try_write`]. After `WouldBlock`, the next call must start with the same
+    /// bytes.
     ///
-    /// Bytes count as written only when the socket has their whole record. So the memory limit still
-    /// counts them until then, and the connection is not closed too early.
+    /// Bytes count as written only once the socket has accepted their whole record. Until then the
+    /// memory limit still counts them, and the connection is not closed prematurely.
     pub(super) fn try_write(&self, stream: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
         let State::Tls(session) = &mut *self.0.borrow_mut() else { return stream.try_write(bytes) };
         if session.encrypted_bytes == 0 {
@@ -118,7 +119,8 @@ impl Transport {
         Ok(std::mem::take(&mut session.encrypted_bytes))
     }
 
-    /// Whether the socket has not taken all messages of TLS itself, such as a long certificate chain.
+    /// Whether TLS protocol messages, such as a long certificate chain, are still waiting to be
+    /// written.
     pub(super) fn has_unsent_handshake(&self) -> bool {
         let State::Tls(session) = &*self.0.borrow() else { return false };
         session.encrypted_bytes == 0 && session.tls.wants_write()
@@ -129,11 +131,12 @@ impl Transport {
         unless_would_block(session.flush(stream))
     }
 
-    /// Tells a TLS client that no more replies follow. Otherwise its library reports a broken connection.
+    /// Sends `close_notify` to a TLS client, whose library would otherwise report a broken
+    /// connection.
     pub(super) fn announce_end(&self, stream: &TcpStream) {
         if let State::Tls(session) = &mut *self.0.borrow_mut() {
             session.tls.send_close_notify();
-            // If the socket is full, the client still gets all replies, and then the end of the stream.
+            // If the socket is full, the client still gets all replies, followed by EOF.
             let _ = session.flush(stream);
         }
     }
@@ -148,11 +151,12 @@ impl Session {
         if !self.has_unread() {
             let count = read_socket(stream, buffer)?;
             if count == 0 {
-                // Many clients do not announce their end. That is safe: an incomplete request is not executed.
+                // Many clients close without `close_notify`. That is safe, because an incomplete
+                // request is never executed.
                 return Ok(0);
             }
             let decrypted = self.decrypt(&buffer[..count]);
-            // Send the next part of the handshake, or the reason for the error.
+            // Send the next part of the handshake, or the alert that explains the error.
             let sent = unless_would_block(self.flush(stream));
             decrypted.and(sent)?;
             if !self.has_unread() {
@@ -162,7 +166,7 @@ impl Session {
         let count = self.unread.len().min(buffer.len());
         self.unread.copy_to_slice(&mut buffer[..count]);
         if self.unread.is_empty() {
-            // An idle connection must not keep this buffer: no memory limit counts it.
+            // An idle connection must not keep this buffer, because no memory limit counts it.
             self.unread = BytesMut::new();
         }
         Ok(count)
@@ -177,7 +181,7 @@ impl Session {
             if self.tls.is_handshaking() {
                 self.handshake_bytes += count;
                 if self.handshake_bytes > HANDSHAKE_BYTES_MAX {
-                    return Err(invalid("the handshake of the client is too long"));
+                    return Err(invalid("the client's handshake is too long"));
                 }
             }
             let mut reader = self.tls.reader();
@@ -217,7 +221,7 @@ fn invalid(cause: impl ToString) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, cause.to_string())
 }
 
-/// Lets rustls write to a socket without waiting.
+/// Lets rustls write to a socket without blocking.
 struct Socket<'a>(&'a TcpStream);
 
 impl Write for Socket<'_> {

@@ -1,11 +1,12 @@
-//! Opens and closes the node for clients without a login.
+//! Enables or disables access without authentication.
 
 use store::LoginId;
 
 use super::DataThread;
 
 impl DataThread {
-    /// A node that is no longer open closes the connections without a login. Returns their number.
+    /// Sets whether clients may skip authentication. If they may not, closes the connections that
+    /// skipped it and returns their number.
     pub(super) fn set_open(&mut self, is_open: bool) -> usize {
         self.data.profile.is_open = is_open;
         if is_open {

@@ -1,5 +1,5 @@
-//! What a client's command can read about the node and the cluster, for example for `INFO`. The
-//! facts about the cluster come from the status that the consensus thread has published last.
+//! The view of the node and the cluster that client commands such as `INFO` can read. Cluster
+//! information comes from the status most recently published by the consensus thread.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,12 +24,14 @@ pub(super) struct NodeView<'a> {
 
 impl DataThread {
     fn status(&self) -> Arc<NodeStatus> {
-        self.latest_status.published().expect("the data thread starts after the first status")
+        self.latest_status
+            .published()
+            .expect("the data thread starts after the first status is published")
     }
 
     fn cluster(&self) -> ClusterView {
         let (status, consensus_status) = (self.status(), &self.data.consensus_status);
-        // If the consensus thread hangs, this node knows nothing about the cluster.
+        // If the consensus thread is hung, this node knows nothing about the cluster.
         let is_current = self.latest_status.check_age().is_ok();
         let is_usable = is_current && !consensus_status.service.sends_clients_away();
         let members = status.configuration.members.iter().map(|member| {
@@ -55,7 +57,7 @@ impl DataThread {
         }
     }
 
-    /// Tells the Sentinel clients if this node serves under another leader than before.
+    /// Notifies Sentinel clients if this node is now serving under a different leader.
     pub(super) fn announce_new_leader(&mut self) {
         let consensus_status = &self.data.consensus_status;
         let Some(leader) = consensus_status.leader.filter(|_| consensus_status.service.serves())
@@ -129,11 +131,11 @@ impl ServerView for NodeView<'_> {
     fn followers_with_last_write(&self) -> usize {
         let Some(client) = self.thread.data.clients.table.get(self.client_id) else { return 0 };
         let NodeStatus { configuration, peers, .. } = &*self.thread.status();
-        // The client gets the reply to its last write only when a quorum has this write on disk. So
-        // at least `certain` other nodes have it.
+        // A write is acknowledged only once a quorum has it on disk, so at least `certain` other
+        // nodes have the client's last write.
         let voters = configuration.members.iter().filter(|member| member.role == MemberRole::Voter);
         let certain = voters.count() / 2;
-        // An unanswered request may be a later write, whose slot is not known yet.
+        // A pending request may be a later write whose slot is not known yet.
         if client.has_pending() {
             return certain;
         }

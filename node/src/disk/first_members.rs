@@ -1,6 +1,8 @@
-//! The file `members.toml` in the data folder: the configuration with which this node has begun.
+//! The file `members.toml` in the data directory: the configuration that this node first started
+//! with.
 //!
-//! Its first line has the owner and a checksum. It is a comment, so that release 0.2 can read the file.
+//! Its first line holds the owner and a checksum, written as a comment so that release 0.2 can
+//! still read the file.
 
 use std::fs;
 use std::path::Path;
@@ -14,15 +16,15 @@ use super::small_file::write_durably;
 
 const STAMP: &str = "# Do not edit. This file belongs to ";
 
-/// Returns an error if the file is missing, damaged or of another owner. A file of release 0.2 has no
-/// checksum, so the caller must still compare the result with the journal.
+/// Returns an error if the file is missing, corrupt or has a different owner. A file written by
+/// release 0.2 has no checksum, so the caller must still compare the result with the journal.
 pub fn read(data_dir: &Path, owner: Owner) -> Result<Members> {
     let path = data_dir.join(MEMBERS_COPY);
     let name = path.display().to_string();
     let text = fs::read_to_string(&path).with_context(|| format!("cannot read {name}"))?;
     if rules::rule!(FirstMembersHaveChecksum, text.starts_with(STAMP)) {
         let (_, content) = text.split_once('\n').unwrap_or_default();
-        ensure!(text == stamped(content, owner), "{name} has changed, or belongs to another node");
+        ensure!(text == stamped(content, owner), "{name} was modified, or belongs to another node");
     }
     let members = Members::parse(&text, &name)?;
     let cluster = members.cluster_uuid.replace('-', "");
@@ -33,7 +35,7 @@ pub fn read(data_dir: &Path, owner: Owner) -> Result<Members> {
     Ok(members)
 }
 
-/// Writes the file, unless it has this content already.
+/// Writes the file, unless it already has this content.
 pub fn write(data_dir: &Path, owner: Owner, members: &Members) -> Result<()> {
     let (path, text) = (data_dir.join(MEMBERS_COPY), stamped(&members.to_toml(), owner));
     if fs::read_to_string(&path).is_ok_and(|found| found == text) {

@@ -1,6 +1,7 @@
-//! The file with the error with which the last process exited, until another process has started.
+//! The file that holds the error the last process exited with. It is removed once a process starts
+//! successfully.
 //!
-//! Each failed start writes the file again, so it needs no fsync, and write errors are ignored.
+//! Every failed startup rewrites the file, so it needs no fsync, and write errors are ignored.
 
 use std::fs;
 use std::path::Path;
@@ -10,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::os::program::RELEASE;
 
-/// `format` accepts a data directory with files that end in `.log`.
+/// `format` tolerates files ending in `.log` in the data directory.
 const NAME: &str = "last_error.log";
 
 #[derive(Serialize, Deserialize)]
@@ -27,7 +28,7 @@ pub(crate) fn write(data_dir: &Path, error: StartError) {
     let _ = fs::write(data_dir.join(NAME), json);
 }
 
-/// Returns `None` if another release wrote the file, because this release may be able to start.
+/// Returns `None` if a different release wrote the file, because this release may be able to start.
 pub(crate) fn read(data_dir: &Path) -> Option<StartError> {
     let record: Record = serde_json::from_slice(&fs::read(data_dir.join(NAME)).ok()?).ok()?;
     (record.release == *RELEASE).then_some(record.error)

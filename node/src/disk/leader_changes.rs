@@ -1,6 +1,6 @@
-//! The file with the number of leader changes, so that the metric continues after a restart. Only
-//! monitoring needs it, so it is not synced. Without a valid file, a node learns the number from
-//! its peers.
+//! The file that holds the number of leader changes, so that the metric survives a restart. Only
+//! monitoring needs it, so it is not fsynced. Without a valid file, a node gets the number from its
+//! peers.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -13,14 +13,15 @@ use crate::wire::LeaderChanges;
 
 const NAME: &str = "leader_changes";
 
-/// Returns the stored number, or 0 if the file is missing, damaged or of another cluster.
+/// Returns the stored count, or 0 if the file is missing, corrupt or from another cluster.
 pub fn read(data_dir: &Path, cluster_uuid: &str) -> LeaderChanges {
     let bytes = fs::read(data_dir.join(NAME)).unwrap_or_default();
     let (changes, _checksum): (LeaderChanges, u32) = borsh::from_slice(&bytes).unwrap_or_default();
     if bytes == encode(changes, cluster_uuid) { changes } else { LeaderChanges::default() }
 }
 
-/// Starts a thread that writes each number that it gets. So an election never waits for this file.
+/// Starts a thread that writes each count it receives, so that an election never waits for this
+/// file.
 pub fn start_writer(data_dir: &Path, cluster_uuid: String) -> io::Result<Sender<LeaderChanges>> {
     let (sender, received) = mpsc::channel();
     let held = HeldDir::open(data_dir)?;
@@ -29,7 +30,7 @@ pub fn start_writer(data_dir: &Path, cluster_uuid: String) -> io::Result<Sender<
             let data_dir = held.path();
             if let Err(error) = write(&data_dir, &cluster_uuid, changes) {
                 tracing::warn!(
-                    "cannot write {}, so only the peers remember this leader: {error}",
+                    "cannot write {}, so only the peers will remember this leader change: {error}",
                     data_dir.join(NAME).display()
                 );
             }
@@ -47,10 +48,11 @@ fn write(data_dir: &Path, cluster_uuid: &str, changes: LeaderChanges) -> io::Res
     file.set_len(bytes.len() as u64)
 }
 
-/// The checksum covers the cluster too. A wrong number would spread to all peers, and stay.
+/// The checksum also covers the cluster id, because a wrong count would spread to all peers
+/// permanently.
 fn encode(changes: LeaderChanges, cluster_uuid: &str) -> Vec<u8> {
-    let checked = borsh::to_vec(&(changes, cluster_uuid)).expect("a vector grows");
-    borsh::to_vec(&(changes, crc32fast::hash(&checked))).expect("a vector grows")
+    let checked = borsh::to_vec(&(changes, cluster_uuid)).expect("writing to a Vec cannot fail");
+    borsh::to_vec(&(changes, crc32fast::hash(&checked))).expect("writing to a Vec cannot fail")
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! Reads evicted log entries from the journal, for a peer that is behind the log in memory. A
-//! separate thread does this, because neither heartbeats nor syncs may wait for it.
+//! Reads evicted log entries from the journal, for a peer that has fallen behind the in-memory log.
+//! This runs on a separate thread, because neither heartbeats nor fsyncs may wait for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -17,7 +17,7 @@ use crate::log::skip;
 use crate::os::threads;
 use crate::wire::{self, JournalRecord};
 
-/// The log entries in the journal, without the requests that an operator has left out.
+/// The log entries in the journal, minus the requests that an operator has skipped.
 pub struct StoredLog {
     reader: Reader,
     skipped: Vec<Position>,
@@ -28,7 +28,7 @@ impl StoredLog {
         StoredLog { reader, skipped }
     }
 
-    /// Returns all records with entries of these slots, oldest first.
+    /// Returns all records that hold entries for these slots, oldest first.
     pub(crate) fn records(
         &self,
         slots: RangeInclusive<u64>,
@@ -44,7 +44,7 @@ impl StoredLog {
         Ok(records)
     }
 
-    /// Returns the chosen values of the first slots of `read`.
+    /// Returns the chosen values for a prefix of the slots in `read`.
     pub(crate) fn values(&self, read: &JournalRead) -> Result<Vec<Value>> {
         let (mut values, mut bytes) = (Vec::new(), 0);
         let mut next = read.slots.start;
@@ -52,7 +52,7 @@ impl StoredLog {
         while next < read.slots.end && bytes < read.enough_bytes {
             let run = self.reader.run_from(next.0).with_context(|| missing(next))?;
             let last = Slot(*run.end()).min(read.slots.end.previous());
-            // The last record of a slot has the chosen value.
+            // The last record for a slot holds the chosen value.
             let mut newest = BTreeMap::new();
             for record in self.records(next.0..=last.0)? {
                 if let Record::Accepted { slot, value, .. } | Record::Chosen { slot, value } =
@@ -74,15 +74,15 @@ impl StoredLog {
 
 type Finished = (JournalRead, Result<Vec<Value>>);
 
-/// The event loop's end of the queues to and from the reading thread.
+/// The event loop's end of the queues to and from the reader thread.
 pub struct LogReader {
     reads: Sender<JournalRead>,
     finished: Receiver<Finished>,
-    /// The nodes for which a read is under way.
+    /// The nodes for which a read is in progress.
     waiting: BTreeSet<NodeId>,
 }
 
-/// The reading thread's end of the queues.
+/// The reader thread's end of the queues.
 pub struct ReadJobs {
     log: StoredLog,
     reads: Receiver<JournalRead>,
@@ -96,7 +96,8 @@ impl LogReader {
         (LogReader { reads, finished, waiting: BTreeSet::new() }, jobs)
     }
 
-    /// Begins a read, unless another one is under way for this node. The replica will ask again.
+    /// Starts a read, unless one is already in progress for the same node. In that case the replica
+    /// asks again later.
     pub fn begin(&mut self, read: JournalRead) {
         if self.waiting.insert(read.node) {
             // Sending fails only if the node is stopping.
@@ -104,12 +105,12 @@ impl LogReader {
         }
     }
 
-    /// Gives the results of the finished reads to the replica.
+    /// Passes the results of finished reads to the replica.
     pub fn finish(&mut self, now: Now, consensus: &mut Consensus) {
         let (replica, output) = consensus.replica_mut();
         for (read, result) in self.finished.try_iter() {
             self.waiting.remove(&read.node);
-            // The replica may have just asked again. The entries must not be sent twice.
+            // The replica may have just repeated its request. The entries must not be sent twice.
             output.journal_reads.retain(|again| again.node != read.node);
             match result {
                 Ok(values) => replica.finish_journal_read(now, &read, values, output),
@@ -117,8 +118,8 @@ impl LogReader {
                     if replica.fail_journal_read(&read) {
                         tracing::error!(
                             error = format!("{error:#}"),
-                            "cannot read old entries from the journal; {} gets a snapshot instead. \
-                             Check the disk of this node",
+                            "cannot read old entries from the journal; {} will get a snapshot \
+                             instead. Check this node's disk",
                             read.node
                         );
                     }
@@ -129,7 +130,7 @@ impl LogReader {
 }
 
 impl ReadJobs {
-    /// Starts the reading thread. It notifies `wake` after each read.
+    /// Starts the reader thread. It notifies `wake` after each read.
     pub fn start_thread(self, wake: Arc<Notify>) -> std::io::Result<()> {
         let work = move || {
             for read in &self.reads {
@@ -140,7 +141,8 @@ impl ReadJobs {
         threads::start("log reader", work).map(drop)
     }
 
-    /// Does the waiting reads without a thread, for a simulator. Returns each with its success.
+    /// Runs the pending reads on the calling thread, for a simulator. Returns each read and whether
+    /// it succeeded.
     pub fn work_off(&self) -> Vec<(JournalRead, bool)> {
         self.reads.try_iter().map(|read| (read.clone(), self.work(read))).collect()
     }

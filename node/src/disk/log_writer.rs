@@ -1,9 +1,10 @@
-//! Writes records to the journal. In each iteration, the event loop gives its new records to the
-//! sync thread as one group. The sync thread makes all waiting groups durable with one sync. A sync
-//! usually takes 0.1 ms, but sometimes 25 ms: the event loop must not wait for it.
+//! Writes records to the journal. In each iteration, the event loop passes its new records to the
+//! sync thread as one group. The sync thread makes all pending groups durable with a single fsync
+//! (group commit). An fsync usually takes 0.1 ms but sometimes 25 ms, so the event loop must not
+//! wait for it.
 //!
-//! If the disk is full, the records wait in memory, and the node reports that it cannot accept
-//! proposals. After any other failure the node stops (PITFALLS 2).
+//! If the disk is full, the records wait in memory and the node reports that it cannot accept
+//! proposals. Any other failure stops the node (PITFALLS 2).
 
 mod appender;
 mod disk_full;
@@ -24,33 +25,33 @@ use crate::os::{clock, threads};
 pub use self::appender::{Append, Appender, Settled};
 pub use self::disk_full::DiskFullPolicy;
 
-/// The state of the journal, which the sync thread updates and any thread can read.
+/// The journal's state, updated by the sync thread and readable from any thread.
 #[derive(Debug, Default)]
 pub struct SyncState {
     synced: AtomicU64,
-    /// When the oldest unsynced record was given to this writer; 0 if all records are synced.
+    /// When the oldest unsynced record was submitted; 0 if all records are durable.
     unsynced_since_us: AtomicU64,
     unsynced_bytes: AtomicU64,
-    /// Size of the records that waited at the time `unsynced_since_us`.
+    /// Size of the records that were pending at `unsynced_since_us`.
     measured_bytes: AtomicU64,
-    /// Maximum for `unsynced_bytes`. [`UNSYNCED_BYTES_MAX`] until it is set.
+    /// Limit for `unsynced_bytes`. Defaults to [`UNSYNCED_BYTES_MAX`].
     unsynced_bytes_max: OnceLock<u64>,
-    /// Whether the disk is full, or nearly full. The node then refuses writes that add data.
+    /// Whether the disk is full or nearly full. The node then rejects writes that add data.
     full: AtomicBool,
-    /// While the disk is full: how many bytes may still be written for `Accept` messages whose
-    /// values add data, and for `Promise` messages whose values do not.
+    /// While the disk is full: the remaining byte budget for `Accept` messages whose values add
+    /// data, and for `Promise` messages whose values do not.
     accept_bytes: AtomicU64,
-    /// While the disk is full: how many bytes may still be written for `Chosen` and `Promise`
-    /// messages whose values add data.
+    /// While the disk is full: the remaining byte budget for `Chosen` and `Promise` messages whose
+    /// values add data.
     learn_bytes: AtomicU64,
-    /// Bytes of values that [`SyncState::takes_in`] has allowed, but whose records were not given
-    /// to this writer yet. They will use a part of `accept_bytes` and `learn_bytes`.
+    /// Bytes of values that [`SyncState::takes_in`] has admitted, but whose records have not been
+    /// submitted yet. They will use up part of `accept_bytes` and `learn_bytes`.
     taken_bytes: AtomicU64,
     /// Whether this node accepts proposals although its disk is full: see [`DiskFullPolicy`].
     participates_when_full: AtomicBool,
-    /// Whether the last write found no space on the disk.
+    /// Whether the last write failed because the disk was out of space.
     blocked: AtomicBool,
-    /// An extra delay for each sync. Only tests set it, with the admin request `chaos`.
+    /// Extra delay for each fsync. Set only by tests, through the `chaos` admin request.
     slower_ms: AtomicU64,
     failure: OnceLock<String>,
     pub journal_bytes: AtomicU64,
@@ -66,7 +67,7 @@ impl SyncState {
         self.unsynced_bytes.load(Relaxed)
     }
 
-    /// How long the oldest unsynced records have waited for their sync.
+    /// How long the oldest unsynced records have been waiting for their fsync.
     pub fn unsynced_us(&self, now_us: u64) -> u64 {
         let since_us = self.unsynced_since_us.load(Relaxed);
         if since_us == 0 { 0 } else { now_us.saturating_sub(since_us) }
@@ -76,7 +77,7 @@ impl SyncState {
         self.full.load(Relaxed)
     }
 
-    /// Whether records wait because the disk has no space for them.
+    /// Whether records are waiting because the disk has no space for them.
     pub fn is_blocked(&self) -> bool {
         self.blocked.load(Relaxed)
     }
@@ -87,14 +88,15 @@ impl SyncState {
         !self.is_blocked() && self.unsynced_us(now_us) < UNSYNCED_US_MAX + write_us
     }
 
-    /// Returns false if the node must ignore this message because its disk is full or hangs, so
-    /// that records do not fill the memory (PITFALLS 44, 45, 59). The sender repeats the message.
+    /// Returns false if the node must ignore this message because its disk is full or unresponsive,
+    /// so that pending records cannot exhaust memory (PITFALLS 44, 45, 59). The sender will resend
+    /// it.
     pub fn takes_in(&self, message: &Message, replica: &Replica) -> bool {
         match message {
             Message::Accept { .. } | Message::Chosen { .. } if self.is_blocked() => false,
             Message::AcceptHeld { .. } => !self.is_blocked() && !self.is_behind(),
-            // A `Prepare` needs memory too: the answer contains log entries, and waits until the
-            // promise is synced. A `Promise` brings log entries that this node must write.
+            // A `Prepare` needs memory too: its reply contains log entries, and is held until the
+            // promise is fsynced. A `Promise` carries log entries that this node must write.
             Message::Accept { .. }
             | Message::Chosen { .. }
             | Message::Prepare { .. }
@@ -105,12 +107,12 @@ impl SyncState {
 
     /// Whether the disk has space for the values in this message that this node does not have yet.
     ///
-    /// If the disk is full, the node accepts values that add data only if a quorum needs this node.
-    /// Such values were proposed before the disks became full. Later commands, such as a `DEL`, can
-    /// be chosen only after them.
+    /// With a full disk, the node accepts values that add data only if it is needed for a quorum.
+    /// Such values were proposed before the disks filled up, and later commands, such as a `DEL`,
+    /// can only be chosen after them.
     ///
-    /// A candidate receives the values that it lacks in `Promise` messages. Without space for them,
-    /// it cannot become leader, and a node that lacks fewer values has to lead instead.
+    /// A candidate receives its missing values in `Promise` messages. Without space for them it
+    /// cannot become leader, and a node that is missing fewer values must take over instead.
     fn fits(&self, message: &Message, replica: &Replica) -> bool {
         if !self.is_full() {
             return true;
@@ -121,8 +123,8 @@ impl SyncState {
             (_, true) if !participates_when_full => return false,
             (Message::Accept { .. }, true) | (Message::Promise { .. }, false) => &self.accept_bytes,
             (_, true) => &self.learn_bytes,
-            // Applying the value may free space. But if the node lacks an earlier slot, it cannot
-            // apply the value yet. Then it accepts the value only if a quorum needs this node.
+            // Applying the value may free space, but not while an earlier slot is missing. In that
+            // case the node accepts the value only if it is needed for a quorum.
             (Message::Accept { slot, .. }, false) => {
                 return participates_when_full || !replica.lacks_below(*slot);
             }
@@ -141,43 +143,46 @@ impl SyncState {
         self.unsynced_bytes() >= *self.unsynced_bytes_max.get().unwrap_or(&UNSYNCED_BYTES_MAX)
     }
 
-    /// Sets how many bytes of records may wait for the disk, at most [`UNSYNCED_BYTES_MAX`].
+    /// Sets how many bytes of records may be waiting for the disk, capped at
+    /// [`UNSYNCED_BYTES_MAX`].
     pub fn limit_unsynced(&self, bytes_max: u64) {
-        self.unsynced_bytes_max.set(bytes_max.min(UNSYNCED_BYTES_MAX)).expect("it is set once");
+        self.unsynced_bytes_max
+            .set(bytes_max.min(UNSYNCED_BYTES_MAX))
+            .expect("the limit is set only once");
     }
 
-    /// Adds new records to the counter of unsynced bytes.
+    /// Adds newly submitted records to the count of unsynced bytes.
     pub fn hand_over(&self, bytes: u64, now_us: u64) {
         self.unsynced_bytes.fetch_add(bytes, Relaxed);
         self.taken_bytes.store(0, Relaxed);
         self.begin(now_us);
     }
 
-    /// Starts to measure how long records wait for their sync, unless older records still wait.
+    /// Starts timing how long records wait for their fsync, unless older records are still waiting.
     pub fn begin(&self, now_us: u64) {
         if self.unsynced_since_us.compare_exchange(0, now_us, Relaxed, Relaxed).is_ok() {
             self.measured_bytes.store(self.unsynced_bytes(), Relaxed);
         }
     }
 
-    /// Called if a sync failed because the disk had no space. The sync thread repeats the sync.
+    /// Called when an fsync fails because the disk is out of space. The sync thread retries it.
     pub fn sync_found_no_space(&self) {
         self.full.store(true, Relaxed);
         self.blocked.store(true, Relaxed);
     }
 
-    /// Updates this state after a write. `waiting` is true if other records still wait.
+    /// Updates this state after a write. `waiting` is true if more records are pending.
     pub fn settle(&self, settled: &Settled, waiting: bool, now_us: u64) {
         self.full.store(settled.full, Relaxed);
         self.blocked.store(settled.waits_for_space, Relaxed);
         let unsynced_bytes = self.unsynced_bytes.load(Relaxed);
-        assert!(settled.synced_bytes <= unsynced_bytes, "more bytes were synced than handed over");
+        assert!(settled.synced_bytes <= unsynced_bytes, "more bytes were synced than submitted");
         self.unsynced_bytes.fetch_sub(settled.synced_bytes, Relaxed);
         if !settled.waits_for_space {
             self.unsynced_since_us.store(0, Relaxed);
         }
-        // If records still wait for disk space, `begin` keeps their start time, so that the node
-        // notices if they wait too long.
+        // If records are still waiting for disk space, `begin` keeps their start time, so that the
+        // node notices when they have waited too long.
         if waiting {
             self.begin(now_us);
         }
@@ -186,14 +191,14 @@ impl SyncState {
         }
     }
 
-    /// Sets whether the disk is full, while no records wait. Returns true if this has changed.
+    /// Sets whether the disk is full, while no records are pending. Returns true if the value
+    /// changed.
     pub fn set_full(&self, full: bool) -> bool {
         self.full.swap(full, Relaxed) != full
     }
 
-    /// Sets whether this node accepts proposals although its disk is full. Call this function at
-    /// each tick. It also resets `taken_bytes`, because these values are now counted in
-    /// `unsynced_bytes`.
+    /// Sets whether this node accepts proposals although its disk is full. Call this on every tick.
+    /// It also resets `taken_bytes`, because those values are now counted in `unsynced_bytes`.
     pub fn set_participates_when_full(&self, participates_when_full: bool) {
         self.participates_when_full.store(participates_when_full, Relaxed);
         self.taken_bytes.store(0, Relaxed);
@@ -204,13 +209,13 @@ impl SyncState {
         self.learn_bytes.store(leeway.patient_bytes, Relaxed);
     }
 
-    /// Delays each sync by this time. Only for tests, which use the admin request `chaos`.
+    /// Delays each fsync by this much. Only for tests, through the `chaos` admin request.
     pub(crate) fn slow_down(&self, by: Duration) {
         self.slower_ms.store(by.as_millis() as u64, Relaxed);
     }
 
-    /// Reports that the journal failed, so the node stops. The first error is kept, because it
-    /// caused the later ones.
+    /// Records a journal failure, which stops the node. Only the first error is kept, because it is
+    /// the cause of any later ones.
     pub fn fail(&self, text: String) {
         self.failure.get_or_init(|| text);
     }
@@ -235,8 +240,8 @@ pub struct LogWriter {
 }
 
 impl LogWriter {
-    /// Starts the sync thread. It notifies `wake` when it has changed the state, and calls `observe`
-    /// with the duration of each sync.
+    /// Starts the sync thread. It notifies `wake` whenever it changes the state, and calls
+    /// `observe` with the duration of each fsync.
     pub fn start(
         journal: Journal,
         wake: Arc<Notify>,
@@ -256,22 +261,23 @@ impl LogWriter {
         Ok(LogWriter { appends: Some(appends), state, thread: Some(thread) })
     }
 
-    /// Writes the records of one iteration. They are durable when [`SyncState::synced`] reaches
+    /// Submits the records of one iteration. They are durable once [`SyncState::synced`] reaches
     /// their position.
     pub fn append(&self, append: Append) {
         self.state.hand_over(append.len_bytes(), clock::mono_us());
         if let Some(appends) = &self.appends {
-            // Sending fails only if the sync thread has ended. Then it has stored the reason in
-            // `state`, and the event loop stops the node.
+            // Sending fails only if the sync thread has exited. In that case it stored the reason
+            // in `state`, and the event loop stops the node.
             let _ = appends.send(append);
         }
     }
 
-    /// Stops the sync thread, after it has written all waiting records. If the disk has no space
-    /// for them, they may be lost: this node has not acknowledged them to any other node.
+    /// Stops the sync thread after it has written all pending records. If the disk has no space for
+    /// them they may be lost, which is safe because this node has not acknowledged them to any
+    /// peer.
     pub fn finish(&mut self) {
         self.appends = None;
-        // A panic of that thread would have ended the process.
+        // A panic on that thread would already have aborted the process.
         let _ = self.thread.take().map(JoinHandle::join);
     }
 }
@@ -287,7 +293,7 @@ struct Writer {
 }
 
 impl Writer {
-    /// Appends and syncs the waiting records, and publishes which records are durable.
+    /// Appends and fsyncs the pending records, and publishes which records are durable.
     fn write(&mut self) -> Result<(), Error> {
         self.appender.append_waiting()?;
         if !self.sync()? {
@@ -295,15 +301,15 @@ impl Writer {
         }
         let settled = self.appender.settle()?;
         let waiting = self.appender.waiting_count() > 0;
-        // Publish the free space before subtracting these records from `unsynced_bytes`. So they
-        // are counted twice for a moment. In the opposite order they would not be counted at all,
-        // and this node would accept too many messages.
+        // Publish the free space before subtracting these records from `unsynced_bytes`, so that
+        // they are briefly counted twice. In the opposite order they would briefly not be counted
+        // at all, and this node would accept too many messages.
         self.state.publish(&self.appender);
         self.state.settle(&settled, waiting, clock::mono_us());
         Ok(())
     }
 
-    /// Syncs the appended records. Returns false if the disk has no space for them.
+    /// Fsyncs the appended records. Returns false if the disk has no space for them.
     fn sync(&mut self) -> Result<bool, Error> {
         if !self.appender.needs_sync() {
             return Ok(true);
@@ -317,7 +323,7 @@ impl Writer {
         let took = started.elapsed();
         if took >= SLOW_SYNC {
             let took_ms = took.as_millis();
-            tracing::warn!(took_ms, "a sync of the journal took long: the disk is slow or busy");
+            tracing::warn!(took_ms, "slow journal fsync: the disk is slow or busy");
         }
         (self.observe)(took);
         Ok(true)
@@ -327,11 +333,11 @@ impl Writer {
         let has_holes = self.appender.journal.has_holes();
         match (std::mem::replace(&mut self.had_holes, has_holes), has_holes) {
             (false, true) => tracing::error!(
-                "cannot allocate the reserve of the journal: its files are sparse, and the disk \
-                 has too little space. This node takes no new data, and even deletions can block. \
-                 Free some space; the node then allocates the reserve by itself"
+                "cannot allocate the journal's reserved space: its files are sparse and the disk \
+                 is too full. This node accepts no new data, and even deletions may block. Free \
+                 some space; the node then allocates the reserve automatically"
             ),
-            (true, false) => tracing::info!("allocated the reserve of the journal"),
+            (true, false) => tracing::info!("allocated the journal's reserved space"),
             _ => {}
         }
     }
@@ -342,32 +348,34 @@ impl Writer {
 
     fn report_failure(&self, error: Error) {
         let text = format!("{:#}", anyhow::Error::from(error));
-        tracing::error!(error = %text, "a disk operation of the journal failed: this node stops");
+        tracing::error!(error = %text, "journal I/O failed; stopping this node");
         self.state.fail(text);
         self.wake.notify_one();
     }
 }
 
-/// If the sync thread gets no records for this long, it marks the last ones as durable in the
+/// After this long without new records, the sync thread seals the last ones as durable in the
 /// journal, and creates spare segment files.
 const IDLE: Duration = Duration::from_millis(100);
-/// If an idle sync thread has created enough spare segment files, it checks again after this time.
+/// Once an idle sync thread has created enough spare segment files, it checks again at this
+/// interval.
 const LONG_IDLE: Duration = Duration::from_secs(1);
-/// Pause before the next attempt to write to a full disk, unless new records arrive.
+/// Delay before retrying a write to a full disk, unless new records arrive first.
 const FULL_PAUSE: Duration = Duration::from_millis(50);
-/// Log a warning if one sync takes this long.
+/// An fsync that takes this long is logged as a warning.
 const SLOW_SYNC: Duration = Duration::from_millis(250);
-/// If records wait this long for their sync, the node reports that it cannot accept proposals. If
-/// many bytes wait, they get more time, so that clients with large values do not depose the leader.
+/// If records wait this long for their fsync, the node reports that it cannot accept proposals. The
+/// limit grows with the number of pending bytes, so that clients with large values cannot depose
+/// the leader.
 const UNSYNCED_US_MAX: u64 = 500_000;
-/// If the disk writes more slowly than this, the node reports that it cannot accept proposals.
+/// Minimum expected write throughput. Below it, the node reports that it cannot accept proposals.
 const DISK_BYTES_PER_US_MIN: u64 = 16;
-/// Maximum number of bytes of records that may wait for the disk.
+/// Maximum bytes of records that may be waiting for the disk.
 const UNSYNCED_BYTES_MAX: u64 = 64 << 20;
-/// Maximum number of record groups in one sync. With more, the first group would wait too long.
+/// Maximum number of record groups per fsync. With more, the first group would wait too long.
 const APPENDS_MAX: usize = 1_024;
 
-/// The loop of the sync thread. Returns when the event loop has ended.
+/// The sync thread's main loop. Returns once the event loop has exited.
 fn write_received(writer: &mut Writer, appends: &Receiver<Append>) -> Result<(), Error> {
     let mut pause = IDLE;
     loop {
@@ -395,14 +403,14 @@ fn write_received(writer: &mut Writer, appends: &Receiver<Append>) -> Result<(),
         {
             writer.appender.take(append);
         }
-        // Measure how long these records wait. An earlier sync may have stopped the measurement.
+        // Time how long these records wait. An earlier fsync may have stopped the timer.
         writer.state.begin(clock::mono_us());
         let was_blocked = writer.state.is_blocked();
         writer.write()?;
         if writer.state.is_blocked() && !was_blocked {
             tracing::error!(
-                "the disk has no space for any write, not even for a deletion; this node neither \
-                 votes nor leads until you free some space"
+                "the disk has no space for any write, not even a deletion; this node will not vote \
+                 or lead until you free some space"
             );
         }
         writer.wake.notify_one();

@@ -1,5 +1,5 @@
-//! The file with the longest lease that any process on this disk may have granted. After a restart,
-//! a node must respect the leases that it granted before.
+//! The file that holds the longest lease any process on this disk may have granted. After a
+//! restart, a node must honor the leases that it granted before.
 
 use std::path::Path;
 
@@ -10,11 +10,11 @@ use super::small_file::SmallFile;
 
 pub(crate) const LONGEST_LEASE: SmallFile = SmallFile { name: "longest_lease_us", version: 2 };
 
-/// Returns the length of the longest lease that a process on this disk may have granted, or may
-/// grant now. Also stores this length on the disk. `lease_us` is the current lease length.
+/// Returns the duration of the longest lease that a process on this disk may have granted or may
+/// grant now, and persists it. `lease_us` is the current lease duration.
 ///
-/// The disk does not store when a lease was granted. So after a start, the node acts as if it had
-/// just granted a lease of the returned length.
+/// The disk does not record when a lease was granted, so after startup the node acts as if it had
+/// just granted a lease of the returned duration.
 pub fn longest_lease_us(data_dir: &Path, lease_us: u64) -> Result<u64> {
     let path = LONGEST_LEASE.path(data_dir);
     let former_us = match LONGEST_LEASE.read(data_dir)? {
@@ -29,13 +29,13 @@ pub fn longest_lease_us(data_dir: &Path, lease_us: u64) -> Result<u64> {
     Ok(lease_us.max(former_us))
 }
 
-/// Like [`longest_lease_us`], but replaces a damaged file. Also returns whether it has done so. The node must
-/// then assume that it has granted the longest possible lease.
+/// Like [`longest_lease_us`], but replaces a corrupt file and also returns whether it did. In that
+/// case the node must assume that it granted the longest possible lease.
 pub(crate) fn repaired_longest_lease_us(data_dir: &Path, lease_us: u64) -> Result<(u64, bool)> {
     match longest_lease_us(data_dir, lease_us) {
         Err(error) if error.is::<Damaged>() => {
             tracing::error!(
-                "the start has found damage in {}",
+                "found corruption at startup in {}",
                 LONGEST_LEASE.path(data_dir).display()
             );
             LONGEST_LEASE.write(data_dir, &lease_us.to_string()).context(error.to_string())?;
@@ -49,19 +49,19 @@ pub(crate) fn repaired_longest_lease_us(data_dir: &Path, lease_us: u64) -> Resul
 mod tests {
     use super::longest_lease_us;
 
-    /// After the lease length was reduced, a node must still respect a longer lease that it may
-    /// have granted before.
+    /// After the lease duration is reduced, a node must still honor a longer lease that it may have
+    /// granted earlier.
     #[test]
     fn a_shorter_lease_does_not_shorten_those_that_were_granted() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("temporary directory");
         let longest = |lease_us| longest_lease_us(dir.path(), lease_us).expect("a number");
         assert_eq!(longest(100_000), 100_000);
         assert_eq!(longest(600_000), 600_000);
         assert_eq!(longest(100_000), 600_000);
-        assert_eq!(longest(0), 600_000, "one that takes no part any more");
+        assert_eq!(longest(0), 600_000, "a node that no longer grants leases");
         std::fs::write(super::LONGEST_LEASE.path(dir.path()), "long\nversion 2\n").expect("a file");
-        let error = longest_lease_us(dir.path(), 0).expect_err("no number").to_string();
-        assert!(error.contains("holds `long`"), "{error}");
+        let error = longest_lease_us(dir.path(), 0).expect_err("not a number").to_string();
+        assert!(error.contains("contains `long`"), "{error}");
         let repaired = || super::repaired_longest_lease_us(dir.path(), 100_000).expect("a number");
         assert_eq!([repaired(), repaired()], [(10_000_000, true), (100_000, false)]);
     }

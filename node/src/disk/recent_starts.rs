@@ -1,6 +1,6 @@
-//! The file with the times at which this node was started since its last planned stop. Each start
-//! except the first one follows a crash. Only the status needs this file, so it is not synced, and
-//! a node runs even if it cannot read or write it.
+//! The file that holds this node's start times since its last graceful shutdown. Every start but
+//! the first follows a crash. Only the status needs this file, so it is not fsynced, and the node
+//! runs even if it cannot read or write it.
 
 use std::fs;
 use std::path::Path;
@@ -10,12 +10,12 @@ use api::status::RESTARTS_WITHIN_MS;
 const NAME: &str = "recent_starts";
 const RESTARTS_MAX: usize = 100;
 
-/// The times of the starts that followed a crash, in milliseconds since 1970.
+/// The times of the restarts that followed a crash, in milliseconds since the Unix epoch.
 #[derive(Debug, Default)]
 pub struct Restarts(Vec<u64>);
 
 impl Restarts {
-    /// Adds the start of this process to the file.
+    /// Appends this process's start time to the file.
     pub fn note_start(data_dir: &Path, now_ms: u64) -> Restarts {
         let path = data_dir.join(NAME);
         let text = fs::read_to_string(&path).unwrap_or_default();
@@ -24,7 +24,10 @@ impl Restarts {
         starts.push(now_ms);
         let text: String = starts.iter().map(|time_ms| format!("{time_ms}\n")).collect();
         if let Err(error) = fs::write(&path, text) {
-            tracing::warn!("cannot write {}, so a crash is not counted: {error}", path.display());
+            tracing::warn!(
+                "cannot write {}, so a crash will not be counted: {error}",
+                path.display()
+            );
         }
         Restarts(starts.split_off(1))
     }

@@ -1,6 +1,6 @@
-//! Files that prevent a node from starting again. A node writes one if it was removed from the
-//! cluster, if it is fenced, or if its data differs from the data of a majority. In the last case,
-//! the program may be the cause, so another release may try again.
+//! Files that prevent a node from restarting. A node writes one when it is removed from the
+//! cluster, is fenced, or diverges from the majority. Divergence may be caused by a bug in the
+//! binary, so a different release is allowed to try again.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -16,44 +16,44 @@ use crate::os::program::RELEASE;
 
 const TOMBSTONE: SmallFile = SmallFile { name: "tombstone", version: 2 };
 const OUTVOTED: SmallFile = SmallFile { name: "outvoted", version: 1 };
-/// After a rollback, release 0.2 would ignore a file with a new name. It refuses this version.
+/// After a rollback, release 0.2 would ignore a file with a new name, but it rejects this version
+/// of the existing file.
 const FENCED: SmallFile = SmallFile { version: 2, ..OUTVOTED };
 
 /// Why a node stops or refuses to start.
 #[derive(Debug, thiserror::Error)]
 pub enum RetiredError {
     #[error(
-        "{path} says that this node was removed from the cluster: {text}. It does not start again, \
-         and its id is never used again. Delete its data directory. To use the host again, format \
+        "this node was removed from the cluster, according to {path}: {text}. It will not start \
+         again, and its id is never reused. Delete its data directory. To reuse the host, format \
          it under a new id and add it with `paxosctl member add`"
     )]
     Removed { path: PathBuf, text: String },
     #[error(
-        "the data of {name} differs from the data of the other members: {contradiction}. So this node \
-         stops, and it will not start again with the same release. Keep {data_dir} until the cause is \
-         known. If the others have continued from an older copy of a disk, this node holds writes that \
-         they have lost: `paxosctl stop --all` and `paxosctl recover --from NODE` keep the data of one \
-         side. If they run another release, install theirs (`paxosctl rollback` or `paxosctl up`). \
-         Otherwise the memory, disk or program of this node is faulty. Then rebuild the node from its \
-         peers under a new id: paxosctl member replace {name} NEW"
+        "the data of {name} differs from the data of the other members: {contradiction}. This node \
+         is stopping, and will not start again with the same release. Keep {data_dir} until the \
+         cause is known. If the other members continued from a stale disk, this node holds writes \
+         that they have lost: use `paxosctl stop --all` and `paxosctl recover --from NODE` to keep \
+         one side's data. If they run a different release, install theirs (`paxosctl rollback` or \
+         `paxosctl up`). Otherwise this node's memory, disk or binary is faulty; rebuild the node \
+         from its peers under a new id: paxosctl member replace {name} NEW"
     )]
     Outvoted { name: String, data_dir: PathBuf, contradiction: String },
     #[error(
-        "{name} stops, because the members do not hold the same data: {contradiction}. No majority \
-         of the members is known to agree, so it is unknown which data is correct. Either an older \
-         copy of a disk was restored, or the memory, disk or program of a node is faulty. Nothing \
-         was changed on disk. Start all members (paxosctl start): if more than half of them \
-         agree, these members continue. If {name} then stops again, keep {data_dir}, because this \
-         folder may hold writes that the other members have lost. Then rebuild {name} from the \
-         other members under a new id: paxosctl member replace {name} NEW. If the other members are \
-         no quorum, choose whose data stays: `paxosctl stop --all`, then \
-         `paxosctl recover --from NODE`"
+        "{name} is stopping because the members do not hold the same data: {contradiction}. No \
+         majority is known to agree, so it is unknown which data is correct. Either a stale copy \
+         of a disk was restored, or a node's memory, disk or binary is faulty. Nothing was changed \
+         on disk. Start all members (paxosctl start): if a majority agrees, those members \
+         continue. If {name} then stops again, keep {data_dir}, because it may hold writes that \
+         the other members have lost, and rebuild {name} from the other members under a new id: \
+         paxosctl member replace {name} NEW. If the other members do not form a quorum, choose \
+         whose data to keep: `paxosctl stop --all`, then `paxosctl recover --from NODE`"
     )]
     Divided { name: String, data_dir: PathBuf, contradiction: String },
 }
 
-/// Returns an error if a file says that this release must not start. A file that it cannot read is
-/// an error too. Returns `Some` if another release was outvoted.
+/// Returns an error if a file forbids this release from starting, or if such a file cannot be read.
+/// Returns `Some` if the node diverged under a different release.
 pub fn refuse_start(data_dir: &Path, name: &str) -> Result<Option<Outvoted>> {
     refuse_removed(data_dir)?;
     if let Some(fenced) = rules::rule!(FenceSurvivesRestart, fenced(data_dir, name)) {
@@ -65,8 +65,8 @@ pub fn refuse_start(data_dir: &Path, name: &str) -> Result<Option<Outvoted>> {
     }
 }
 
-/// Returns an error if this node was removed, or was outvoted under any release. A fenced node
-/// passes, because its data is only old.
+/// Returns an error if this node was removed, or diverged under any release. A fenced node passes,
+/// because its data is merely stale.
 pub fn refuse(data_dir: &Path, name: &str) -> Result<()> {
     refuse_removed(data_dir)?;
     Outvoted::read(data_dir)?.map_or(Ok(()), |outvoted| Err(outvoted.into_error(data_dir, name)))
@@ -79,9 +79,11 @@ pub(crate) fn refuse_removed(data_dir: &Path) -> Result<()> {
     }
 }
 
-/// Stores on disk that this folder must never vote again. Returns the error with which the node ends.
+/// Records on disk that this data directory must never vote again. Returns the error that the node
+/// exits with.
 pub fn fence(data_dir: &Path, name: &str, reason: &str) -> Damaged {
-    // The empty file is a fence already. So this works even if the disk has no space for the reason.
+    // An empty file is enough to fence the node, so this works even if the disk has no space for
+    // the reason.
     let write = || {
         let mut file = File::create(FENCED.path(data_dir))?;
         File::open(data_dir)?.sync_all()?;
@@ -89,7 +91,7 @@ pub fn fence(data_dir: &Path, name: &str, reason: &str) -> Damaged {
         file.sync_all()
     };
     if let Err(error) = write() {
-        tracing::error!(%error, "cannot record the fence on disk; do not start this node again");
+        tracing::error!(%error, "cannot record on disk that this node is fenced; do not restart it");
     }
     fence_error(data_dir, name, reason)
 }
@@ -111,26 +113,26 @@ fn fence_error(data_dir: &Path, name: &str, reason: &str) -> Damaged {
         reason: Reason::Fenced,
         cause: format!("{name} is fenced, because its data directory is stale ({reason})"),
         advice: format!(
-            "It does not start on this directory again. If it has never served on it, you can put the \
-             newest directory in the place of {}. Otherwise rebuild the node from its peers: paxosctl \
-             member rebuild {name}",
+            "It will not start from this directory again. If it has never served from it, you can \
+             replace {} with the newest copy of the directory. Otherwise rebuild the node from its \
+             peers: paxosctl member rebuild {name}",
             data_dir.display()
         ),
     }
 }
 
-/// Stores on disk that configuration `number` has removed this node from the cluster.
+/// Records on disk that configuration `number` removed this node from the cluster.
 pub fn mark_removed(data_dir: &Path, number: u32) -> io::Result<()> {
     TOMBSTONE.write(data_dir, &format!("removed by configuration {number}"))
 }
 
-/// The content of the file `outvoted`: the data of this node differs from the data of a majority, or
-/// from that of nodes which have voted with an older copy.
+/// The contents of the file named "outvoted": this node's data diverged from a majority, or from
+/// nodes that voted with a stale disk.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Outvoted {
-    /// The release that has computed this data.
+    /// The release that produced this data.
     pub release: String,
-    /// The last slot after which the state is known to be right. Later snapshots may be wrong.
+    /// The last slot at which the state is known to be correct. Later snapshots may be wrong.
     pub confirmed: Slot,
     pub contradiction: String,
 }
@@ -155,10 +157,10 @@ impl Outvoted {
         bail!(OUTVOTED.damaged(data_dir, &text))
     }
 
-    /// Removes the file, after another release has replayed the journal with success.
+    /// Removes the file, once a different release has replayed the journal successfully.
     pub(crate) fn remove(self, data_dir: &Path) -> Result<()> {
         tracing::warn!(
-            "release {} was outvoted on this node; this release tries again",
+            "release {} diverged on this node; retrying with this release",
             self.release
         );
         let failure = || format!("cannot remove {}", OUTVOTED.path(data_dir).display());

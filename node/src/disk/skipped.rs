@@ -1,8 +1,9 @@
-//! The file with the requests that `paxosctl skip` has left out. It belongs to the journal: a node
-//! removes these requests from the entries that it reads there (`log/skip.rs`).
+//! The file that lists the requests skipped with `paxosctl skip`. It complements the journal: a
+//! node removes these requests from the entries that it reads from there (`log/skip.rs`).
 //!
-//! The first word is `0.COUNT.CRC.0.0`: the checksum of the cluster and of the next COUNT requests. Release
-//! 0.2 takes it for a request in slot 0, which does not exist. It keeps the word, and may add requests.
+//! The first item is `0.COUNT.CRC.0.0`, a checksum over the cluster id and the next COUNT requests.
+//! Release 0.2 reads it as a request in slot 0, which does not exist. That release preserves the
+//! item, and may append requests.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! The small text files of a data directory. Each has one line of content and one line with its
+//! The small text files in a data directory. Each has one line of content and one line with its
 //! format version.
 
 use std::io::{self, ErrorKind, Write};
@@ -48,15 +48,15 @@ impl SmallFile {
                         .to_owned(),
             }),
             None => bail!(Damaged::corrupt(format!(
-                "{path} is damaged: it ends with `{line}` instead of a version"
+                "{path} is corrupt: it ends with `{line}` instead of a version"
             ))),
         }
     }
 
-    /// Returns the error for a file whose content makes no sense.
+    /// Returns the error for a file with invalid content.
     pub(crate) fn damaged(&self, data_dir: &Path, content: &str) -> Damaged {
         let path = self.path(data_dir);
-        Damaged::corrupt(format!("{} is damaged: it holds `{content}`", path.display()))
+        Damaged::corrupt(format!("{} is corrupt: it contains `{content}`", path.display()))
     }
 
     /// Removes the file durably.
@@ -76,7 +76,8 @@ impl SmallFile {
     }
 }
 
-/// Writes a file durably. After a crash, the file has either its old content or the new content.
+/// Writes a file atomically and durably. After a crash, it has either its old content or the new
+/// content.
 pub(crate) fn write_durably(path: &Path, content: impl AsRef<[u8]>) -> std::io::Result<()> {
     let part = PathBuf::from(format!("{}.part", path.display()));
     let mut file =

@@ -1,9 +1,9 @@
-//! Records which peers this node has rejected as stale copies. A rejected peer is fenced and never
-//! connects again, so after a restart only this record shows that the history may have forked
-//! (`snapshot/last_copy.rs`).
+//! Records which peers this node has rejected for having a stale disk. A rejected peer is fenced
+//! and never connects again, so after a restart only this record shows that the history may have
+//! forked (`snapshot/last_copy.rs`).
 //!
-//! Each record is an empty file in the snapshot directory. It needs no space on a full disk, and
-//! release 0.3 ignores it.
+//! Each record is an empty file in the snapshot directory. It can be created even on a full disk,
+//! and release 0.3 ignores it.
 
 use std::io::{self, ErrorKind};
 

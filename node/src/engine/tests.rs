@@ -1,5 +1,5 @@
-//! Tests both halves of a node without sockets and disks: requests that wait for a slot, for a leader, or for
-//! a client that reads slowly.
+//! Tests both sides of a node without sockets or disks, focusing on requests that wait for a slot,
+//! for a leader, or for a slow reader.
 
 mod alone;
 mod batches;
@@ -26,7 +26,7 @@ use crate::log::order::{BatchName, ProcessId};
 use store::commands::ConnectionState;
 use store::resp::CommandBuf;
 
-/// Returns a log entry with one batch of node 9. `start` and `number` are the name of the batch.
+/// Returns a log entry with one batch from node 9. `start` and `number` identify the batch.
 pub(crate) fn entry<A: AsRef<[u8]>>(
     head: Head,
     (start, number): (u64, u64),
@@ -85,7 +85,7 @@ impl TestNode {
     }
 
     /// Runs event loop iterations until the node has no more work and no more records to write.
-    /// Each record counts as synced immediately.
+    /// Each record is treated as fsynced immediately.
     pub(super) fn turn(&mut self) {
         loop {
             self.effects.records.clear();
@@ -98,7 +98,7 @@ impl TestNode {
         }
     }
 
-    /// Returns a node that leads a cluster without other nodes, and a client.
+    /// Returns the leader of a single-node cluster, and a client.
     fn single() -> (TestNode, ClientId) {
         TestNode::single_with_steps(config::STEPS_MAX_DEFAULT)
     }
@@ -128,7 +128,7 @@ impl TestNode {
 
     /// Makes this node the leader of three voters. n2 votes for this node and grants it a lease.
     fn lead_under_a_lease(&mut self) -> Ballot {
-        // After its start, a node must wait until no older lease can be valid.
+        // After startup, a node must wait until any older lease has expired.
         self.pass(150_000);
         let (replica, output) = self.engine.replica_mut();
         assert!(replica.take_over(self.now, output));
@@ -167,24 +167,24 @@ impl TestNode {
 
     pub(super) fn ask(&mut self, client: ClientId, words: &[&[u8]]) {
         let left = self.engine.data.command(self.now, client, CommandBuf::of(words).as_command());
-        assert!(left.is_none(), "a command for the store");
+        assert!(left.is_none(), "expected a command that needs the store");
     }
 
     fn read_text(&mut self, client: ClientId) -> String {
-        String::from_utf8(self.read(client)).expect("text")
+        String::from_utf8(self.read(client)).expect("valid UTF-8")
     }
 
     /// Removes and returns all replies that the node has for this client.
     pub(super) fn read(&mut self, client: ClientId) -> Vec<u8> {
-        self.engine.data.clients.table.get_mut(client).expect("it is there").take_replies()
+        self.engine.data.clients.table.get_mut(client).expect("the client exists").take_replies()
     }
 
     fn waiting_bytes(&self, client: ClientId) -> usize {
-        self.engine.data.clients.table.get(client).expect("it is there").reply_bytes()
+        self.engine.data.clients.table.get(client).expect("the client exists").reply_bytes()
     }
 
-    /// Reads the replies to this client during `ticks` ticks. Returns all bytes, and the maximum
-    /// number of bytes in one tick.
+    /// Reads this client's replies for `ticks` ticks. Returns all bytes, and the largest number of
+    /// bytes read in one tick.
     fn read_on(&mut self, client: ClientId, ticks: usize) -> (Vec<u8>, usize) {
         let (mut received, mut longest) = (Vec::new(), 0);
         for _ in 0..ticks {
@@ -197,8 +197,8 @@ impl TestNode {
     }
 }
 
-/// PITFALLS 42: a client requests many long values and reads slowly. The node makes the replies
-/// only as fast as the client reads them, and loses none.
+/// PITFALLS 42: a client requests many long values and reads slowly. The node produces replies only
+/// as fast as the client reads them, and loses none.
 #[test]
 fn replies_wait_for_their_reader() {
     const VALUE_BYTES: usize = 1 << 20;
@@ -215,8 +215,8 @@ fn replies_wait_for_their_reader() {
     }
     let (received, longest) = node.read_on(client, 10 * ASKED);
     assert_eq!(received.len(), ASKED * (VALUE_BYTES + "$1048576\r\n\r\n".len()));
-    assert!(longest <= 10 << 20, "{longest} bytes waited at once");
-    // Send more requests without reading the replies. The node must stop making replies for this
+    assert!(longest <= 10 << 20, "{longest} bytes were buffered at once");
+    // Send more requests without reading the replies. The node must stop producing replies for this
     // client.
     for _ in 0..ASKED {
         let value = vec![b'v'; VALUE_BYTES];
@@ -224,11 +224,12 @@ fn replies_wait_for_their_reader() {
         node.ask(client, &[b"GET", b"k"]);
     }
     (0..50).for_each(|_| node.pass(5_000));
-    let waiting = node.engine.data.clients.table.get(client).expect("it is there").reply_bytes();
-    assert!(waiting <= 64 << 20, "{waiting} bytes wait for a client that does not read");
+    let waiting =
+        node.engine.data.clients.table.get(client).expect("the client exists").reply_bytes();
+    assert!(waiting <= 64 << 20, "{waiting} bytes are buffered for a client that is not reading");
 }
 
-/// A read can take long although its reply is short. Another thread serves it (PITFALLS 46).
+/// A read can be slow even though its reply is short. Another thread serves it (PITFALLS 46).
 #[test]
 fn heavy_read_with_a_short_reply_is_long() {
     let (mut node, client) = TestNode::single();
@@ -242,8 +243,8 @@ fn heavy_read_with_a_short_reply_is_long() {
     assert_eq!(node.read(client), b":0\r\n");
 }
 
-/// PITFALLS 29: the process of a leader is paused for longer than its lease, while a client waits
-/// for a read. The lease must not confirm the read, so the leader starts a quorum round.
+/// PITFALLS 29: the leader's process is paused for longer than its lease while a client waits for a
+/// read. The lease must not confirm the read, so the leader starts a quorum round.
 #[test]
 fn a_read_in_flight_while_the_process_stood_still_is_not_served_by_the_lease() {
     for stopped_us in [0, 10_000, 90_000, 5_000_000] {
@@ -253,19 +254,19 @@ fn a_read_in_flight_while_the_process_stood_still_is_not_served_by_the_lease() {
         node.ask(client, &[b"GET", b"k"]);
         node.now.mono_us += stopped_us;
         node.effects.sends.clear();
-        // The data thread continues first. The lease in its mailbox is from before the pause.
+        // The data thread resumes first. The lease in its mailbox dates from before the pause.
         node.engine.turn_data(node.now, &mut Default::default());
         node.engine.consensus.turn(node.now, &mut node.effects);
         let asks = |envelope: &Envelope| matches!(envelope.message, Message::Confirm { .. });
         let asks_a_quorum = node.effects.sends.iter().any(asks);
         let replies = node.read(client);
         let in_time = stopped_us < 79_000;
-        assert_eq!(replies.is_empty(), !in_time, "stopped for {stopped_us} µs: {replies:?}");
-        assert_eq!(asks_a_quorum, !in_time, "stopped for {stopped_us} µs");
+        assert_eq!(replies.is_empty(), !in_time, "paused for {stopped_us} µs: {replies:?}");
+        assert_eq!(asks_a_quorum, !in_time, "paused for {stopped_us} µs");
     }
 }
 
-/// Later commands of a connection wait for the reply to its `KEYS`.
+/// Later commands on a connection wait for the reply to its `KEYS`.
 #[test]
 fn keys_sees_only_the_earlier_writes_of_its_connection() {
     const KEYS: usize = 30_000;
@@ -292,8 +293,8 @@ fn keys_sees_only_the_earlier_writes_of_its_connection() {
     assert_eq!(node.engine.data.store.len(), KEYS + 2);
 }
 
-/// A key has expired by the clock, but not by the time stamps in the log. `KEYS` waits until the
-/// log contains a new time stamp.
+/// A key has expired by the clock but not yet by the log's timestamps. `KEYS` waits until the log
+/// contains a new timestamp.
 #[test]
 fn keys_command_waits_for_a_new_time_stamp() {
     let (mut node, client) = TestNode::single();
@@ -329,7 +330,7 @@ fn a_pattern_that_takes_too_long_is_refused() {
     assert_eq!(node.read(client), b"*0\r\n");
 }
 
-/// One connection sends a write and many long reads. The node makes the replies only as fast as the
+/// One connection sends a write and many long reads. The node produces replies only as fast as the
 /// client reads them, and each read sees the write.
 #[test]
 fn long_reads_after_a_write_wait_for_the_client() {
@@ -346,13 +347,13 @@ fn long_reads_after_a_write_wait_for_the_client() {
     node.ask(client, &[b"GET", b"x"]);
     node.ask(client, &[b"SET", b"x", b"2"]);
     let (received, longest) = node.read_on(client, 10 * ASKED);
-    assert!(received.ends_with(b"$1\r\n1\r\n+OK\r\n"), "the last two see what stood before them");
+    assert!(received.ends_with(b"$1\r\n1\r\n+OK\r\n"), "the last two requests must run in order");
     assert!(received.len() > ASKED * VALUE_BYTES);
-    assert!(longest <= 10 << 20, "{longest} bytes waited at once");
+    assert!(longest <= 10 << 20, "{longest} bytes were buffered at once");
 }
 
 /// PITFALLS 66: a transaction and its watched keys form one log entry. If this entry is too large
-/// for a message, the leader refuses the transaction.
+/// for a message, the leader rejects the transaction.
 #[test]
 fn too_large_transaction_is_refused() {
     let (mut node, client) = TestNode::single();
@@ -371,8 +372,8 @@ fn too_large_transaction_is_refused() {
     assert_eq!(node.read(client), b":0\r\n");
 }
 
-/// The disk of the leader is full. The leader refuses transactions that add data. It accepts
-/// transactions that only delete or read.
+/// The leader's disk is full. It rejects transactions that add data, but accepts those that only
+/// delete or read.
 #[test]
 fn full_disk_refuses_only_transactions_that_add_data() {
     let (mut node, client) = TestNode::single();
@@ -394,7 +395,7 @@ fn full_disk_refuses_only_transactions_that_add_data() {
     }
 }
 
-/// After a crash, the node would trust the key of a removed member again.
+/// Otherwise the node would trust a removed member's key again after a crash.
 #[test]
 fn change_is_under_way_until_it_is_on_the_disk_of_a_follower() {
     let mut node = TestNode::new(3);
@@ -409,9 +410,9 @@ fn change_is_under_way_until_it_is_on_the_disk_of_a_follower() {
     assert!(!node.engine.replica.change_is_under_way());
 }
 
-/// The configuration in slot 1 needs a store version that this program does not support. The node
-/// applies no later slot, and its message says what the operator has to do. It keeps the log
-/// entries for a newer program.
+/// The configuration in slot 1 requires a store version that this binary does not support. The node
+/// applies no later slots, and its message tells the operator what to do. It keeps the log entries
+/// for a newer binary.
 #[test]
 fn unsupported_store_version_stops_apply() {
     let mut node = TestNode::new(3);
@@ -426,14 +427,15 @@ fn unsupported_store_version_stops_apply() {
     let message = Message::Chosen { first: Slot(1), values };
     node.engine.received(node.now, Envelope { from: NodeId(2), to: NodeId(1), message });
     node.turn();
-    let beyond = node.engine.unsupported_store_version().expect("version 2 is beyond this program");
+    let beyond =
+        node.engine.unsupported_store_version().expect("this binary does not support version 2");
     assert!(
         beyond.to_string().contains("version 2, but this release supports only up to 1"),
         "{beyond}"
     );
     assert_eq!((node.engine.first_unapplied(), node.engine.data.store.len()), (Slot(2), 0));
     assert_eq!(node.engine.configuration(), &configuration);
-    // The node must also refuse a snapshot that needs the unsupported store version.
+    // The node must also reject a snapshot that requires the unsupported store version.
     let mut node = TestNode::new(3);
     assert!(!node.engine.give_up_store(node.now, Slot(9), &configuration));
     assert!(node.engine.unsupported_store_version().is_some() && node.engine.replica.has_store());

@@ -1,4 +1,4 @@
-//! The first pass over the journal. It keeps no values, because they may not fit into the memory.
+//! The first pass over the journal. It keeps no values, because they may not fit in memory.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -12,7 +12,7 @@ use crate::consensus::replay_check::ReplayCheck;
 use crate::disk::log_reader::StoredLog;
 use crate::wire::{self, JournalRecord, PeerDisk};
 
-/// Everything that the journal says, except the values of its entries.
+/// Everything that the journal records, except the values of its entries.
 #[derive(Default)]
 pub(super) struct Outline {
     snapshot_below: Slot,
@@ -23,7 +23,8 @@ pub(super) struct Outline {
     configurations: Vec<Configuration>,
     chosen: SlotSet,
     tail: Tail,
-    /// The reports of the peers, by node id and incarnation (the random id of the data directory).
+    /// The peers' reports about their disks, keyed by node id and incarnation (the data directory's
+    /// random id).
     pub(super) peer_disks: BTreeMap<(NodeId, u64), PeerDisk>,
     pub(super) replay: ReplayCheck,
     pub(super) repair: Repair,
@@ -31,7 +32,7 @@ pub(super) struct Outline {
 
 pub(super) struct FirstPass<'a> {
     pub(super) outline: &'a mut Outline,
-    /// Gets the size of each record.
+    /// Called with the size of each record.
     pub(super) watch: &'a mut dyn FnMut(usize),
 }
 
@@ -63,7 +64,7 @@ impl Outline {
     /// Reads a journal entry, and returns its size in bytes.
     fn read(&mut self, entry: Entry<'_>) -> Result<usize, Refusal> {
         let (Entry::Checkpoint(bytes) | Entry::Record { bytes, .. }) = entry;
-        // The label of a record is its slot, or 0.
+        // A record's label is its slot, or 0.
         if matches!(entry, Entry::Record { label, .. } if label >= self.snapshot_below.0) {
             self.uncovered_bytes += bytes.len() as u64;
         }
@@ -79,13 +80,13 @@ impl Outline {
         Ok(bytes.len())
     }
 
-    /// Whether the journal has recorded another configuration for the first slot than `initial`.
+    /// Whether the journal recorded an initial configuration that differs from `initial`.
     pub(super) fn contradicts(&self, initial: &Configuration) -> bool {
         self.configurations.iter().any(|it| it.number == initial.number && it != initial)
     }
 
-    /// Whether the journal has records of another cluster or of another node. Only this shows a foreign
-    /// segment of release 0.2, because its header names no owner.
+    /// Whether the journal contains records from another cluster or node. This is the only way to
+    /// detect a foreign segment written by release 0.2, whose header names no owner.
     pub(super) fn is_foreign_to(&self, owner: Owner) -> bool {
         self.configurations.iter().any(|it| it.cluster_uuid != owner.cluster)
             || self.peer_disks.contains_key(&(NodeId(owner.node), owner.incarnation))
@@ -96,7 +97,7 @@ impl Outline {
         match record {
             Record::Promised(ballot) => self.promised = self.promised.max(ballot),
             Record::Accepted { slot, ballot, value } => {
-                // An accepted entry also proves a promise of its ballot (PITFALLS 17).
+                // An accepted entry also implies a promise for its ballot (PITFALLS 17).
                 self.promised = self.promised.max(ballot);
                 self.tail.add(slot, paxos::entry_bytes(&value));
             }
@@ -111,8 +112,8 @@ impl Outline {
         }
     }
 
-    /// Reads the entries that the replica needs in memory: the tail of the log, and all entries from
-    /// the first slot that is not known to be chosen. The chosen slots before them count as evicted.
+    /// Reads the entries that the replica needs in memory: the tail of the log, and everything from
+    /// the first slot not known to be chosen. Earlier chosen slots are treated as evicted.
     pub(super) fn on_disk(
         &self,
         log: &StoredLog,
@@ -133,14 +134,14 @@ impl Outline {
     }
 }
 
-/// Finds the slot from which all entries fit into `bytes_max`.
+/// Finds the slot from which all remaining entries fit in `bytes_max`.
 #[derive(Default)]
 struct Tail {
     bytes_max: u64,
     /// Slot and size of the newest records, and the sum of these sizes.
     newest: VecDeque<(Slot, u64)>,
     bytes: u64,
-    /// All earlier records have lower slots than this.
+    /// All earlier records are for slots below this one.
     first: Slot,
     earlier_bytes: u64,
 }
@@ -150,7 +151,7 @@ impl Tail {
         self.newest.push_back((slot, bytes));
         self.bytes += bytes;
         while self.bytes > self.bytes_max {
-            let (slot, bytes) = self.newest.pop_front().expect("the bytes belong to records");
+            let (slot, bytes) = self.newest.pop_front().expect("a nonzero size implies a record");
             self.bytes -= bytes;
             self.earlier_bytes += bytes;
             self.first = self.first.max(slot.next());
@@ -158,7 +159,8 @@ impl Tail {
     }
 }
 
-/// Runs of consecutive slots: the first slot, and the slot after the last. No two runs touch.
+/// Runs of consecutive slots, each mapping its first slot to the slot after its last. No two runs
+/// are adjacent.
 #[derive(Default)]
 struct SlotSet(BTreeMap<Slot, Slot>);
 
@@ -174,7 +176,8 @@ impl SlotSet {
         self.0.insert(joined.start, joined.end);
     }
 
-    /// Returns the run that contains `slot` or ends directly before it, or else an empty range.
+    /// Returns the run that contains `slot` or ends right before it, or an empty range if there is
+    /// none.
     fn run_at(&self, slot: Slot) -> Range<Slot> {
         match self.0.range(..=slot).next_back() {
             Some((&start, &end)) if end >= slot => start..end,

@@ -1,8 +1,9 @@
-//! Decides whether a node may start although its journal is damaged (DESIGN §4, "Repair at the start").
+//! Decides whether a node may start despite a corrupt journal (DESIGN §4, "Repair at startup").
 //!
-//! The first marker after the last damage has the promise, and a slot above all lost entries
-//! (`consensus/marker.rs`). If all lower slots are chosen, the node has forgotten no open vote. It then
-//! treats these slots as trimmed: it never votes on them again, and fetches their values from a peer.
+//! The first marker after the last corrupt region holds the promise, and a slot above all lost
+//! entries (`consensus/marker.rs`). If all lower slots are chosen, the node has not forgotten a
+//! vote on any undecided slot. It then treats those slots as trimmed: it never votes on them again,
+//! and fetches their values from a peer.
 
 use std::collections::BTreeSet;
 
@@ -14,12 +15,12 @@ use crate::consensus::marker::Marker;
 
 #[derive(Default)]
 pub(super) struct Repair {
-    /// The names of the damaged files.
+    /// The names of the corrupt files.
     pub(super) files: BTreeSet<String>,
     last_damage: Option<Error>,
-    /// The first marker after the last damage.
+    /// The first marker after the last corrupt region.
     marker: Option<Marker>,
-    /// A whole record proves that all slots below this one are chosen.
+    /// An intact record proves that all slots below this one are chosen.
     chosen_below: Slot,
 }
 
@@ -27,7 +28,7 @@ impl Repair {
     pub(super) fn on_damage(&mut self, error: Error) {
         let name = error.damaged_file().and_then(|path| path.file_name()).unwrap_or_default();
         if self.files.insert(name.display().to_string()) {
-            tracing::error!(%error, "the start has found damage in the journal");
+            tracing::error!(%error, "found corruption in the journal at startup");
         }
         self.last_damage = Some(error);
         rule!(MarkerFollowsLastDamage, self.marker = None);
@@ -43,8 +44,8 @@ impl Repair {
         }
     }
 
-    /// Returns the slot below which entries may be lost. Returns the damage as an error if it may have hit
-    /// an open vote or the newest promise.
+    /// Returns the slot below which entries may be lost. Returns the corruption as an error if it
+    /// may have destroyed the latest promise or a vote on an undecided slot.
     pub(super) fn lost_below(&mut self, snapshot_below: Slot) -> Result<Slot, Error> {
         let Some(damage) = self.last_damage.take() else { return Ok(Slot::FIRST) };
         let chosen_below = self.chosen_below.max(snapshot_below);

@@ -16,7 +16,7 @@ fn accepted(slot: u64, round: u64) -> Record {
     Record::Accepted { slot: Slot(slot), ballot, value: Value::Noop }
 }
 
-/// PITFALLS 17: an accepted entry also proves that the node promised the entry's ballot. When
+/// PITFALLS 17: an accepted entry also implies that the node promised the entry's ballot. When
 /// loading discards the entry, it must keep the promise.
 #[test]
 fn discarded_entry_keeps_its_promise() {
@@ -43,7 +43,7 @@ fn members() -> Configuration {
     Configuration { members, ..Configuration::default() }
 }
 
-/// Writes the snapshot of an empty store.
+/// Writes a snapshot of an empty store.
 fn write_snapshot(disk: &FaultyDisk, below: u64) {
     Files::new(Arc::new(disk.clone())).work(Job::write(RestoredState {
         below: Slot(below),
@@ -109,17 +109,17 @@ fn hello(starts: u64, remembered: Remembered) -> Hello {
     }
 }
 
-/// PITFALLS 7 and 10: the newest snapshot of a node is damaged, so the node falls back to the older
-/// one. Its journal still holds all its promises, so peers must not mistake its disk for an older
-/// copy. This must also hold if the node stopped right after it installed the snapshot, so that the
-/// journal has no record above the snapshot.
+/// PITFALLS 7 and 10: a node's newest snapshot is corrupt, so it falls back to the older one. Its
+/// journal still holds all its promises, so peers must not consider its disk stale. This must also
+/// hold if the node stopped right after installing the snapshot, when the journal has no record
+/// beyond it.
 #[test]
 fn a_node_that_falls_back_to_the_older_snapshot_is_no_older_copy() {
     let ballot = Ballot { configuration: 0, round: 7, node: NodeId(1) };
     let installed = [Record::Promised(ballot), Record::TrimmedBelow(Slot(20))];
     let voted = (10..=24).map(|slot| accepted(slot, 7)).collect::<Vec<_>>();
     // The snapshot covers slots up to 19, but the journal ends at slot 15. This happens if the
-    // snapshot file was synced before the journal records.
+    // snapshot file was fsynced before the journal records.
     let ahead_of_its_journal = (10..=15).map(|slot| accepted(slot, 7)).collect::<Vec<_>>();
     for records in [&installed[..], &voted, &ahead_of_its_journal] {
         let journal = journal_with(records);
@@ -128,11 +128,11 @@ fn a_node_that_falls_back_to_the_older_snapshot_is_no_older_copy() {
         write_snapshot(&snapshots, 20);
         let whole = start(&journal, &snapshots);
         assert_eq!(whole.snapshots.last().map(|(below, _)| *below), Some(Slot(20)));
-        // `memory` is what a peer remembers about this node's disk. The peer uses it to check the
-        // first message of each new process of this node.
+        // `memory` is what a peer remembers about this node's disk. The peer checks the first
+        // message from each new process of this node against it.
         let memory = DiskHistory::default();
         let first = hello(1, Remembered::of(&whole.engine.replica));
-        memory.check(&first, "here").expect("nobody knows it yet");
+        memory.check(&first, "here").expect("the peer has no history yet");
         memory.met(&first);
         let Remembered { promised, last_slot } = Remembered::durable(&whole.engine.replica);
         memory.stated(promised, last_slot);
@@ -159,15 +159,15 @@ fn refused(journal: &FaultyDisk, snapshots: &FaultyDisk) -> (String, anyhow::Err
         let names = disk.list().expect("list");
         assert_eq!(names.len(), before.list().expect("list").len());
         for name in names {
-            assert_eq!(disk.contents(&name), before.contents(&name), "{name} was changed");
+            assert_eq!(disk.contents(&name), before.contents(&name), "{name} was modified");
         }
     }
     (format!("{error:#}"), error)
 }
 
-/// Loading refuses data of a newer release and does not change it. The error names the version and
-/// the next step. The newer data can be a record, the whole journal or a snapshot. If the newest
-/// snapshot comes from a newer release, the node does not fall back to an older snapshot.
+/// Loading rejects data from a newer release and leaves it unchanged. The error names the version
+/// and the next step. The newer data can be a record, the whole journal or a snapshot. If the
+/// newest snapshot is from a newer release, the node does not fall back to an older one.
 #[test]
 fn what_a_newer_release_wrote_is_refused_and_left_alone() {
     let words = ["newer than", "the newest that this release reads", "release that wrote it"];
@@ -240,7 +240,8 @@ fn a_log(raises: bool) -> Vec<Record> {
         }
         let is_raised = raises && slot > RAISED;
         let ballot = Ballot { configuration: is_raised.into(), ..Ballot::ZERO };
-        // The numbers are consecutive. So after a restart, the order must come from the snapshot.
+        // The batch numbers are consecutive, so after a restart the ordering state must come from
+        // the snapshot.
         let number = slot - 1 - u64::from(is_raised);
         entry(
             Head { ballot, stamp_ms: 1_000 + slot, ..Head::default() },
@@ -251,7 +252,7 @@ fn a_log(raises: bool) -> Vec<Record> {
     (1..=LAST).map(|slot| Record::Chosen { slot: Slot(slot), value: value(slot) }).collect()
 }
 
-/// Starts a node whose program supports the newest store version.
+/// Starts a node whose binary supports the newest store version.
 fn start_newer(journal: &FaultyDisk, snapshots: &FaultyDisk) -> Engine {
     journal.kill();
     let mut origin = origin(journal, snapshots);
@@ -292,7 +293,7 @@ fn each_slot_is_applied_by_the_version_in_effect() {
             Record::Chosen { value, .. } => value.clone(),
             other => panic!("{other:?}"),
         }) else {
-            panic!("no configuration where one was put")
+            panic!("expected a configuration entry")
         };
         let known = [&[Record::Configuration(configuration)], tail].concat();
         for records in [tail, &known] {
@@ -301,28 +302,28 @@ fn each_slot_is_applied_by_the_version_in_effect() {
             let (what, since) = (hashes(&node), taken_behind);
             let newer: Vec<_> =
                 expected.iter().filter(|(slot, _)| *slot > since).copied().collect();
-            assert_eq!(what, newer, "from a snapshot behind slot {since}");
+            assert_eq!(what, newer, "from a snapshot taken after slot {since}");
             assert_eq!(node.data.store.state_hash(), of_whole_log.data.store.state_hash());
         }
     }
 }
 
-/// A node has fallen back to an old snapshot, but already knows a newer configuration. The node's
-/// next snapshot must contain the configuration in effect at its own slot, and not the newest known
-/// one. Otherwise a node that starts from this snapshot would apply the following slots with the
-/// wrong store version.
+/// A node has fallen back to an old snapshot but already knows a newer configuration. Its next
+/// snapshot must contain the configuration in effect at the snapshot's slot, not the latest known
+/// one. Otherwise a node starting from this snapshot would apply the following slots with the wrong
+/// store version.
 #[test]
 fn snapshot_has_the_configuration_in_effect_at_its_slot() {
     let log = a_log(true);
     let snapshots = FaultyDisk::new(2);
     let mut node = start_newer(&journal_with(&log[..10]), &FaultyDisk::new(3));
     snapshot_of(&mut node, &snapshots);
-    // The journal has no entries up to slot 120, because a newer snapshot covered them. This
+    // The journal has no entries up to slot 120, because a newer snapshot covered them. That
     // snapshot is lost. The journal still has a record of the newer configuration.
     let Record::Chosen { value: Value::Configuration { configuration, .. }, .. } =
         &log[RAISED as usize - 1]
     else {
-        panic!("no configuration where one was put")
+        panic!("expected a configuration entry")
     };
     let known = [Record::TrimmedBelow(Slot(121)), Record::Configuration(configuration.clone())];
     let mut node = start_newer(&journal_with(&known), &snapshots);

@@ -1,10 +1,10 @@
-//! A batch: the commands that one node has collected from its clients, in the order in which they
-//! are applied. The leader puts batches into log entries (`entry.rs`).
+//! A batch holds the commands that one node collected from its clients, in the order in which they
+//! are applied. The leader packs batches into log entries (`entry.rs`).
 //!
-//! Layout, with little-endian numbers: the name as node u32, start u64, nonce u64 and number u64;
-//! the length of all commands u32. Each command begins with a u32 that holds its length and the bit
-//! [`MAY_GROW`], and its [`Mode`] as u8 and u32. Then each argument has its length u32 and its bytes.
-//! [`store::apply::LogCommand`] says what the arguments mean.
+//! Layout (little-endian): the batch name (node u32, start u64, nonce u64, number u64), then the
+//! total length of the commands (u32). Each command starts with a u32 that holds its length and the
+//! [`MAY_GROW`] bit, followed by its [`Mode`] (u8 and u32). Each argument is a length (u32)
+//! followed by its bytes. [`store::apply::LogCommand`] defines what the arguments mean.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::{Buf, BufMut, Bytes};
@@ -13,15 +13,15 @@ use crate::log::order::BatchName;
 use store::resp::{Command, CommandBuf, Protocol};
 use store::{LoginId, Sender};
 
-/// A batch of this size takes no more requests.
+/// A batch is full at this size.
 pub const BATCH_BYTES_MAX: usize = 1 << 20;
 const HEADER_LEN: usize = 4 + 3 * 8 + 4;
-/// Marks a command that could add data. When a disk is full, the leader and the followers all use
-/// this mark. Otherwise the leader could propose an entry that is never accepted.
+/// Flags a command that could add data. When a disk is full, the leader and the followers all
+/// decide based on this flag. Otherwise the leader could propose an entry that is never accepted.
 const MAY_GROW: u32 = 1 << 31;
 
-/// What a connection had chosen when it sent a request. A later `SELECT` or `AUTH` does not change it.
-/// The log has the protocol too, because all nodes compute the replies to a chunk.
+/// A connection's state at the time it sent a request. A later `SELECT` or `AUTH` does not affect
+/// it. The protocol version is logged too, because every node computes the replies to a chunk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Mode {
     pub db: u8,
@@ -96,7 +96,7 @@ impl BatchBuilder {
     pub fn finish(mut self, name: BatchName) -> Batch {
         let commands_bytes = length(self.bytes.len() - HEADER_LEN);
         let header = &mut &mut self.bytes[..HEADER_LEN];
-        (name, commands_bytes).serialize(header).expect("the header has this length");
+        (name, commands_bytes).serialize(header).expect("the header fits in HEADER_LEN");
         Batch { name, bytes: self.bytes.into() }
     }
 }
@@ -104,12 +104,13 @@ impl BatchBuilder {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
     pub name: BatchName,
-    /// The encoded batch, with its header.
+    /// The encoded batch, including its header.
     pub bytes: Bytes,
 }
 
 impl Batch {
-    /// Removes the first batch from `input`. Returns `None` if there is no complete one.
+    /// Splits the first batch off `input`. Returns `None` if `input` does not hold a complete
+    /// batch.
     pub fn take(input: &mut Bytes) -> Option<Batch> {
         let (name, commands_bytes) = <(BatchName, u32)>::deserialize(&mut &input[..]).ok()?;
         let len_bytes = HEADER_LEN + commands_bytes as usize;
@@ -117,8 +118,8 @@ impl Batch {
         Some(Batch { name, bytes })
     }
 
-    /// Returns the encoded arguments of each command, and whether it could add data. Ends at an
-    /// incomplete command, so that all nodes treat even a wrong batch alike.
+    /// Returns each command's encoded arguments and whether it could add data. Stops at a truncated
+    /// command, so that all nodes handle even a malformed batch identically.
     fn encoded_commands(&self) -> impl Iterator<Item = (Mode, &[u8], bool)> {
         let mut rest = &self.bytes[HEADER_LEN..];
         std::iter::from_fn(move || {
@@ -137,13 +138,13 @@ impl Batch {
         self.encoded_commands().any(|(.., may_grow)| may_grow)
     }
 
-    /// Returns this batch with all commands refused that could add data.
+    /// Returns a copy of this batch in which every command that could add data is rejected.
     pub fn without_growth(self) -> Batch {
         self.replacing(Command::default(), |_, may_grow| may_grow)
     }
 
-    /// Returns this batch with `substitute` in place of some commands. `is_replaced` gets the index of each
-    /// command, and whether it could add data.
+    /// Returns a copy of this batch with some commands replaced by `substitute`. `is_replaced`
+    /// receives each command's index and whether it could add data.
     pub fn replacing(
         &self,
         substitute: Command<'_>,
@@ -162,7 +163,7 @@ impl Batch {
 
 fn length(length: usize) -> u32 {
     let length = u32::try_from(length).ok().filter(|length| *length < MAY_GROW);
-    length.expect("request validation refuses commands of 2 GiB")
+    length.expect("request validation rejects commands of 2 GiB or more")
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
-//! The payload of a slot: a [`Head`] that the leader writes, and the batches of one or more nodes
-//! (`batch.rs`). An entry without batches is a *time mark*. The crate `paxos` treats the payload as
-//! plain bytes.
+//! A log entry is the payload of a slot: a [`Head`] written by the leader, followed by batches from
+//! one or more nodes (`batch.rs`). An entry without batches only advances time and is called a
+//! *time mark*. The `paxos` crate treats the payload as opaque bytes.
 //!
-//! The head begins with a version (u8). Its fields are encoded as in `wire.rs`.
+//! The head starts with a version (u8). Its fields are encoded as described in `wire.rs`.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::{BufMut, Bytes};
@@ -15,18 +15,18 @@ use store::Limits;
 const VERSION: u8 = 8;
 pub const HEAD_LEN: usize = 1 + 16 + 7 * 8;
 
-/// Everything that must be equal on all nodes when they apply the commands of an entry.
+/// The inputs that must be identical on all nodes when they apply an entry's commands.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub struct Head {
-    /// The ballot of the leader that has created the entry. It stays the same if a later leader
-    /// proposes the entry again.
+    /// The ballot of the leader that created the entry. It does not change if a later leader
+    /// re-proposes the entry.
     pub ballot: Ballot,
     /// The log time (`log/time.rs`).
     pub stamp_ms: u64,
     /// Wall time minus log time.
     pub behind_ms: i64,
-    /// For commands that need random numbers.
+    /// Random seed for commands that need random numbers.
     pub seed: u64,
     pub limits: Limits,
 }
@@ -44,12 +44,12 @@ impl Entry {
         Ok(Entry { head: Head::deserialize(rest)?, batches: payload.slice(HEAD_LEN..) })
     }
 
-    /// Returns the payload of an entry with these batches.
+    /// Encodes an entry with these batches as a slot payload.
     pub fn encode(head: Head, batches: &[Batch]) -> Bytes {
-        // The log keeps the payload for a long time, so reserve no more than its size.
+        // The payload stays in the log for a long time, so allocate exactly its size.
         let batches_bytes: usize = batches.iter().map(|batch| batch.bytes.len()).sum();
         let mut out = Vec::with_capacity(HEAD_LEN + batches_bytes);
-        (VERSION, head).serialize(&mut out).expect("a vector grows");
+        (VERSION, head).serialize(&mut out).expect("writing to a Vec cannot fail");
         batches.iter().for_each(|batch| out.put_slice(&batch.bytes));
         out.into()
     }
@@ -94,7 +94,7 @@ mod tests {
                 commands.iter().for_each(|argv| builder.push(argv, false));
                 builder.finish(BatchName { node, process, number })
             });
-            let entry = Entry::read(&Entry::encode(head, &Vec::from_iter(built))).expect("our own bytes");
+            let entry = Entry::read(&Entry::encode(head, &Vec::from_iter(built))).expect("an encoded entry decodes");
             prop_assert_eq!(entry.head, head);
             prop_assert_eq!(entry.batches().count(), batches.len());
             for ((batch, expected), number) in entry.batches().zip(&batches).zip(0..) {

@@ -1,14 +1,12 @@
-//! Decides which batches in the log are executed, so that the writes of each node are executed
-//! exactly once and in their order. Zab calls this *primary order* (Junqueira, Reed, Serafini, DSN
-//! 2011).
+//! Decides which batches in the log are executed, so that each node's writes are executed exactly
+//! once and in order. Zab calls this *primary order* (Junqueira, Reed, Serafini, DSN 2011).
 //!
-//! Multi-Paxos alone does not give this order. A new leader may keep the second batch of a node and
-//! lose the first one. Also, a node sends its batches again to each new leader, so the log can hold
-//! several copies. Therefore all nodes apply these rules:
-//! 1. An entry is *void* if an earlier entry has a higher ballot. So an old write cannot take
-//!    effect after a new leader has begun to serve clients.
-//! 2. A batch is void unless it has the next number of its node. A new process begins with number
-//!    0.
+//! Multi-Paxos alone does not guarantee this. A new leader may keep a node's second batch but lose
+//! its first. A node also resends its batches to each new leader, so the log can contain
+//! duplicates. All nodes therefore apply these rules:
+//! 1. An entry is *void* if an earlier entry has a higher ballot. This prevents an old write from
+//!    taking effect after a new leader has started serving clients.
+//! 2. A batch is void unless it has the next sequence number for its node. A new process starts at 0.
 //!
 //! A void entry or batch has no effect.
 
@@ -18,13 +16,14 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use paxos::{Ballot, NodeId};
 use rules::required;
 
-/// Identifies one process of a node, from its start to its end.
+/// Identifies one run of a node's process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub struct ProcessId {
-    /// How often the node was started, including this time. It is on disk before the first batch.
+    /// How many times the node has been started, including this run. Persisted before the first
+    /// batch is sent.
     pub start: u64,
-    /// A random number. It distinguishes two processes that run on copies of one disk.
+    /// A random number that distinguishes two processes running on copies of the same disk.
     pub nonce: u64,
 }
 
@@ -34,20 +33,20 @@ pub struct ProcessId {
 pub struct BatchName {
     pub node: NodeId,
     pub process: ProcessId,
-    /// The number of earlier batches of this process.
+    /// Sequence number: how many batches this process created before this one.
     pub number: u64,
 }
 
-/// The replicated state for the rules above. It is not a part of the state hash, because a cluster
-/// that starts from a backup has the same data but a new order.
+/// The replicated state for the rules above. It is excluded from the state hash, because a cluster
+/// restored from a backup has the same data but a new order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub struct Order {
-    /// The highest ballot of an applied entry.
+    /// The highest ballot of any applied entry.
     ballot: Ballot,
-    /// For each node that has ever written: the name of the batch after its last executed one.
+    /// For each node that has ever written, the name of its next expected batch.
     next: BTreeMap<NodeId, BatchName>,
-    /// The nodes whose next number was found again: see [`Order::skip_lost_slots`].
+    /// The nodes whose sequence has resumed after a gap. See [`Order::skip_lost_slots`].
     #[borsh(skip)]
     found_after_gap: Option<BTreeSet<NodeId>>,
 }
@@ -57,19 +56,20 @@ impl Order {
         self.ballot
     }
 
-    /// Returns the name of the batch that follows the last executed batch of `node`.
+    /// Returns the name of the next batch expected from `node`.
     pub fn next_of(&self, node: NodeId) -> Option<BatchName> {
         self.next.get(&node).copied()
     }
 
-    /// Begins an entry that the leader of `ballot` has proposed. Returns false if it is void.
+    /// Starts applying an entry proposed by the leader of `ballot`. Returns false if the entry is
+    /// void.
     pub fn enter(&mut self, ballot: Ballot) -> bool {
         let is_current = required!(OlderBallotIsVoid, ballot >= self.ballot);
         self.ballot = self.ballot.max(ballot);
         is_current
     }
 
-    /// Counts a batch as executed. Returns false, and changes nothing, if the batch is void.
+    /// Records a batch as executed. Returns false, without changing anything, if the batch is void.
     pub fn take(&mut self, name: BatchName) -> bool {
         if let Some(found) = &mut self.found_after_gap
             && self.next.get(&name.node).is_none_or(|next| name >= *next)
@@ -95,7 +95,7 @@ impl Order {
         is_next
     }
 
-    /// Whether applying more slots can turn this order into `later`. If not, the two orders belong to
+    /// Whether applying more slots could turn this order into `later`. If not, the two belong to
     /// different histories.
     pub fn can_precede(&self, later: &Order) -> bool {
         let is_continued = |own: &BatchName| {
@@ -107,8 +107,9 @@ impl Order {
         later.ballot >= self.ballot && self.next.values().all(is_continued)
     }
 
-    /// Only for `paxosctl recover`: some slots are lost for ever, so the next numbers are unknown.
-    /// Each node continues with its first batch after them, because clients may have got replies.
+    /// Used only by `paxosctl recover`, when some slots are permanently lost and the next sequence
+    /// numbers are unknown. Each node's sequence resumes at its first batch after the gap, because
+    /// clients may have received replies for those batches.
     pub fn skip_lost_slots(&mut self) {
         self.found_after_gap = Some(BTreeSet::new());
     }

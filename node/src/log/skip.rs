@@ -1,12 +1,12 @@
-//! Removes single requests from the log, because they crash the nodes.
+//! Removes individual requests that crash the nodes from the log.
 //!
-//! This changes a chosen value. It is safe, because no node has applied the value, and all nodes change
-//! their copies alike when they read their journals. From then on, only the changed value travels
-//! between nodes. So a member that joins later needs no list of these requests.
+//! This modifies a chosen value. It is safe because no node has applied the value, and every node
+//! makes the same change when it reads its journal. From then on, only the modified value is
+//! replicated, so a member that joins later does not need the list of skipped requests.
 //!
-//! A whole chunk of a gateway is one request. Its gateway must not learn that it was not executed, because
-//! it would send the harmful command again. So a skipped request removes all sessions. The gateways then
-//! close the clients whose writes were in flight.
+//! A gateway's chunk counts as a single request. The gateway must not find out that the chunk was
+//! not executed, because it would resend the offending command. A skipped request therefore clears
+//! all sessions, which makes the gateways disconnect the clients that had writes in flight.
 
 use api::crash::Position;
 use paxos::{Record, Value};
@@ -15,13 +15,13 @@ use store::apply::SessionAction;
 use super::entry::Entry;
 use super::order::BatchName;
 
-/// Returns the position of the command with this `index` in a batch.
+/// Returns the log position of the command at `index` in a batch.
 pub fn position(slot: u64, batch: BatchName, index: u64) -> Position {
     let BatchName { node, process, number } = batch;
     Position { slot, node: node.0.into(), start: process.start, batch: number, index }
 }
 
-/// Replaces the `skipped` requests in a record of the journal.
+/// Replaces the `skipped` requests in a journal record.
 pub fn leave_out(record: &mut Record, skipped: &[Position]) {
     let (Record::Accepted { slot, value, .. } | Record::Chosen { slot, value }) = record else {
         return;
@@ -51,7 +51,7 @@ mod tests {
         BatchName { node: NodeId(node), ..BatchName::default() }
     }
 
-    /// Returns an entry with one batch of each of two nodes.
+    /// Returns a record whose entry holds one batch from each of two nodes.
     fn record(slot: u64, commands: [[&[&[u8]]; 2]; 2]) -> Record {
         let batches = commands.iter().zip(1..).map(|(commands, node)| {
             let mut builder = BatchBuilder::default();

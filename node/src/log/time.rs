@@ -1,55 +1,57 @@
-//! The time in the log, and how the leader computes it.
+//! Replicated time, and how the leader computes it.
 //!
-//! The leader gives every entry two timestamps. All nodes use them and not
-//! their own clocks, so all nodes expire the same keys at the same slot.
+//! The leader stamps every entry with two timestamps. Nodes use these instead of their own clocks,
+//! so they all expire the same keys at the same slot.
 //!
-//! **The log time** measures durations: `PX`, `EXPIRE`, the idle time of sessions. It runs at the
-//! speed of the leader's monotonic clock. It stops while there is no leader, because clients cannot
-//! renew their locks then, and these locks must not expire (PITFALLS 108). It stops for at most one
-//! minute: if there is no leader for an hour, the log time advances by 59 minutes. It never runs
-//! faster to catch up with the wall clocks. So a key never lives shorter than its duration.
+//! **Log time** measures durations: `PX`, `EXPIRE` and session idle time. It advances at the rate
+//! of the leader's monotonic clock. It pauses while there is no leader, because clients cannot
+//! renew their locks during that time and the locks must not expire (PITFALLS 108). The pause lasts
+//! at most one minute: after an hour without a leader, log time advances by 59 minutes. Log time
+//! never speeds up to catch up with the wall clocks, so a key never expires before its TTL has
+//! elapsed.
 //!
-//! **The wall time** is for commands with an absolute time: `PXAT`, `EXPIREAT`. It is the log time
-//! plus `behind_ms`, a number in each entry. A new leader adds the time without a leader, by the
-//! lower median of the wall clocks of its phase 1 quorum. Later, the leader corrects `behind_ms`
-//! if the clocks of a quorum differ from the wall time in the same direction. The promises of phase 1
-//! wait for a sync, so their clocks are late, and the first correction follows at once.
+//! **Wall time** is for commands that take an absolute time: `PXAT` and `EXPIREAT`. It is the log
+//! time plus `behind_ms`, an offset stored in each entry. A new leader accounts for the leaderless
+//! period using the lower median of the wall clocks in its phase 1 quorum. Later, it corrects
+//! `behind_ms` if the clocks of a quorum all differ from the wall time in the same direction. Phase
+//! 1 promises wait for an fsync, so their clock readings are slightly old and the first correction
+//! follows immediately.
 //!
-//! A new leader has to know when the last leader stopped. It cannot compute this from the wall
-//! clocks, because the log may have begun with a clock that was wrong by a year (PITFALLS 107). So
-//! each node remembers when it last heard from a leader, and the log time at that moment
-//! ([`LogTimeSample`]). A process that has just started gets both from its peers. The wall clocks
+//! A new leader needs to know when the previous leader stopped. It cannot derive this from the wall
+//! clocks, because the log may have been started with a clock that was off by a year (PITFALLS
+//! 107). Instead, each node remembers when it last heard from a leader and the log time at that
+//! moment ([`LogTimeSample`]). A newly started process gets both from its peers. The wall clocks
 //! are used only if no node was running.
 //!
-//! A wall clock that is far off then looks exactly like a long outage. So an outage of more than
-//! seven days counts as zero ([`UncountedOutage`]), and keys live longer instead of expiring at once.
+//! In that case, a badly wrong wall clock is indistinguishable from a long outage. An outage of
+//! more than seven days therefore counts as zero ([`UncountedOutage`]), so keys live longer instead
+//! of expiring immediately.
 
 use rules::rule;
 
 /// A moment at which a leader was active, and the log time at that moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogTimeSample {
-    /// The moment, by this machine's monotonic clock. Negative if it was before the machine's
-    /// start.
+    /// The moment, on this machine's monotonic clock. Negative if it precedes the machine's boot.
     pub mono_us: i64,
     pub log_ms: u64,
 }
 
-/// While there is no leader, the log time stops, but at most for this time. If there was no leader
-/// for longer, the next leader adds the rest to the log time.
+/// How long log time pauses at most while there is no leader. If the outage lasts longer, the next
+/// leader adds the remainder to the log time.
 const GAP_MS_MAX: u64 = 60_000;
 
-/// A longer time without a leader is implausible. The bound also applies to a time that a running
-/// node has measured. All candidates then come to the same result, so a later leader does not add
-/// what an earlier one has left out.
+/// The longest plausible period without a leader. The bound also applies to periods measured by a
+/// running node, so that all candidates reach the same result and a later leader does not add time
+/// that an earlier one omitted.
 pub const OUTAGE_MS_MAX: u64 = 7 * 24 * 3_600_000;
 
-/// An implausible time without a leader. It does not advance the log time.
+/// An implausible period without a leader. It does not advance the log time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UncountedOutage {
-    /// It is longer than [`OUTAGE_MS_MAX`].
+    /// The outage is longer than [`OUTAGE_MS_MAX`].
     TooLong { ms: u64 },
-    /// The wall clocks are this far before the newest log entry, so the real duration is unknown.
+    /// The wall clocks are this far behind the newest log entry, so the real duration is unknown.
     Negative { ms: u64 },
 }
 
@@ -58,7 +60,8 @@ impl LogTimeSample {
         LogTimeSample { mono_us: mono_us as i64, log_ms }
     }
 
-    /// Returns the log time at `mono_us`. Assumes that there was always a leader since this sample.
+    /// Returns the log time at `mono_us`, assuming there has been a leader continuously since this
+    /// sample.
     pub fn ms(self, mono_us: u64) -> u64 {
         self.log_ms.saturating_add(self.ago_us(mono_us) / 1_000)
     }
@@ -71,23 +74,24 @@ impl LogTimeSample {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogTime {
     pub ms: u64,
-    /// The wall time of the entry minus its log time.
+    /// The entry's wall time minus its log time.
     pub behind_ms: i64,
 }
 
-/// The clock of the leader. It sets the two timestamps of each entry, and is used to check TTLs.
+/// The leader's clock. It supplies each entry's two timestamps and is used to check TTLs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogClock {
     start: LogTimeSample,
     /// Wall time minus log time.
     pub behind_ms: i64,
-    /// The outage before the start of this clock, if it was implausible and is not reported yet.
+    /// The outage that preceded this clock, if it was implausible and has not been reported yet.
     pub uncounted: Option<UncountedOutage>,
 }
 
 impl LogClock {
-    /// Starts the clock of a new leader. `last` is the time of the newest log entry. `quorum_ms` is
-    /// the lower median of the quorum's wall clocks. `led` is the last moment with a known leader.
+    /// Starts a new leader's clock. `last` is the time of the newest log entry, `quorum_ms` is the
+    /// lower median of the quorum's wall clocks, and `led` is the last moment at which a leader was
+    /// known to be active.
     pub fn start(mono_us: u64, last: LogTime, quorum_ms: u64, led: Option<LogTimeSample>) -> Self {
         let last_wall_ms = last.ms.saturating_add_signed(last.behind_ms);
         let (stopped_ms, gap_ms) = match rule!(HeardLogTimeOutranksWallClocks, led) {
@@ -105,7 +109,7 @@ impl LogClock {
         let gap_ms = if uncounted.is_some() { 0 } else { gap_ms };
         let counted_ms = gap_ms.saturating_sub(rule!(LogTimeStopsWithoutLeader, GAP_MS_MAX));
         let resumed_ms = stopped_ms.saturating_add(counted_ms);
-        // The log of a new cluster begins with the time of the wall clocks.
+        // In a new cluster, log time starts at the wall-clock time.
         let begins = rule!(
             LogTimeNeverGoesBack,
             last.ms == 0,
@@ -131,10 +135,10 @@ impl LogClock {
         )
     }
 
-    /// Moves the wall time into the range from `low_ms` to `high_ms`. Returns true if it has changed.
+    /// Clamps the wall time to the range from `low_ms` to `high_ms`. Returns true if it changed.
     ///
-    /// The range comes from messages, so it is too early by their delay. Therefore the wall time follows
-    /// it forward at once, but back only if the difference is larger than any such delay.
+    /// The range comes from messages, so it lags by their delay. The wall time therefore jumps
+    /// forward immediately, but backward only if the difference exceeds any such delay.
     pub fn correct(&mut self, mono_us: u64, (low_ms, high_ms): (u64, u64)) -> bool {
         const DELAY_MS_MAX: u64 = 1_000;
         let wall_ms = self.wall_ms(mono_us);
@@ -146,8 +150,8 @@ impl LogClock {
         is_wrong
     }
 
-    /// Returns a new clock for a leader that was paused and still leads. The log time stops during
-    /// the pause, as it does while there is no leader.
+    /// Returns a new clock for a leader that was paused and is still the leader. Log time stops
+    /// during the pause, just as it does while there is no leader.
     pub fn after_sleep(self, slept_us: u64, woke_us: u64) -> LogClock {
         let slept = LogTimeSample::new(slept_us, self.ms(slept_us));
         let last = LogTime { ms: slept.log_ms, behind_ms: self.behind_ms };
@@ -170,11 +174,11 @@ mod tests {
 
     #[test]
     fn a_short_gap_does_not_count_and_is_not_made_up() {
-        // `LED`: this node has measured the time without a leader. `None`: it estimates this time
-        // from the wall clocks. Both must give the same log time.
+        // With `LED`, this node measured the leaderless period. With `None`, it estimates the
+        // period from the wall clocks. Both must yield the same log time.
         for led in [LED, None] {
             let clock = LogClock::start(5 * SECOND_US, LAST, 105_000, led);
-            assert_eq!(times(&clock, 5 * SECOND_US), (100_000, 105_000), "it has stopped");
+            assert_eq!(times(&clock, 5 * SECOND_US), (100_000, 105_000), "log time was paused");
             assert_eq!(times(&clock, 13 * SECOND_US), (108_000, 113_000), "normal speed");
             assert_eq!(times(&clock, 1_005 * SECOND_US), (1_100_000, 1_105_000), "no catching up");
         }
@@ -193,9 +197,8 @@ mod tests {
         let mut last = LAST;
         for gap in 1..=10 {
             let (from_us, wall_ms) = (gap * 50 * SECOND_US, 100_000 + gap * 50_000);
-            // Each leader fails right after its election. No node has measured the time without a
-            // leader, so each new leader estimates it from the wall clocks. The log time must not
-            // advance.
+            // Each leader fails right after its election. No node measured the leaderless period,
+            // so each new leader estimates it from the wall clocks. Log time must not advance.
             let clock = LogClock::start(from_us, last, wall_ms, None);
             assert_eq!(times(&clock, from_us), (100_000, wall_ms), "after gap {gap}");
             last = LogTime { ms: clock.ms(from_us), behind_ms: clock.behind_ms };
@@ -209,7 +212,7 @@ mod tests {
         assert_eq!(times(&clock, SECOND_US), (100_000, year_ms), "a short gap");
         assert_eq!(times(&clock, 9 * SECOND_US), (108_000, year_ms + 8_000));
         let clock = LogClock::start(90 * SECOND_US, LAST, year_ms, LED);
-        assert_eq!(clock.ms(90 * SECOND_US), 130_000, "the measured gap without one minute");
+        assert_eq!(clock.ms(90 * SECOND_US), 130_000, "the measured gap minus one minute");
     }
 
     #[test]
@@ -219,15 +222,15 @@ mod tests {
         let clock = LogClock::start(0, last, 1_000, None);
         assert_eq!(times(&clock, 0), (year_ms, year_ms + 7_000));
         assert_eq!(times(&clock, 5 * SECOND_US), (year_ms + 5_000, year_ms + 12_000));
-        // There was no leader for an hour. The log time stops for the first minute without a
-        // leader, and then counts the rest. So it must advance by 59 minutes.
+        // There was no leader for an hour. Log time pauses for one minute of that, so it must
+        // advance by 59 minutes.
         let hour_us = 3_600 * SECOND_US;
         let clock = LogClock::start(hour_us, last, 3_601_000, Some(LogTimeSample::new(0, year_ms)));
-        assert_eq!(clock.ms(hour_us), year_ms + 3_540_000, "the gap without one minute");
+        assert_eq!(clock.ms(hour_us), year_ms + 3_540_000, "the gap minus one minute");
     }
 
-    /// A peer reports that there was a leader before the new leader's machine was started. The log
-    /// time must advance by the whole time since then, except for one minute.
+    /// A peer reports that the last leader was active before the new leader's machine booted. Log
+    /// time must advance by the entire time since then, minus one minute.
     #[test]
     fn gap_may_begin_before_this_machine_was_started() {
         let led = LogTimeSample { mono_us: -3_600_000_000, log_ms: 100_000 };
@@ -239,15 +242,15 @@ mod tests {
     fn pause_of_the_leader_counts_as_a_time_without_leader() {
         let clock = LogClock::start(0, LAST, 102_000, None);
         let clock = clock.after_sleep(4 * SECOND_US, 14 * SECOND_US);
-        assert_eq!(times(&clock, 14 * SECOND_US), (104_000, 116_000), "only the wall time passed");
+        assert_eq!(times(&clock, 14 * SECOND_US), (104_000, 116_000), "only wall time advanced");
         assert_eq!(times(&clock, 58 * SECOND_US), (148_000, 160_000));
         let clock = clock.after_sleep(58 * SECOND_US, 1_058 * SECOND_US);
         let wall_ms = 1_160_000;
         assert_eq!(times(&clock, 1_058 * SECOND_US), (148_000 + 940_000, wall_ms));
     }
 
-    /// While this node was disconnected, other nodes led, and the log time advanced by an hour.
-    /// When this node becomes the leader, it must not add that hour again.
+    /// While this node was disconnected, other nodes led and log time advanced by an hour. When
+    /// this node becomes the leader, it must not add that hour again.
     #[test]
     fn time_that_is_already_in_the_log_is_not_added_again() {
         let hour_us = 3_600 * SECOND_US;
@@ -283,6 +286,6 @@ mod tests {
         let uncounted = |quorum_ms, led| LogClock::start(0, LAST, quorum_ms, led).uncounted;
         assert_eq!(uncounted(1_000, None), Some(UncountedOutage::Negative { ms: 99_000 }));
         assert_eq!(uncounted(1_000, LED), None, "the outage was measured");
-        assert_eq!(uncounted(99_000, None), None, "clocks differ a little");
+        assert_eq!(uncounted(99_000, None), None, "small clock skew");
     }
 }

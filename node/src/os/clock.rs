@@ -1,6 +1,7 @@
-//! The clocks of this machine. `log/time.rs` has the time in the log.
+//! This machine's clocks. For replicated time, see `log/time.rs`.
 //!
-//! Durations are measured with CLOCK_BOOTTIME, which also runs during a suspend (PITFALLS 80).
+//! Durations are measured with CLOCK_BOOTTIME, which keeps running while the machine is suspended
+//! (PITFALLS 80).
 
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
@@ -22,7 +23,7 @@ pub(crate) fn processor_us() -> u64 {
     micros(clock_gettime(ClockId::ThreadCPUTime))
 }
 
-/// Returns the CPU time of all threads of this process.
+/// Returns the total CPU time of all threads in this process.
 pub(crate) fn process_us() -> u64 {
     micros(clock_gettime(ClockId::ProcessCPUTime))
 }
@@ -31,10 +32,10 @@ fn micros(time: Timespec) -> u64 {
     time.tv_sec as u64 * 1_000_000 + time.tv_nsec as u64 / 1_000
 }
 
-/// Offset that a test adds to the wall clock of this process.
+/// Offset that tests add to this process's wall clock.
 static WALL_OFF_MS: AtomicI64 = AtomicI64::new(0);
 
-/// Makes the wall clock of this process wrong, for tests (`consensus_thread/fault_injection.rs`).
+/// Skews this process's wall clock, for tests (`consensus_thread/fault_injection.rs`).
 pub(crate) fn set_wall_off_ms(off_ms: i64) {
     WALL_OFF_MS.store(off_ms, Relaxed);
 }
@@ -45,12 +46,13 @@ mod tests {
 
     const SECOND_US: u64 = 1_000_000;
 
-    /// The test starts itself as a second process with this environment variable. The second
-    /// process only prints its clock.
+    /// The test re-executes itself with this environment variable set. The child process only
+    /// prints its clock.
     const ASKED: &str = "PAXOS_TEST_PRINTS_THE_CLOCK";
 
-    /// PITFALLS 80: the node's monotonic clock continues while the machine is suspended. The test
-    /// uses a time namespace in which CLOCK_BOOTTIME is a day ahead and no other clock is changed.
+    /// PITFALLS 80: the node's monotonic clock keeps running while the machine is suspended. The
+    /// test uses a time namespace in which CLOCK_BOOTTIME is one day ahead and all other clocks are
+    /// unchanged.
     #[test]
     fn a_suspended_machine_is_a_day_older() {
         if std::env::var_os(ASKED).is_some() {
@@ -58,21 +60,28 @@ mod tests {
         }
         let day_us = 24 * 3_600 * SECOND_US;
         let before_us = mono_us();
-        let own = std::env::current_exe().expect("this test's program");
+        let own = std::env::current_exe().expect("path of the test binary");
         let mut asleep = std::process::Command::new("unshare");
         asleep.args(["--time", "--boottime", "86400", "--monotonic", "0"]).arg(own);
         asleep.args([
             "--exact",
-            "os::clock::tests::a_suspended_machine_is_a_day_older",
+            "os::clock::tests::monotonic_clock_includes_suspended_time",
             "--nocapture",
         ]);
         let printed = match asleep.env(ASKED, "1").output() {
             Ok(output) if output.status.success() => output.stdout,
-            _ => return eprintln!("skipped: no time namespace can be made (needs root)"),
+            _ => return eprintln!("skipped: cannot create a time namespace (requires root)"),
         };
-        let printed = String::from_utf8(printed).expect("text");
-        let mut words = printed.split("boot time ").nth(1).expect("it prints").split_whitespace();
+        let printed = String::from_utf8(printed).expect("UTF-8 output");
+        let mut words = printed
+            .split("boot time ")
+            .nth(1)
+            .expect("the child prints its clock")
+            .split_whitespace();
         let there_us: u64 = words.next().and_then(|word| word.parse().ok()).expect("a number");
-        assert!(there_us >= before_us + day_us, "{there_us} µs there, {before_us} µs here before");
+        assert!(
+            there_us >= before_us + day_us,
+            "child saw {there_us} µs, parent saw {before_us} µs earlier"
+        );
     }
 }

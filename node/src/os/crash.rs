@@ -1,10 +1,11 @@
-//! Keeps the request that the node applies in the file `applying`, so that the next process knows
-//! where this one has ended. A request that crashes one node would crash all of them at each start.
+//! Records the request being applied in the `applying` file, so that after a crash the next process
+//! knows which request was in progress. A request that crashes one node would crash every node, on
+//! every restart.
 //!
-//! The file is mapped into memory. So a request costs no system call, and SIGKILL erases nothing.
+//! The file is memory-mapped, so recording a request needs no system call and survives SIGKILL.
 //! `crash/record.rs` decides whether a request is to blame.
 
-#![expect(unsafe_code, reason = "a mapped file and a signal handler need the functions of libc")]
+#![expect(unsafe_code, reason = "memory mapping and signal handling require libc")]
 
 mod record;
 
@@ -29,7 +30,7 @@ const FILE: &str = "applying";
 const SIGNALS: [c_int; 5] =
     [libc::SIGABRT, libc::SIGBUS, libc::SIGFPE, libc::SIGILL, libc::SIGSEGV];
 
-/// The first fields of a [`Record`], which change while the node runs.
+/// The memory-mapped prefix of a [`Record`]: the fields that change while the node runs.
 #[repr(C)]
 struct Page {
     version: AtomicU64,
@@ -41,18 +42,18 @@ struct Page {
     name: [AtomicU64; NAME_BYTES / 8],
 }
 
-const _: () = assert!(cfg!(target_endian = "little"), "a record has little-endian numbers");
+const _: () = assert!(cfg!(target_endian = "little"), "the record format is little-endian");
 
 struct Recorder {
     page: &'static Page,
     file: File,
-    /// The slot of the request in which earlier processes have ended.
+    /// The slot of the request during which earlier processes crashed.
     crashed_slot: u64,
-    /// What each of [`SIGNALS`] did before. The handler of Rust reports a stack overflow.
+    /// The previous action for each of [`SIGNALS`]. Rust's own handler reports stack overflows.
     former_actions: [libc::sigaction; SIGNALS.len()],
 }
 
-/// It is global, because the signal handler needs it. Simulated nodes have none.
+/// Global because the signal handler needs it. Not set in simulated nodes.
 static RECORDER: OnceLock<Recorder> = OnceLock::new();
 
 thread_local! {
@@ -60,7 +61,8 @@ thread_local! {
     static IS_UNRECORDED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs `work`, which applies requests to a copy of the store. The file describes only the real store.
+/// Runs `work`, which applies requests to a copy of the store, without recording them. The file
+/// tracks only the real store.
 pub(crate) fn unrecorded<T>(work: impl FnOnce() -> T) -> T {
     IS_UNRECORDED.set(true);
     let result = work();
@@ -72,7 +74,7 @@ fn recorder() -> Option<&'static Recorder> {
     RECORDER.get().filter(|_| !IS_UNRECORDED.get())
 }
 
-/// While this value lives, the file names a request.
+/// A guard that marks a request as in progress in the file until it is dropped.
 pub(crate) struct Applying(&'static Page);
 
 impl Applying {
@@ -90,7 +92,7 @@ impl Applying {
         for (word, bytes) in page.name.iter().zip(name.as_chunks().0) {
             word.store(u64::from_le_bytes(*bytes), Release);
         }
-        // The slot comes last, because it makes the other fields valid.
+        // Write the slot last, because it marks the other fields as valid.
         page.slot.store(slot, Release);
         #[cfg(debug_assertions)]
         crash_on_purpose(command);
@@ -104,7 +106,7 @@ impl Drop for Applying {
     }
 }
 
-/// Call this when the store contains `slot`, before any client can see its effects.
+/// Call this once `slot` is applied to the store, before any client can observe its effects.
 pub(crate) fn note_applied(slot: u64) {
     let Some(Recorder { page, file, crashed_slot, .. }) = recorder() else { return };
     if slot > page.applied_slot.load(Relaxed) {
@@ -112,13 +114,14 @@ pub(crate) fn note_applied(slot: u64) {
     }
     if slot >= *crashed_slot && page.crash_count.load(Relaxed) > 0 {
         page.crash_count.store(0, Release);
-        // After a power cut, a crash in the file must prove that the node has come no further.
-        file.sync_data().expect("cannot sync the file `applying`: check the data disk");
+        // A crash still recorded after a power failure must imply that the node never got past that
+        // slot.
+        file.sync_data().expect("cannot fsync the `applying` file: check the data disk");
     }
 }
 
-/// Finds out how the last process has ended, and begins to record for this process. The caller must
-/// hold the lock of the journal.
+/// Determines how the previous process exited and starts recording for this one. The caller must
+/// hold the journal lock.
 pub(crate) fn start(data_dir: &Path, is_first_start: bool, skipped: &[Position]) -> Result<()> {
     let (path, machine) = (data_dir.join(FILE), machine());
     let mut record = read(&path, is_first_start, machine);
@@ -126,7 +129,7 @@ pub(crate) fn start(data_dir: &Path, is_first_start: bool, skipped: &[Position])
     if let Some(crash) = record.crash() {
         tracing::error!(
             position = %crash.position,
-            "this node was repeatedly {crash}; trying again. `paxosctl status` shows what to do"
+            "this node was repeatedly {crash}; retrying. Run `paxosctl status` for next steps"
         );
     }
     match write_and_map(&path, &record) {
@@ -136,9 +139,13 @@ pub(crate) fn start(data_dir: &Path, is_first_start: bool, skipped: &[Position])
             assert!(RECORDER.set(recorder).is_ok(), "a process runs only one node");
             Ok(())
         }
-        // A node must start on a full disk too. An outdated file would hide applied slots.
+        // The node must be able to start on a full disk. Remove the file, because an outdated one
+        // would hide applied slots.
         Err(error) => {
-            tracing::warn!("cannot write {}, so a crash names no request: {error}", path.display());
+            tracing::warn!(
+                "cannot write {}, so crashes cannot be attributed to a request: {error}",
+                path.display()
+            );
             match fs::remove_file(&path) {
                 Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
                 removed => removed.with_context(|| format!("cannot remove {}", path.display())),
@@ -147,7 +154,7 @@ pub(crate) fn start(data_dir: &Path, is_first_start: bool, skipped: &[Position])
     }
 }
 
-/// Reads the file of a running or a stopped node.
+/// Reads the crash report of a running or stopped node.
 pub(crate) fn report(data_dir: &Path, skipped: Vec<Position>) -> CrashReport {
     read(&data_dir.join(FILE), false, machine()).report(skipped)
 }
@@ -160,7 +167,7 @@ fn read(path: &Path, is_first_start: bool, machine: Machine) -> Record {
 fn machine() -> Machine {
     let text = |path| fs::read_to_string(path).unwrap_or_default();
     let boot_id = text("/proc/sys/kernel/random/boot_id").trim().replace('-', "");
-    // The control group has such a counter too, but systemd creates a new group after a kill.
+    // The cgroup has an OOM kill counter too, but systemd creates a new cgroup after a kill.
     let counters = text("/proc/vmstat");
     let oom_kills = counters.lines().find_map(|line| line.strip_prefix("oom_kill ")?.parse().ok());
     let now = clock::now();
@@ -176,17 +183,17 @@ fn write_and_map(path: &Path, record: &Record) -> io::Result<(File, &'static Pag
     file.write_all_at(&borsh::to_vec(record)?, 0)?;
     file.sync_data()?;
     let (length, access) = (size_of::<Page>(), ProtFlags::READ | ProtFlags::WRITE);
-    // SAFETY: the mapping is aligned, lies within the file, and is never removed. Any bytes are valid
-    // atomic numbers.
+    // SAFETY: the mapping is aligned, lies within the file, and is never unmapped. Any bit pattern
+    // is a valid atomic integer.
     let page = unsafe {
         &*mmap(std::ptr::null_mut(), length, access, MapFlags::SHARED, &file, 0)?.cast::<Page>()
     };
     Ok((file, page))
 }
 
-/// Installs [`on_signal`], and returns the former actions.
+/// Installs [`on_signal`] and returns the previous actions.
 fn handle_signals() -> [libc::sigaction; SIGNALS.len()] {
-    // SAFETY: zeros are a valid `sigaction`, and `on_signal` neither allocates nor locks.
+    // SAFETY: an all-zero `sigaction` is valid, and `on_signal` neither allocates nor locks.
     SIGNALS.map(|signal| unsafe {
         let mut action: libc::sigaction = std::mem::zeroed();
         let mut former: libc::sigaction = std::mem::zeroed();
@@ -197,7 +204,7 @@ fn handle_signals() -> [libc::sigaction; SIGNALS.len()] {
     })
 }
 
-/// Notes why the process ends. A panic arrives here too, as SIGABRT.
+/// Records why the process is terminating. Panics arrive here too, as SIGABRT.
 extern "C" fn on_signal(signal: c_int) {
     let index = SIGNALS.iter().position(|known| *known == signal);
     if let Some((Recorder { page, former_actions, .. }, index)) = RECORDER.get().zip(index) {
@@ -206,19 +213,20 @@ extern "C" fn on_signal(signal: c_int) {
             (true, true) => ending::PANIC,
             (true, false) => signal as u64,
         };
-        // Keep the first signal, because SIGABRT follows the SIGSEGV of a stack overflow.
+        // Keep the first signal, because a stack overflow raises SIGSEGV and then SIGABRT.
         let _ = page.ending.compare_exchange(ending::KILLED, ending, Release, Relaxed);
-        // SAFETY: the kernel has returned this action.
+        // SAFETY: this action was returned by the kernel.
         unsafe { libc::sigaction(signal, &former_actions[index], std::ptr::null_mut()) };
     }
-    // A faulty instruction runs again after this function, and then reaches the former action.
+    // A faulting instruction is retried when this handler returns, which then triggers the previous
+    // action.
     if !matches!(signal, libc::SIGSEGV | libc::SIGBUS) {
-        // SAFETY: this function takes any number.
+        // SAFETY: `raise` accepts any signal number.
         unsafe { libc::raise(signal) };
     }
 }
 
-/// For tests: with `PAXOS_CRASH="LREM kill"`, each `LREM` ends the process by SIGKILL.
+/// For tests: with `PAXOS_CRASH="LREM kill"`, any `LREM` kills the process with SIGKILL.
 #[cfg(debug_assertions)]
 fn crash_on_purpose(command: &[u8]) {
     static WANTED: OnceLock<String> = OnceLock::new();
@@ -228,11 +236,13 @@ fn crash_on_purpose(command: &[u8]) {
         return;
     };
     match how {
-        // SAFETY: this function takes any number.
+        // SAFETY: `raise` accepts any signal number.
         "kill" => _ = unsafe { libc::raise(libc::SIGKILL) },
-        // SAFETY: it is not safe. The kernel ends the process.
+        // SAFETY: deliberately unsound. The kernel kills the process.
         "pointer" => unsafe { std::ptr::dangling_mut::<u8>().write_volatile(0) },
-        "other-thread" => drop(std::thread::spawn(|| panic!("PAXOS_CRASH asks for it")).join()),
-        _ => panic!("PAXOS_CRASH asks for it"),
+        "other-thread" => {
+            drop(std::thread::spawn(|| panic!("crash requested by PAXOS_CRASH")).join())
+        }
+        _ => panic!("crash requested by PAXOS_CRASH"),
     }
 }

@@ -1,4 +1,5 @@
-//! A directory that a running node still finds after it was renamed or lazily unmounted.
+//! A directory handle that stays usable if the directory is renamed or lazily unmounted while the
+//! node runs.
 
 use std::fs::{self, File};
 use std::io;
@@ -6,8 +7,8 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// An open directory. Without it, a fence or a log file would be lost while the directory is
-/// renamed, or would be written into the empty mount point after an unmount.
+/// An open directory. Without it, a fence marker or log file would be lost after a rename, or
+/// written to the empty mount point after an unmount.
 #[derive(Debug)]
 pub(crate) struct HeldDir {
     configured: PathBuf,
@@ -19,8 +20,8 @@ impl HeldDir {
         Ok(HeldDir { configured: path.to_owned(), handle: File::open(path)? })
     }
 
-    /// Returns a path that leads to the directory now. Do not store it. It is the configured path,
-    /// which messages can show, unless the directory exists elsewhere.
+    /// Returns a path that currently resolves to the directory. Do not cache it. Unless the
+    /// directory has moved, this is the configured path, which is suitable for messages.
     pub(crate) fn path(&self) -> PathBuf {
         let is_elsewhere = self.handle.metadata().is_ok_and(|held| {
             let is_same = |now: fs::Metadata| (now.dev(), now.ino()) == (held.dev(), held.ino());

@@ -1,8 +1,8 @@
-//! How much memory this node may use, and how it is divided.
+//! Determines how much memory this node may use and divides it among its components.
 //!
-//! The kernel kills a process if the memory is used up. So each part of a node that can grow has a
-//! share of the memory, which [`share_out`] sets (DESIGN §8). The shares are estimates, and other
-//! processes may need memory too. So [`MemoryGuard`] checks how much memory is really left.
+//! The kernel kills a process when memory runs out, so every component that can grow gets a share,
+//! assigned by [`share_out`] (DESIGN §8). The shares are estimates and other processes may need
+//! memory too, so [`MemoryGuard`] monitors how much is actually free.
 
 mod control_groups;
 mod guard;
@@ -18,34 +18,35 @@ use mimalloc as _;
 
 pub use self::guard::{CopyGuard, MemoryGuard};
 
-/// Maximum number of bytes for all clients, unless the settings contain another limit.
+/// Maximum memory for all clients combined, unless the settings specify another limit.
 const CLIENTS_BYTES_MAX: u64 = 1 << 30;
-/// Memory for the program itself, its threads, and the buffers that every node has.
+/// Baseline memory for the binary, its threads and the buffers that every node has.
 const PROGRAM_BYTES: u64 = 32 << 20;
-// The images of scripts take at most two thirds of it, on the data thread and on four background threads.
+// Script images use at most two thirds of it, across the data thread and four background threads.
 const _: () = assert!(5 * store::IMAGES_BYTES_MAX as u64 <= 2 * PROGRAM_BYTES / 3);
 
 /// The computed `command_bytes_max` is a multiple of this.
 const COMMAND_STEP_BYTES: u64 = 8 << 20;
-/// A longer command needs a setting, because all clients wait while the stores execute it.
+/// Longer commands must be enabled in the settings, because all clients wait while the stores
+/// execute them.
 const COMMAND_BYTES_DEFAULT: u64 = 64 << 20;
 
-/// The node allows one client connection for this much memory. An idle connection takes about an eighth
-/// of it, and `clients_bytes_max` covers only a part of that.
+/// The node allows one client connection per this many bytes of memory. An idle connection uses
+/// about an eighth of that, of which `clients_bytes_max` covers only part.
 const BYTES_PER_CONNECTION: u64 = 32 << 10;
 
-/// The number of the allocator's option `purge_delay`: how many milliseconds it keeps freed memory.
+/// Index of the allocator option `purge_delay`: how many milliseconds freed memory is retained.
 const PURGE_DELAY: c_int = 15;
 
-#[expect(unsafe_code, reason = "the allocator's crate has no Rust functions for these calls")]
+#[expect(unsafe_code, reason = "the allocator crate has no Rust wrappers for these functions")]
 // SAFETY: these functions may be called with any arguments, at any time, on any thread.
 unsafe extern "C" {
     safe fn mi_collect(force: bool);
     safe fn mi_option_set(option: c_int, value: c_long);
 }
 
-/// Sets the memory limits that the settings do not contain, and lowers some limits if there
-/// is too little memory. Returns the log's share, or `u64::MAX` if the memory is unknown.
+/// Fills in the memory limits that the settings omit, and lowers some limits if memory is scarce.
+/// Returns the log's share in bytes, or `u64::MAX` if the amount of memory is unknown.
 pub fn share_out(behaviour: &mut Behaviour, available_bytes: Option<u64>) -> u64 {
     let command_bytes = command_bytes_max(behaviour, available_bytes);
     behaviour.command_bytes_max = command_bytes;
@@ -56,13 +57,14 @@ pub fn share_out(behaviour: &mut Behaviour, available_bytes: Option<u64>) -> u64
             behaviour.clients_bytes_max = clients_most;
         }
         tracing::warn!(
-            "cannot find out how much memory this machine has: set store_bytes_max in the \
-             settings to limit the data"
+            "cannot determine how much memory this machine has: set store_bytes_max in the \
+             settings to limit the data size"
         );
         return u64::MAX;
     };
-    // Long replies can free more memory in a second than a small machine has to spare. So there the
-    // allocator returns it to the kernel at once, although this makes long values slower.
+    // Long replies can free more memory per second than a small machine can spare. On such machines
+    // the allocator returns memory to the kernel immediately, although this slows down large
+    // values.
     mi_option_set(PURGE_DELAY, if available < 1 << 30 { 0 } else { 1_000 });
     let log = available / 4;
     behaviour.window_bytes =
@@ -72,7 +74,7 @@ pub fn share_out(behaviour: &mut Behaviour, available_bytes: Option<u64>) -> u64
     }
     behaviour.connections_max = behaviour.connections_max.min(available / BYTES_PER_CONNECTION);
     let (clients, window) = (behaviour.clients_bytes_max, behaviour.window_bytes);
-    // While the stores collect the parts of a long write, only a few of them are in flight.
+    // While the stores assemble a large write, only a few of its parts are in flight.
     let in_transit = (4 * window).max(window + command_bytes);
     let others = PROGRAM_BYTES + available / 8 + log + clients.min(clients_most) + in_transit;
     let rest = available.saturating_sub(others);
@@ -80,7 +82,7 @@ pub fn share_out(behaviour: &mut Behaviour, available_bytes: Option<u64>) -> u64
         tracing::warn!(
             available,
             command_bytes_max = command_bytes,
-            "this machine has too little memory for the longest command that clients may send: \
+            "this machine has too little memory for the largest command that clients may send: \
              lower command_bytes_max in the settings, or add memory"
         );
     }
@@ -100,7 +102,8 @@ pub fn share_out(behaviour: &mut Behaviour, available_bytes: Option<u64>) -> u64
     log - ring_bytes_max(behaviour).min(log / 2)
 }
 
-/// Returns the memory for recent messages (`data/messages/ring.rs`). It is taken from the log's share.
+/// Returns the memory for recent Pub/Sub messages (`data/messages/ring.rs`). It comes out of the
+/// log's share.
 pub fn ring_bytes_max(behaviour: &Behaviour) -> u64 {
     const BYTES_MAX: u64 = 64 << 20;
     match behaviour.clients_bytes_max {
@@ -109,8 +112,8 @@ pub fn ring_bytes_max(behaviour: &Behaviour) -> u64 {
     }
 }
 
-/// Returns the length of the longest command. The divisors are below 32 and 16, because the kernel keeps a
-/// part of the memory: a machine with 2 GiB reports about 1.9 GiB.
+/// Returns the maximum command size in bytes. The divisors are slightly below 32 and 16 because the
+/// kernel reserves some memory: a 2 GiB machine reports about 1.9 GiB.
 fn command_bytes_max(behaviour: &Behaviour, available_bytes: Option<u64>) -> u64 {
     const DEFAULT_DIVISOR: u64 = 28;
     const DIVISOR_MIN: u64 = 15;
@@ -124,8 +127,8 @@ fn command_bytes_max(behaviour: &Behaviour, available_bytes: Option<u64>) -> u64
     let most = (available / DIVISOR_MIN).max(COMMAND_STEP_BYTES);
     if given > most {
         tracing::warn!(
-            "command_bytes_max = {given} needs {} MiB of memory, but this node has {} MiB; the cluster \
-             refuses commands above {most} bytes. Add memory, or lower the setting",
+            "command_bytes_max = {given} needs {} MiB of memory, but this node has {} MiB; the \
+             cluster rejects commands larger than {most} bytes. Add memory or lower the setting",
             (given * DIVISOR_MIN) >> 20,
             available >> 20
         );
@@ -133,20 +136,21 @@ fn command_bytes_max(behaviour: &Behaviour, available_bytes: Option<u64>) -> u64
     given.min(most)
 }
 
-/// Lets this thread reuse memory that other threads have freed, and returns unused memory to the
-/// kernel. Without this call, a node with 256 MiB kept up to 50 MiB of unused memory.
+/// Lets this thread reuse memory freed by other threads, and returns unused memory to the kernel.
+/// Without this call, a 256 MiB node retained up to 50 MiB of unused memory.
 pub fn take_back_freed() {
     mi_collect(true);
 }
 
-/// Starts a thread that returns freed memory to the kernel. The allocator does this only inside its own
-/// calls, so a node without load would keep the memory of removed data.
+/// Starts a thread that returns freed memory to the kernel. The allocator does so only when it is
+/// called, so an idle node would otherwise retain the memory of deleted data.
 pub fn start_purging() -> std::io::Result<()> {
-    /// The number of the option `page_max_reclaim`: how many pages with blocks of one size a thread takes
-    /// for itself when it frees a block in them.
+    /// Index of the allocator option `page_max_reclaim`: how many pages of one size class a thread
+    /// may take ownership of when it frees a block in them.
     const PAGE_MAX_RECLAIM: c_int = 41;
     const PURGE_EVERY: Duration = Duration::from_secs(2);
-    // Only its owner can return such a page. After many deletions, the data thread would own all pages.
+    // Only a page's owner can return it to the kernel. After many deletions, the data thread would
+    // own every page.
     mi_option_set(PAGE_MAX_RECLAIM, 128);
     let purge = || {
         loop {
@@ -157,20 +161,20 @@ pub fn start_purging() -> std::io::Result<()> {
     super::threads::start("purge", purge).map(drop)
 }
 
-/// The control groups that can limit the memory of this process.
+/// The cgroups that can limit this process's memory.
 static GROUPS: LazyLock<Vec<PathBuf>> = LazyLock::new(|| {
     let memberships = read_to_string("/proc/self/cgroup").unwrap_or_default();
     control_groups::find(Path::new("/sys/fs/cgroup"), &memberships)
 });
 
-/// Returns how much memory this process could use if no other process used any.
+/// Returns the total memory available to this process, ignoring what other processes use.
 pub fn available_bytes() -> Option<u64> {
     let groups = GROUPS.iter().filter_map(|group| control_groups::limit_bytes(group));
     groups.chain(machine_bytes("MemTotal:")).min()
 }
 
-/// Returns how much more memory this process can use. Cached pages of files count as free, because
-/// the kernel frees them for processes.
+/// Returns how much more memory this process can use. The page cache counts as free, because the
+/// kernel reclaims it on demand.
 pub fn left_bytes() -> Option<u64> {
     let groups = GROUPS.iter().filter_map(|group| control_groups::left_bytes(group));
     groups.chain(machine_bytes("MemAvailable:")).min()
@@ -180,7 +184,7 @@ fn machine_bytes(name: &str) -> Option<u64> {
     number_after(name, &read_to_string("/proc/meminfo").ok()?)?.checked_mul(1024)
 }
 
-/// Returns the number after `name`, in a text with one name and one number per line.
+/// Returns the number after `name` in `text`, which has one name and number per line.
 fn number_after(name: &str, text: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     line?.split_whitespace().next()?.parse().ok()
@@ -200,8 +204,8 @@ mod tests {
         assert_eq!(number_after("file", "file_mapped 7\nfile 9\n"), Some(9));
     }
 
-    /// Returns the limits for the data, the clients and the window, in MiB,
-    /// for a machine with `available` MiB of memory.
+    /// Returns the data, client and window limits in MiB for a machine with `available` MiB of
+    /// memory.
     fn shared(behaviour: Behaviour, available: u64) -> [u64; 3] {
         let mut behaviour = behaviour;
         share_out(&mut behaviour, Some(available * MIB));

@@ -1,5 +1,5 @@
-//! Identifies this program, and notices if its installation was changed on the host. `paxosctl` installs
-//! a program in the folder `releases/DIGEST`.
+//! Identifies the running binary and detects changes to its installation on the host. `paxosctl`
+//! installs each binary in the directory `releases/DIGEST`.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -13,27 +13,28 @@ use config::owners::{Obstacle, is_open, obstacle};
 use ring::digest::{Context, SHA256};
 use serde::Deserialize;
 
-/// The name of a release is this many hex digits of its digest.
+/// A release is named after this many leading hex digits of its digest.
 const NAME_DIGITS: usize = 12;
 
-/// Identifies this build. If `paxosctl` has installed the program, this is the beginning of its
-/// digest. Otherwise, it is the git commit.
+/// Identifies this build: a prefix of the binary's digest if `paxosctl` installed it, otherwise the
+/// git commit.
 pub static BUILD: LazyLock<String> = LazyLock::new(|| {
     if DEPLOY_FOLDER.get().is_some() { RELEASE.clone() } else { crate::GIT_SHA.to_owned() }
 });
 
-/// The beginning of the digest of this program. The first use reads the whole program.
+/// A prefix of this binary's digest. The first access reads the entire binary.
 pub static RELEASE: LazyLock<String> = LazyLock::new(|| {
     release_name(Path::new("/proc/self/exe")).unwrap_or_else(|| crate::GIT_SHA.to_owned())
 });
 
-/// The folder into which `paxosctl` has installed this node. Not set for other nodes.
+/// The deploy directory. Set only if `paxosctl` installed this node.
 static DEPLOY_FOLDER: OnceLock<PathBuf> = OnceLock::new();
 static SETTINGS_FILE: OnceLock<PathBuf> = OnceLock::new();
 static DATA_FOLDER: OnceLock<PathBuf> = OnceLock::new();
 
-/// Finds out whether `paxosctl` has installed this node. Call this before the first use of [`BUILD`].
-/// The place of the settings decides, because a changed program can run from any folder.
+/// Detects whether `paxosctl` installed this node. Call this before the first use of [`BUILD`].
+/// Detection is based on the path of the settings file, because a modified binary can run from any
+/// directory.
 pub(crate) fn find_installation(config_path: &Path, data_dir: &Path) {
     SETTINGS_FILE.get_or_init(|| config_path.to_owned());
     DATA_FOLDER.get_or_init(|| data_dir.to_owned());
@@ -42,7 +43,7 @@ pub(crate) fn find_installation(config_path: &Path, data_dir: &Path) {
     }
 }
 
-/// Returns the deploy folder and the data folder, if `paxosctl` has installed this node.
+/// Returns the deploy and data directories, if `paxosctl` installed this node.
 pub(crate) fn installed_folders() -> Option<(&'static Path, &'static Path)> {
     Some((DEPLOY_FOLDER.get()?, DATA_FOLDER.get()?))
 }
@@ -67,7 +68,7 @@ fn sha256(bytes: &mut dyn Read) -> std::io::Result<String> {
     Ok(hex::encode(digest.finish()))
 }
 
-/// Returns true if the installed release of this name is missing, or is another program.
+/// Returns true if the installed release named [`BUILD`] is missing or contains a different binary.
 pub(crate) fn is_changed() -> bool {
     DEPLOY_FOLDER.get().is_some_and(|folder| {
         let installed = folder.join("releases").join(&*BUILD).join("paxos-node");
@@ -75,7 +76,7 @@ pub(crate) fn is_changed() -> bool {
     })
 }
 
-/// Returns true if the installation is unsafe, or if a boot may not start this node.
+/// Returns true if the installation is insecure, or if this node might not start after a reboot.
 pub(crate) fn needs_host_check() -> bool {
     let (Some((folder, data_dir)), Some(settings)) = (installed_folders(), SETTINGS_FILE.get())
     else {
@@ -87,7 +88,7 @@ pub(crate) fn needs_host_check() -> bool {
         || NodeConfig::load(settings).is_err()
 }
 
-/// Returns whether `state.json` of `paxos-host` is readable, and the files that it lists are unchanged.
+/// Returns whether `paxos-host`'s `state.json` is readable and the files it lists are unchanged.
 fn has_boot_files(folder: &Path) -> bool {
     #[derive(Deserialize)]
     struct State {
@@ -99,7 +100,7 @@ fn has_boot_files(folder: &Path) -> bool {
         && boot_files.into_iter().all(|(file, name)| name_of_installed(&file) == Some(name))
 }
 
-/// Returns true if root has installed this node, but other accounts could replace its folders.
+/// Returns true if root installed this node but other users could replace its directories.
 fn has_open_folder(folder: &Path, data_dir: &Path) -> bool {
     let Some(found) = folder.metadata().ok().filter(|found| found.uid() == 0) else { return false };
     is_open(&found)
@@ -107,14 +108,14 @@ fn has_open_folder(folder: &Path, data_dir: &Path) -> bool {
         || matches!(obstacle(data_dir), Some((_, Obstacle::Open)))
 }
 
-/// Returns the release name of a program, or `None` if it is no regular file. Reads the program again
-/// only if its inode or the time of its last change is new.
+/// Returns a binary's release name, or `None` if it is not a regular file. Rereads the binary only
+/// if its inode or ctime has changed.
 fn name_of_installed(program: &Path) -> Option<String> {
     type FileVersion = (u64, i64, i64);
     static LAST_READ: Mutex<BTreeMap<PathBuf, (FileVersion, String)>> = Mutex::new(BTreeMap::new());
     let file = program.metadata().ok().filter(|file| file.is_file())?;
     let version = (file.ino(), file.ctime(), file.ctime_nsec());
-    let mut last_read = LAST_READ.lock().expect("no holder of this lock panics");
+    let mut last_read = LAST_READ.lock().expect("lock is not poisoned");
     if last_read.get(program).is_none_or(|(known, _)| *known != version) {
         last_read.insert(program.to_owned(), (version, release_name(program)?));
     }
@@ -123,7 +124,7 @@ fn name_of_installed(program: &Path) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    /// Reading a device or a named pipe may never end.
+    /// Reading from a device or a named pipe may never finish.
     #[test]
     fn only_a_regular_file_is_a_release() {
         assert_eq!(super::name_of_installed("/dev/null".as_ref()), None);

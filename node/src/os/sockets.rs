@@ -1,4 +1,4 @@
-//! What all ports have in common: how they accept, limit and close connections.
+//! Socket helpers shared by all of the node's ports: accepting, limiting and closing connections.
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
@@ -13,37 +13,38 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Maximum number of connections to a port that the kernel has established and the node has not accepted.
+/// Listen backlog: the maximum number of established connections per port that the node has not
+/// accepted yet.
 pub(crate) const BACKLOG: u32 = 1_024;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// A connection counts as new for this long. It is enough time for a login or a request.
+/// A connection counts as new for this long, which is enough time to authenticate or send a
+/// request.
 const NEW_FOR: Duration = Duration::from_secs(1);
-/// A closing connection ends when the other side has sent nothing for this long.
+/// A closing connection is dropped once the remote side has sent nothing for this long.
 const HANG_UP_WITHIN: Duration = Duration::from_millis(200);
 
-/// Maximum kernel memory for the received bytes of an unauthenticated client. It is the kernel's
-/// initial size. With less, the kernel would drop bytes that a client sends right behind its login. The
-/// kernel doubles the size that a program asks for.
+/// Maximum kernel receive buffer for an unauthenticated client. This is the kernel's initial size;
+/// with less, the kernel would drop bytes that a client sends right after its credentials. Note
+/// that the kernel doubles the requested size.
 const UNAUTHENTICATED_RECEIVED_BYTES_MAX: usize = 128 << 10;
-/// An unauthenticated client is closed if it holds more kernel memory than this when it is accepted. A
-/// client that sends normal packets stays far below it.
+/// An unauthenticated client is disconnected if it already uses more kernel memory than this when
+/// it is accepted. A client that sends normal packets stays far below it.
 const UNAUTHENTICATED_BACKLOG_BYTES_MAX: usize = 768 << 10;
-/// Maximum kernel memory for the replies to an unauthenticated client, also for those that it has not
-/// acknowledged.
+/// Maximum kernel send buffer for an unauthenticated client, including unacknowledged replies.
 const UNAUTHENTICATED_SENT_BYTES_MAX: usize = 64 << 10;
 /// Maximum number of unsent bytes that the kernel buffers for an unauthenticated client, and for how long.
 const UNAUTHENTICATED_UNSENT_BYTES_MAX: u32 = 16 << 10;
 const UNAUTHENTICATED_READS_WITHIN: Duration = Duration::from_secs(10);
-/// Like `UNAUTHENTICATED_UNSENT_BYTES_MAX`, after the login. The kernel's default is up to 4 MiB, which
-/// control groups (version 2) count as memory of the node.
+/// Like `UNAUTHENTICATED_UNSENT_BYTES_MAX`, but after authentication. The kernel's default is up to
+/// 4 MiB, which cgroup v2 charges to the node's memory.
 const UNSENT_BYTES_MAX: u32 = 256 << 10;
 
-/// Limits the memory that the kernel spends on an unauthenticated client. Without a fixed size, its two
-/// buffers can grow to many megabytes, also with bytes that the node cannot read yet. Unread replies
-/// would stay for minutes after the node has closed the connection, so closing resets it. To close it
-/// without a loss, call [`say_goodbye`].
+/// Limits the kernel memory used for an unauthenticated client. Without a fixed size, both socket
+/// buffers can grow to many megabytes, including bytes that the node cannot read yet. Unread
+/// replies would linger for minutes after the node closes the connection, so closing it sends a
+/// reset. To close it without losing data, call [`say_goodbye`].
 ///
-/// The calls here and in [`lift_limits`] fail only if the connection has ended.
+/// The calls here and in [`lift_limits`] fail only if the connection is already closed.
 pub(crate) fn limit_unauthenticated(stream: &TcpStream) {
     let socket = socket2::SockRef::from(stream);
     let _ = socket.set_recv_buffer_size(UNAUTHENTICATED_RECEIVED_BYTES_MAX / 2);
@@ -53,12 +54,12 @@ pub(crate) fn limit_unauthenticated(stream: &TcpStream) {
     let _ = socket.set_linger(Some(Duration::ZERO));
 }
 
-/// Returns true if a new unauthenticated client holds too much kernel memory. The caller must then drop
-/// the connection.
+/// Returns true if a new unauthenticated client uses too much kernel memory, in which case the
+/// caller must drop the connection.
 ///
-/// The buffer can grow before the node accepts the connection, and [`limit_unauthenticated`] frees no
-/// memory. A fixed size for the listener is no solution, because it would limit the TCP window for
-/// ever.
+/// The buffer can grow before the node accepts the connection, and [`limit_unauthenticated`] does
+/// not free memory. Setting a fixed size on the listener is not an option, because it would
+/// permanently limit the TCP window.
 pub(crate) fn is_bloated(stream: &TcpStream) -> bool {
     let is_bloated = received_memory_bytes(stream) > UNAUTHENTICATED_BACKLOG_BYTES_MAX;
     if is_bloated {
@@ -67,21 +68,22 @@ pub(crate) fn is_bloated(stream: &TcpStream) -> bool {
     is_bloated
 }
 
-/// Returns the kernel memory for received packets. Includes packets behind a missing one.
-#[expect(unsafe_code, reason = "no socket library has a function for `SO_MEMINFO`")]
+/// Returns the kernel memory used by received packets, including out-of-order ones.
+#[expect(unsafe_code, reason = "no socket library wraps `SO_MEMINFO`")]
 fn received_memory_bytes(stream: &TcpStream) -> usize {
     let (fd, mut bytes, mut size) = (stream.as_raw_fd(), 0_u32, 4);
-    // SAFETY: the kernel writes at most `size` bytes, which are the first of its statistics.
+    // SAFETY: the kernel writes at most `size` bytes, which hold the first of its statistics.
     unsafe {
         libc::getsockopt(fd, libc::SOL_SOCKET, libc::SO_MEMINFO, (&raw mut bytes).cast(), &mut size)
     };
     bytes as usize
 }
 
-/// Returns true if the kernel has sent data again after a timeout, and still has no acknowledgement.
-#[expect(unsafe_code, reason = "no socket library has a function for `TCP_INFO`")]
+/// Returns true if the kernel has retransmitted data after a timeout and is still waiting for an
+/// acknowledgment.
+#[expect(unsafe_code, reason = "no socket library wraps `TCP_INFO`")]
 pub(crate) fn is_retransmitting(stream: &TcpStream) -> bool {
-    // These are the first fields of `tcp_info`: the state, the congestion state, and the retransmissions.
+    // The first three fields of `tcp_info`: state, congestion state and retransmit count.
     let (fd, mut fields, mut size) = (stream.as_raw_fd(), [0_u8; 3], 3);
     // SAFETY: the kernel writes at most `size` bytes.
     unsafe {
@@ -90,16 +92,16 @@ pub(crate) fn is_retransmitting(stream: &TcpStream) -> bool {
     fields[2] > 0
 }
 
-/// Undoes [`limit_unauthenticated`] after a login. The kernel resets the connection if the other side
-/// takes no bytes for `time_max`.
-#[expect(unsafe_code, reason = "no socket library has a function for `SO_BUF_LOCK`")]
+/// Undoes [`limit_unauthenticated`] after authentication. The kernel resets the connection if the
+/// remote side accepts no bytes for `time_max`.
+#[expect(unsafe_code, reason = "no socket library wraps `SO_BUF_LOCK`")]
 pub(crate) fn lift_limits(stream: &TcpStream, time_max: Option<Duration>) {
     let (socket, no_locks) = (socket2::SockRef::from(stream), 0_i32);
     let _ = socket.set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
     let _ = socket.set_tcp_user_timeout(time_max);
     let _ = socket.set_linger(None);
-    // Let the buffers grow again. Before Linux 5.14 this is not possible, so ask for a large size
-    // there.
+    // Let the buffers grow again. Linux before 5.14 does not support this, so request a large size
+    // instead.
     let (fd, value) = (stream.as_raw_fd(), (&raw const no_locks).cast());
     // SAFETY: the kernel reads the 4 bytes of `no_locks`.
     if unsafe { libc::setsockopt(fd, libc::SOL_SOCKET, libc::SO_BUF_LOCK, value, 4) } != 0 {
@@ -115,9 +117,9 @@ pub(crate) fn reserve(address: SocketAddr) -> io::Result<TcpSocket> {
     Ok(socket)
 }
 
-/// Blocks the port of `address` for the other version of IP, until the result is dropped. A host name often
-/// has an address of each version. Another account could listen at the unused one, get the passwords of
-/// clients, and keep members away.
+/// Blocks the port of `address` for the other IP version until the result is dropped. A host name
+/// often resolves to both an IPv4 and an IPv6 address. Another user could listen on the unused one
+/// to capture client passwords and keep members from connecting.
 pub(crate) fn block_twin_port(address: SocketAddr) -> Option<socket2::Socket> {
     let includes_ipv4 =
         || std::fs::read("/proc/sys/net/ipv6/bindv6only").ok() != Some("1\n".into());
@@ -126,26 +128,28 @@ pub(crate) fn block_twin_port(address: SocketAddr) -> Option<socket2::Socket> {
         IpAddr::V6(Ipv6Addr::UNSPECIFIED) if includes_ipv4() => return None,
         IpAddr::V6(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, address.port())),
     };
-    // If the host lacks this version of IP, no other account can use the port either.
+    // If the host does not support this IP version, no other user can bind the port either.
     let domain = socket2::Domain::for_address(twin);
     let socket = socket2::Socket::new(domain, socket2::Type::STREAM, None).ok()?;
     let _ = socket.set_only_v6(true);
-    // Several nodes may use this port at different addresses. Only sockets of one account can share it.
+    // Several nodes may use this port on different addresses. Only sockets of the same user can
+    // share it.
     let bound = socket.set_reuse_port(true).and_then(|()| socket.bind(&twin.into()));
     if bound.is_err_and(|error| error.kind() == ErrorKind::AddrInUse) {
         tracing::warn!(
-            "another program uses {twin}; clients that connect by name may reach this program"
+            "another process is using {twin}; clients that connect by host name may reach that \
+             process instead"
         );
     }
     Some(socket)
 }
 
-/// Calls `accept` until it succeeds, with a short pause after each error. The most likely error is
-/// that no file descriptor is free.
+/// Calls `accept` until it succeeds, pausing briefly after each error. The most likely error is
+/// file descriptor exhaustion.
 ///
-/// Lets other tasks run before each connection. Some of them end connections that have lost their place.
-/// Otherwise many new connections at once could take the descriptors that are reserved for the node,
-/// and delay its heartbeats.
+/// Yields to other tasks before each connection, because some of them close evicted connections.
+/// Otherwise a burst of new connections could use up the descriptors reserved for the node and
+/// delay its heartbeats.
 pub(crate) async fn accept<S, A, F: Future<Output = io::Result<(S, A)>>>(
     accept: impl Fn() -> F,
     failure: &str,
@@ -155,7 +159,7 @@ pub(crate) async fn accept<S, A, F: Future<Output = io::Result<(S, A)>>>(
     loop {
         match accept().await {
             Ok(connection) => return connection,
-            Err(error) if !is_logged => tracing::warn!(%error, "{failure}; trying again"),
+            Err(error) if !is_logged => tracing::warn!(%error, "{failure}; retrying"),
             Err(_) => {}
         }
         is_logged = true;
@@ -163,7 +167,8 @@ pub(crate) async fn accept<S, A, F: Future<Output = io::Result<(S, A)>>>(
     }
 }
 
-/// Returns the network of an address: its /64 in IPv6, or its /24 in IPv4. One sender may own all of it.
+/// Returns the subnet of an address: /64 for IPv6, /24 for IPv4. A single sender may control the
+/// whole subnet.
 pub(crate) fn network(address: IpAddr) -> IpAddr {
     match address {
         IpAddr::V4(address) => IpAddr::V4((address.to_bits() & !0xff).into()),
@@ -171,13 +176,13 @@ pub(crate) fn network(address: IpAddr) -> IpAddr {
     }
 }
 
-/// Returns the position of the connection that makes room for a new one: the oldest connection of the
-/// busiest IP address in the busiest network. So a sender that opens many connections loses its own
-/// ones. `all` holds the address of each connection and the time when it was opened, oldest first.
+/// Returns the index of the connection to evict in favor of a new one: the oldest connection from
+/// the busiest IP address in the busiest subnet. A sender that opens many connections thus evicts
+/// its own. `all` holds each connection's address and open time, oldest first.
 ///
-/// New connections are spared if there are older ones. Otherwise a program that opens many connections
-/// at once would displace its own ones. But if more than a quarter of the connections are new, they
-/// count as an attack, and none is spared.
+/// New connections are spared if there are older ones, because otherwise an application that opens
+/// many connections at once would evict its own. However, if more than a quarter of the connections
+/// are new, this is treated as an attack and none are spared.
 pub(crate) fn first_to_close(all: &[(IpAddr, Instant)]) -> Option<usize> {
     let old = all.partition_point(|(_, opened_at)| opened_at.elapsed() >= NEW_FOR);
     let from = if all.len() - old <= all.len() / 4 { &all[..old] } else { all };
@@ -191,19 +196,19 @@ pub(crate) fn first_to_close(all: &[(IpAddr, Instant)]) -> Option<usize> {
     senders.max().map(|(_, _, Reverse(oldest))| oldest)
 }
 
-/// A limited number of connections from senders that have not identified themselves. If all places
-/// are taken, a new connection replaces an older one. So idle connections cannot block a port.
+/// Limits the number of unauthenticated connections. When all permits are in use, a new connection
+/// evicts an older one, so idle connections cannot block a port.
 #[derive(Default)]
 pub(crate) struct Places {
-    /// The connections with a place, oldest first. Dropping the sender takes the place away.
+    /// The connections that hold a permit, oldest first. Dropping the sender revokes the permit.
     taken: VecDeque<((IpAddr, Instant), oneshot::Sender<Infallible>)>,
 }
 
-/// The place of one connection. Drop it when the connection has ended or no longer needs it.
+/// One connection's permit. Drop it when the connection closes or no longer needs it.
 pub(crate) struct Place(oneshot::Receiver<Infallible>);
 
 impl Places {
-    /// Returns a place for a new connection. If `count_max` places are taken, takes the place of another
+    /// Returns a permit for a new connection. If `count_max` permits are in use, evicts another
     /// connection: see [`first_to_close`].
     pub(crate) fn take(&mut self, from: IpAddr, count_max: usize) -> Place {
         self.taken.retain(|(_, place)| !place.is_closed());
@@ -218,8 +223,8 @@ impl Places {
 }
 
 impl Place {
-    /// Runs the task of the connection. Stops it and returns `None` if a newer connection takes the
-    /// place.
+    /// Runs the connection's task. If a newer connection evicts this one, cancels the task and
+    /// returns `None`.
     pub(crate) async fn keep<T>(self, task: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
@@ -229,11 +234,11 @@ impl Place {
     }
 }
 
-/// Ends the sending side, then reads and ignores the bytes that the other side still sends, for at
-/// most `time_limit`. Closing a socket with unread bytes would reset the connection, and the other
-/// side would lose the last replies. After `ignored_bytes_max`, the connection is reset in any case,
-/// because useless bytes must not take much time from the event loop. An unauthenticated client must
-/// also have received all replies within `time_limit`.
+/// Shuts down the write side, then discards whatever the remote side still sends, for at most
+/// `time_limit`. Closing a socket with unread bytes would reset the connection, and the remote side
+/// would lose the last replies. After `ignored_bytes_max` bytes the connection is reset anyway, so
+/// that discarding does not tie up the event loop. An unauthenticated client must also have
+/// received all its replies within `time_limit`.
 pub(crate) async fn say_goodbye(
     stream: &TcpStream,
     time_limit: Duration,
@@ -252,7 +257,7 @@ pub(crate) async fn say_goodbye(
                 Err(error) if error.kind() != ErrorKind::WouldBlock => return,
                 Err(_) => {}
             }
-            // Let the event loop run: Tokio would allow many reads one after another.
+            // Yield to the event loop, because Tokio would otherwise allow many consecutive reads.
             tokio::task::yield_now().await;
         }
         while socket.linger().is_ok_and(|linger| linger.is_some()) && has_undelivered(stream) {
@@ -263,8 +268,8 @@ pub(crate) async fn say_goodbye(
     let _ = timeout(time_limit, until_closed).await;
 }
 
-/// Whether the other side has not acknowledged all bytes. The end of the stream counts as one byte.
-#[expect(unsafe_code, reason = "no socket library has a function for `TIOCOUTQ`")]
+/// Whether any sent bytes are still unacknowledged. The FIN counts as one byte.
+#[expect(unsafe_code, reason = "no socket library wraps `TIOCOUTQ`")]
 fn has_undelivered(stream: &TcpStream) -> bool {
     let mut bytes = 0_i32;
     // SAFETY: the kernel writes the 4 bytes of `bytes`.
@@ -272,9 +277,9 @@ fn has_undelivered(stream: &TcpStream) -> bool {
     bytes > 1 && stream.peer_addr().is_ok()
 }
 
-/// Tells Tokio that no more data waits in a socket. After a read that did not fill the buffer, this
-/// saves a useless system call. No data is missed: the kernel reports new data with a new event
-/// (epoll is edge-triggered), and Tokio remembers the end of the stream.
+/// Clears Tokio's read readiness for a socket. After a read that did not fill the buffer, this
+/// saves a needless system call. No data is missed: the kernel signals new data with a new event
+/// (epoll is edge-triggered), and Tokio remembers end of stream.
 pub(crate) fn forget_readiness(socket: &TcpStream) {
     let _: io::Result<()> = socket.try_io(Interest::READABLE, || Err(ErrorKind::WouldBlock.into()));
 }
@@ -283,9 +288,9 @@ pub(crate) fn forget_readiness(socket: &TcpStream) {
 mod tests {
     use super::*;
 
-    /// An unauthenticated client leaves its replies unread. When the node has closed the connection,
-    /// the kernel must not keep them. An unauthenticated client that reads late, but in time, gets all
-    /// of them.
+    /// If an unauthenticated client never reads its replies, the kernel must discard them when the
+    /// node closes the connection. A client that reads late, but within the time limit, receives
+    /// all of them.
     #[tokio::test]
     async fn kernel_keeps_no_replies_of_a_closed_unauthenticated_client() {
         use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -312,20 +317,21 @@ mod tests {
         }
     }
 
-    /// Before the node accepts its connection, an unauthenticated client sends thousands of packets of
-    /// one byte, with gaps between them. The node cannot read them, and each takes far more memory than
-    /// a byte.
+    /// Before the node accepts its connection, an unauthenticated client sends thousands of
+    /// one-byte packets with sequence gaps between them. The node cannot read them, and each uses
+    /// far more than one byte of memory.
     #[tokio::test]
     async fn unauthenticated_client_that_has_filled_the_kernel_before_the_accept_is_noticed() {
         use socket2::{Domain, Protocol, Socket, Type};
         use std::io::Read;
 
         let Ok(raw) = Socket::new(Domain::IPV4, Type::RAW, Some(Protocol::TCP)) else {
-            return eprintln!("skipped: this test needs root");
+            return eprintln!("skipped: this test requires root");
         };
-        // No other test uses this address, so the raw socket gets only the packets of this test.
+        // No other test uses this address, so the raw socket receives only this test's packets.
         raw.bind(&SocketAddr::from(([127, 33, 0, 1], 0)).into()).unwrap();
-        // Before `bind`, the socket got all TCP packets of the machine. They may fill its buffer.
+        // Before `bind`, the socket received every TCP packet on the machine, which may have filled
+        // its buffer.
         let mut packet = [0; 128];
         raw.set_nonblocking(true).unwrap();
         while (&raw).read(&mut packet).is_ok() {}
@@ -335,8 +341,8 @@ mod tests {
             (listener.local_addr().unwrap(), TcpSocket::new_v4().unwrap());
         unauthenticated_client.bind((address.ip(), 0).into()).unwrap();
         let _unauthenticated_client = unauthenticated_client.connect(address).await.unwrap();
-        // The handshake ends with a packet to the listener that has only the flag ACK. Reuse its TCP
-        // header, without options.
+        // The handshake ends with a bare ACK to the listener. Reuse its TCP header, without
+        // options.
         while packet[22..24] != address.port().to_be_bytes() || packet[33] != 0x10 {
             assert!((&raw).read(&mut packet).unwrap() >= 40);
         }
@@ -352,18 +358,18 @@ mod tests {
             raw.send_to(&segment[..21], &SocketAddr::from((address.ip(), 0)).into()).unwrap();
         }
         let (stream, _) = listener.accept().await.unwrap();
-        // A busy kernel delivers the packets later.
+        // A busy kernel may deliver the packets late.
         let deadline = Instant::now() + Duration::from_secs(120);
         while received_memory_bytes(&stream) <= UNAUTHENTICATED_SENT_BYTES_MAX {
             assert!(Instant::now() < deadline, "the packets were lost");
             sleep(Duration::from_millis(1)).await;
         }
-        // An older kernel drops most of these packets itself.
+        // Older kernels drop most of these packets.
         assert!(received_memory_bytes(&stream) <= 1 << 20 || is_bloated(&stream));
     }
 
-    /// The kernel enlarges the buffer of a fast connection. An unauthenticated client could then fill
-    /// it with replies that it never acknowledges.
+    /// The kernel grows the send buffer of a fast connection. An unauthenticated client could then
+    /// fill it with replies that it never acknowledges.
     #[tokio::test]
     async fn send_buffer_grows_only_after_the_login() {
         use tokio::io::AsyncWriteExt;
@@ -386,13 +392,13 @@ mod tests {
         use std::net::{TcpListener, TcpStream};
 
         for (own, twin) in [("127.0.0.1", "::1"), ("127.0.0.2", "::1"), ("::1", "127.0.0.1")] {
-            // For the address `::`, the kernel chooses a port that is free in both versions of IP.
+            // Binding `::` makes the kernel choose a port that is free for both IPv4 and IPv6.
             let free = TcpListener::bind("[::]:0").and_then(|both| both.local_addr());
             let Ok(node) = free.and_then(|free| TcpListener::bind((own, free.port()))) else {
                 return eprintln!("skipped: this machine has no IPv6");
             };
             let address = node.local_addr().unwrap();
-            // The first of two nodes with the same port stops.
+            // Two nodes share the port, and the first one stops.
             let [first, _second] = [address; 2].map(block_twin_port);
             drop(first);
             assert!(TcpListener::bind((twin, address.port())).is_err(), "{own}");
@@ -411,8 +417,8 @@ mod tests {
         }
     }
 
-    /// Idle unauthenticated clients from many networks have all places. Then health checks come from
-    /// one network.
+    /// Idle unauthenticated clients from many subnets hold all permits when health checks arrive
+    /// from a single subnet.
     #[test]
     fn idle_connections_lose_their_places_before_new_ones() {
         let mut places = Places::default();
@@ -428,7 +434,7 @@ mod tests {
     fn new_connection_replaces_the_oldest_one_of_the_busiest_address() {
         let mut places = Places::default();
         let mut held = Vec::new();
-        // The last numbers of the IP addresses, in the order in which they connect.
+        // The last octet of each IP address, in connection order.
         for from in [1, 2, 2, 3, 3, 3, 4] {
             held.push((from, places.take([10, 0, 0, from].into(), 4)));
         }

@@ -1,16 +1,16 @@
-//! Starts the threads of a node.
+//! Spawns the node's threads.
 
 use std::io;
 use std::thread::JoinHandle;
 
-/// Stack size in bytes: the usual size for a main thread. Only the used part takes memory.
+/// Stack size in bytes, the same as a typical main thread's. Only the part in use consumes memory.
 const STACK_BYTES: usize = 8 << 20;
 
 pub(crate) fn start(
     name: &str,
     work: impl FnOnce() + Send + 'static,
 ) -> io::Result<JoinHandle<()>> {
-    // A test breaks a rule only for its own thread. Break the same rules for the new thread.
+    // Broken rules are thread-local, so propagate them to the new thread.
     #[cfg(debug_assertions)]
     let work = {
         let (of_paxos, of_node) = (paxos::broken_rules(), crate::broken_rules());
@@ -23,10 +23,10 @@ pub(crate) fn start(
     std::thread::Builder::new().name(name.to_owned()).stack_size(STACK_BYTES).spawn(work)
 }
 
-/// Starts a thread with a low priority, because other threads have more urgent work.
+/// Starts a low-priority thread for background work.
 pub(crate) fn start_behind(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
     let lowered = move || {
-        // Every account may lower the priority of its own threads.
+        // Any user may lower the priority of their own threads.
         let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), 10);
         work();
     };

@@ -1,4 +1,4 @@
-//! Wakes an event loop when a tick is due. In a tick, the event loop checks its timeouts.
+//! Wakes an event loop for its next tick, on which the loop checks its timeouts.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -12,19 +12,19 @@ use rustix::time::{
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-/// Minimum time between two ticks. A busy node runs a tick each time this interval has passed.
+/// Minimum time between ticks. A busy node ticks at this interval.
 const TICK_US: u64 = 5_000;
 
-/// A timer of the kernel. A timer of Tokio would wake an idle node more often.
+/// A kernel timer (timerfd). A Tokio timer would wake an idle node more often.
 pub struct TickTimer {
     timer: AsyncFd<OwnedFd>,
-    /// Time of the next tick, by the clock of [`Now`]; `u64::MAX` after the timer has expired.
+    /// Time of the next tick, on the clock of [`Now`]. `u64::MAX` once the timer has expired.
     at_us: u64,
     last_tick_us: u64,
 }
 
 impl TickTimer {
-    /// Creates a timer that expires immediately. Call this in the runtime of the event loop.
+    /// Creates a timer that expires immediately. Call this from the event loop's runtime.
     pub fn new() -> io::Result<TickTimer> {
         let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
         let timer = timerfd_create(TimerfdClockId::Boottime, flags)?;
@@ -35,7 +35,7 @@ impl TickTimer {
         Ok(timer)
     }
 
-    /// Waits until the tick is due. Afterwards, the timer must be set again with `set`.
+    /// Waits until the tick is due. The timer must then be rearmed with `set`.
     pub(crate) async fn expired(&mut self) {
         // There is no need to read the timer's expiration count, because `set` resets it.
         if let Ok(mut ready) = self.timer.readable().await {
@@ -48,7 +48,7 @@ impl TickTimer {
         self.at_us
     }
 
-    /// Begins a tick if enough time has passed since the last one. Returns whether the tick begins.
+    /// Starts a tick if enough time has passed since the last one. Returns true if it did.
     pub(crate) fn begin_tick(&mut self, now: Now) -> bool {
         let begins = now.mono_us >= self.last_tick_us + TICK_US;
         if begins {
@@ -57,7 +57,7 @@ impl TickTimer {
         begins
     }
 
-    /// Sets the time of the next tick. If this time has passed, the timer expires immediately.
+    /// Schedules the next tick. If that time has already passed, the timer expires immediately.
     pub(crate) fn set(&mut self, due_us: u64) {
         let at_us = due_us.max(self.last_tick_us + TICK_US);
         if at_us == self.at_us {

@@ -1,7 +1,9 @@
-//! Ends the process if an event loop is blocked, for example by a deadlock or a lost memory page. The node
-//! would keep its connections, but never answer a client again. Its host then starts it again.
+//! Terminates the process if an event loop is blocked, for example by a deadlock or a lost memory
+//! page. Otherwise the node would keep its connections open but never reply to a client again. The
+//! host then restarts the node.
 //!
-//! A busy thread is never reported. A long command runs on all nodes, so they would all stop.
+//! A busy thread is never treated as blocked: a long-running command runs on every node, so all of
+//! them would exit.
 
 use std::io;
 use std::sync::Arc;
@@ -11,19 +13,20 @@ use std::time::Duration;
 use super::threads;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// A thread counts as blocked after this many checks without an iteration and without processor time. A
-/// count is better than a time, because the whole process may be paused.
+/// A thread counts as blocked after this many checks in which it neither iterated nor used CPU
+/// time. Counting checks is more robust than measuring time, because the whole process may be
+/// paused.
 const CHECKS_MAX: u32 = 10;
-/// An idle event loop runs an iteration at least once in this many checks.
+/// An idle event loop iterates at least once within this many checks.
 const IDLE_CHECKS_MAX: u32 = 2;
 
-/// Watches the thread that has started it, until it is dropped.
+/// Monitors the thread that started it, until dropped.
 pub(crate) struct Watchdog {
     iterations: Arc<AtomicU64>,
 }
 
 impl Watchdog {
-    /// `name` names the calling thread in the message.
+    /// `name` identifies the calling thread in the error message.
     pub(crate) fn start(name: &'static str) -> io::Result<Watchdog> {
         let iterations = Arc::new(AtomicU64::new(0));
         let watched = Arc::downgrade(&iterations);
@@ -46,7 +49,7 @@ impl Watchdog {
     }
 }
 
-/// The results of the last checks.
+/// State carried over from previous checks.
 #[derive(Debug, Default)]
 struct Checks {
     iterations: u64,
@@ -72,22 +75,22 @@ impl Checks {
     }
 }
 
-/// Returns the processor time that a thread of this process has used, in ticks of the kernel.
+/// Returns the CPU time used by a thread of this process, in kernel clock ticks.
 fn processor_ticks(thread_id: i32) -> Option<u64> {
     let stat = std::fs::read_to_string(format!("/proc/self/task/{thread_id}/stat")).ok()?;
-    // These are the fields `utime` and `stime` of proc_pid_stat(5).
+    // The `utime` and `stime` fields; see proc_pid_stat(5).
     let fields = stat.rsplit_once(") ")?.1.split(' ').skip(11).take(2);
     fields.map(|field| field.parse::<u64>().ok()).sum()
 }
 
-/// Uses neither the log file nor the exit handlers, because the blocked thread may hold one of their locks.
-#[expect(unsafe_code, reason = "only libc can end a process without its exit handlers")]
+/// Bypasses logging and exit handlers, because the blocked thread may hold one of their locks.
+#[expect(unsafe_code, reason = "only libc can exit without running exit handlers")]
 fn end_process(name: &str) -> ! {
     let text = format!(
-        "error: the {name} thread is blocked, so this node answers no client and stops. Start it \
-         again. If this happens again, check the memory, the swap space and the disk of this machine\n"
+        "error: the {name} thread is blocked, so this node cannot serve clients and is exiting. \
+         Restart it. If this happens again, check this machine's memory, swap space and disk\n"
     );
-    // SAFETY: the text has this many bytes, and `_exit` takes any number.
+    // SAFETY: the length passed is that of `text`, and `_exit` accepts any status.
     unsafe {
         libc::write(2, text.as_ptr().cast(), text.len());
         libc::_exit(1)

@@ -1,4 +1,4 @@
-//! The rules by which both sides of a new connection check each other. This module does no I/O.
+//! The admission checks that each side of a new connection applies to the other. No I/O.
 
 use super::DiskHistory;
 use crate::disk::identity::ClusterUuid;
@@ -10,12 +10,12 @@ pub struct KnownPeer<'a> {
     pub incarnation: u64,
     pub key: Option<PublicKey>,
     pub disk: &'a DiskHistory,
-    /// Describes another process that is already connected as this member. `None` if there is none.
+    /// A description of another process that is already connected as this member, if any.
     pub other_process: Option<String>,
 }
 
-/// Checks whether the sender of `hello` is the member `known`, on its original disk. Returns the
-/// frame version for the connection.
+/// Verifies that the sender of `hello` is the member `known`, running on its original disk. Returns
+/// the frame version for the connection.
 pub fn admit(
     me: &Hello,
     known: Option<KnownPeer<'_>>,
@@ -35,16 +35,15 @@ pub fn admit(
     }
     if hello.to != me.id {
         let text = format!(
-            "{id} at {at} tried to connect to {}, but reached {}: check the addresses of the \
-             members",
+            "{id} at {at} tried to connect to {}, but reached {}: check the member addresses",
             hello.to, me.id
         );
         return refuse(RefusalCode::Misdirected, text);
     }
     if id == me.id {
         let text = format!(
-            "the data directory was copied, so two processes run as {id}: process {:016x} at {at}, \
-             and process {:016x}. Stop one of the two permanently",
+            "the data directory was copied, so two processes are running as {id}: process {:016x} \
+             at {at}, and process {:016x}. Stop one of them permanently",
             hello.process, me.process
         );
         return refuse(RefusalCode::SecondProcess, text);
@@ -55,8 +54,8 @@ pub fn admit(
     };
     if hello.incarnation != known.incarnation {
         let text = format!(
-            "the disk of {id} at {at} was formatted again: it has incarnation {:016x}, but the \
-             member list has {:016x}. Replace the node under a new id",
+            "the disk of {id} at {at} was reformatted: it has incarnation {:016x}, but the member \
+             list has {:016x}. Replace the node under a new id",
             hello.incarnation, known.incarnation
         );
         return refuse(RefusalCode::WrongIncarnation, text);
@@ -64,7 +63,7 @@ pub fn admit(
     if key != known.key {
         let theirs = key.map_or("no key".to_owned(), |key| format!("key {}", hex::encode(key)));
         let text = format!(
-            "{id} at {at} presented {theirs}, but the member list has another key for {id}"
+            "{id} at {at} presented {theirs}, but the member list has a different key for {id}"
         );
         return refuse(RefusalCode::WrongKey, text);
     }

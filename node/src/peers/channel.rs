@@ -1,4 +1,4 @@
-//! One TCP connection, with or without TLS, and the frames of its handshake.
+//! A single TCP connection to a peer, with or without TLS, and the I/O for its handshake frames.
 
 use std::io;
 use std::pin::Pin;
@@ -17,20 +17,21 @@ use crate::wire::{
     Frame, FrameDecoder, HANDSHAKE_FRAME_BYTES_MAX, Refusal, RefusalCode, WIRE_VERSION,
 };
 
-/// Size of the buffer for encrypted bytes. The TLS library alone would read only 4 KiB at once.
+/// Size of the buffer for encrypted bytes. On its own, the TLS library would read only 4 KiB at a
+/// time.
 const READ_BYTES: usize = 64 << 10;
-/// Only a member may send more bytes than this on a connection: no unauthenticated client, and no
-/// removed member, whose key may be stolen. Their bytes would take time from the heartbeats. The limit
-/// counts the encrypted bytes, because TLS can hide much work in bytes that carry no frame. A handshake
-/// needs less than 1 KiB.
+/// Maximum number of bytes that an untrusted sender may send on a connection, so that it cannot
+/// delay heartbeats. Untrusted senders are unauthenticated clients and removed members, whose keys
+/// may have been stolen. The limit applies to encrypted bytes, because TLS records that carry no
+/// frame can still cause a lot of work. A handshake needs less than 1 KiB.
 const UNTRUSTED_BYTES_MAX: u64 = 4 << 10;
-/// Time limit for a refused peer to receive the reason.
+/// How long a rejected peer has to receive the reason.
 const GOODBYE_MAX: Duration = Duration::from_millis(500);
 
 type Socket = Join<BufReader<Take<OwnedReadHalf>>, OwnedWriteHalf>;
 
 pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin {
-    /// Returns the receiving half of the socket, below TLS.
+    /// Returns the read half of the underlying socket, beneath TLS.
     fn receiver(&mut self) -> &mut Take<OwnedReadHalf>;
 }
 
@@ -49,12 +50,13 @@ impl Stream for tokio_rustls::TlsStream<Socket> {
 pub(super) struct Channel {
     pub(super) stream: Pin<Box<dyn Stream>>,
     pub(super) decoder: FrameDecoder,
-    /// The key that the peer has proven to own. `None` without TLS.
+    /// The public key that the peer authenticated with. `None` without TLS.
     pub(super) key: Option<PublicKey>,
 }
 
 impl Shared {
-    /// Does the TLS handshake, if the links use TLS. `dials` is true if this node opened `socket`.
+    /// Performs the TLS handshake, if TLS is enabled for peers. `dials` is true if this node opened
+    /// `socket`.
     pub(super) async fn channel(
         &self,
         socket: TcpStream,
@@ -75,31 +77,31 @@ impl Shared {
         let stream = tls.secure(socket, dials).await.map_err(read_error)?;
         let (_, session) = stream.get_ref();
         if session.alpn_protocol() != Some(tls::ALPN) {
-            return Err(LinkError::Unexpected("a TLS connection for another protocol"));
+            return Err(LinkError::Unexpected("a TLS connection for a different protocol"));
         }
         Ok(Channel { key: tls::peer_key(session), stream: Box::pin(stream), decoder })
     }
 }
 
 impl Channel {
-    /// Lets a member send without a limit. Only incoming connections need this: on the others, the peer
-    /// sends only its `Welcome`.
+    /// Lifts the byte limit for a member. Only incoming connections need this: on outgoing ones,
+    /// the peer sends only its `Welcome`.
     pub(super) fn trust(&mut self, idle: Duration) {
         let receiver = self.stream.receiver();
         receiver.set_limit(u64::MAX);
         crate::os::sockets::lift_limits(receiver.get_ref().as_ref(), Some(idle));
     }
 
-    /// Ends the connection after a few more bytes.
+    /// Reimposes the byte limit, which closes the connection after a few more bytes.
     pub(super) fn distrust(&mut self) {
         let receiver = self.stream.receiver();
         receiver.set_limit(receiver.limit().min(UNTRUSTED_BYTES_MAX));
     }
 
-    /// Adds received bytes to the decoder. Returns their number, or 0 at the end of the stream.
+    /// Reads bytes into the decoder. Returns the number of bytes read, or 0 at end of stream.
     pub(super) async fn read(&mut self) -> io::Result<usize> {
         match self.stream.read_buf(self.decoder.spare()).await {
-            // Nodes close their connections without a goodbye in TLS.
+            // Nodes close their connections without sending a TLS `close_notify`.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(0),
             read => read,
         }
@@ -122,8 +124,8 @@ impl Channel {
         self.stream.flush().await.map_err(io_error("send the hello"))
     }
 
-    /// Tells the peer why it is refused. Then reads until the peer closes the connection, because
-    /// closing a socket with unread bytes would reset it, and the peer would lose the reason.
+    /// Sends the rejection to the peer, then reads until the peer closes the connection. Closing a
+    /// socket with unread bytes would reset it, and the peer would lose the reason.
     pub(super) async fn refuse(&mut self, refusal: &Refusal) {
         if self.write_frame(Frame::Refused(refusal.clone())).await.is_ok() {
             let _ = self.stream.shutdown().await;
@@ -133,12 +135,13 @@ impl Channel {
     }
 }
 
-/// Converts an error of the TLS handshake. A refusal of this node's key arrives with the next read.
+/// Converts a TLS handshake error. If the peer rejects this node's key, the alert arrives on the
+/// next read.
 fn read_error(source: io::Error) -> LinkError {
     match source.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
         None => LinkError::Io { doing: "receive the hello", source },
         Some(rustls::Error::AlertReceived(AlertDescription::CertificateUnknown)) => {
-            let text = "this node's key belongs to no member that the peer knows";
+            let text = "this node's key does not belong to any member that the peer knows";
             LinkError::RefusedByPeer(Refusal::new(RefusalCode::WrongKey, text))
         }
         Some(error) => LinkError::Tls(certificate::explain(error)),

@@ -1,4 +1,4 @@
-//! Counts the messages of a peer, and remembers why it is not connected.
+//! Per-peer message counters, and the latest connection error.
 
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
@@ -7,12 +7,12 @@ use paxos::Message;
 
 use super::error::{LinkError, OlderCopy};
 
-/// All counters of one peer.
+/// The counters for one peer.
 #[derive(Debug, Default)]
 pub struct PeerCounters {
-    /// Protocol messages put into the send buffer, in the order of [`Message::KINDS`].
+    /// Protocol messages queued for sending, indexed like [`Message::KINDS`].
     pub sent: [Cell<u64>; Message::KINDS.len()],
-    /// Received protocol messages, in the order of [`Message::KINDS`].
+    /// Protocol messages received, indexed like [`Message::KINDS`].
     pub received: [Cell<u64>; Message::KINDS.len()],
     /// Size of all sent frames in bytes, before encryption.
     pub sent_bytes: Cell<u64>,
@@ -23,17 +23,17 @@ pub struct PeerCounters {
     trouble: RefCell<Option<Trouble>>,
 }
 
-/// The reason why there is no connection to the peer.
+/// Why the peer is not connected.
 #[derive(Debug)]
 struct Trouble {
     error: LinkError,
-    /// When one of the nodes began to refuse the disk of the other, as a copy or as formatted
-    /// again. `None` if the error is not such a refusal.
+    /// When one node started rejecting the other's disk as a copy or as reformatted. `None` for any
+    /// other error.
     refused_since: Option<Instant>,
 }
 
-/// A refusal is reported only after this time, because peers refuse a restarted node until they
-/// notice that its old process has ended.
+/// A rejection is reported only after this delay, because peers reject a restarted node until they
+/// detect that its old process has exited.
 const REFUSED_FOR: Duration = Duration::from_secs(3);
 
 impl PeerCounters {
@@ -45,8 +45,8 @@ impl PeerCounters {
         self.trouble.borrow().as_ref().map(|trouble| trouble.error.kind())
     }
 
-    /// Returns why one of the two nodes refuses the disk of the other, and which node has an older
-    /// copy, if this is known. Returns `None` during the first seconds of a refusal.
+    /// If one node rejects the other's disk, returns the reason and, if known, which disk is stale.
+    /// Returns `None` during the first few seconds of a rejection.
     pub fn refused(&self) -> Option<(String, Option<OlderCopy>)> {
         let trouble = self.trouble.borrow();
         let trouble = trouble.as_ref()?;
@@ -54,7 +54,7 @@ impl PeerCounters {
             .then(|| (trouble.error.to_string(), trouble.error.older_copy()))
     }
 
-    /// Stores why there is no connection. `None` if the connection is established.
+    /// Records why the peer is not connected. Pass `None` once the connection is established.
     pub(super) fn set_trouble(&self, error: Option<LinkError>) {
         let former = self.trouble.take().and_then(|trouble| trouble.refused_since);
         self.trouble.replace(error.map(|error| Trouble {

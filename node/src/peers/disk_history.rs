@@ -1,10 +1,10 @@
-//! Detects a peer whose data directory was replaced by an older copy. Such an acceptor has
-//! forgotten promises, so a chosen value could be lost.
+//! Detects a peer whose data directory is stale, that is, replaced by an older copy. Such an
+//! acceptor has forgotten promises, so a chosen value could be lost.
 //!
-//! A copy has the same id, incarnation and key as the original (PITFALLS 9 and 10). So every node
-//! remembers in its journal the last process that ran on each peer's disk, and the highest promise
-//! and slot that the peer has reported as durable. A new process must be a successor of the
-//! remembered one, and still know the remembered promise and slot.
+//! A copy has the same id, incarnation and key as the original (PITFALLS 9 and 10). Every node
+//! therefore records in its journal the last process that ran on each peer's disk, along with the
+//! highest promise and slot that the peer reported as durable. A new process must be a successor of
+//! the recorded one and must still have that promise and slot.
 
 use std::cell::Cell;
 
@@ -16,14 +16,14 @@ use crate::wire::{Hello, PeerDisk, PeerDisks, Refusal, RefusalCode};
 
 #[derive(Debug, Default)]
 pub struct DiskHistory {
-    /// The id and the incarnation of the disk are filled in only for the journal.
+    /// The disk's node id and incarnation are filled in only when writing to the journal.
     known: Cell<PeerDisk>,
-    /// Whether `known` has changed since this node has written it to its journal.
+    /// Whether `known` has changed since it was last written to the journal.
     has_news: Cell<bool>,
 }
 
 impl DiskHistory {
-    /// Restores what an earlier process of this node has recorded in the journal.
+    /// Restores the state that an earlier process of this node recorded in the journal.
     pub fn recall(&self, disk: &PeerDisk) {
         rule!(KnownDisksSurviveRestart, self.known.set(*disk));
     }
@@ -38,10 +38,10 @@ impl DiskHistory {
         self.has_news.get()
     }
 
-    /// Remembers a promise or a log entry that the peer must have synced before it sent this
-    /// message. Other messages prove nothing: the peer may have an entry only in a snapshot file.
+    /// Records a promise or log entry that the peer must have fsynced before sending this message.
+    /// Other messages prove nothing, because the peer may have an entry only in a snapshot file.
     /// Leaders and learners do not send such messages, so each node also reports its promise and
-    /// last slot regularly: see [`DiskHistory::stated`].
+    /// last slot periodically: see [`DiskHistory::stated`].
     pub fn heard(&self, message: &Message) {
         match message {
             Message::Promise { ballot, .. } => self.stated(*ballot, Slot::ZERO),
@@ -50,17 +50,18 @@ impl DiskHistory {
         }
     }
 
-    /// Remembers the promise and the last slot that the peer has reported as durable.
+    /// Records the promise and last slot that the peer reported as durable.
     pub fn stated(&self, promised: Ballot, last_slot: Slot) {
         let known = self.known.get();
         let (promised, last_slot) = (known.promised.max(promised), known.last_slot.max(last_slot));
         self.note(PeerDisk { promised, last_slot, ..known });
     }
 
-    /// Returns an error if the sender of `hello` runs on an old copy of this disk.
+    /// Returns an error if the sender of `hello` is running on a stale copy of this disk.
     pub fn check(&self, hello: &Hello, at: &str) -> Result<(), Refusal> {
         let (id, known) = (hello.id, self.known.get());
-        // The `Hello` of a process always has the promise and the slot from its start.
+        // A process's `Hello` always carries the promise and slot from its startup, so do not
+        // recheck a known process.
         if hello.process == known.process {
             return Ok(());
         }
@@ -68,9 +69,9 @@ impl DiskHistory {
         let PeerDisk { promised, last_slot, .. } = known;
         if hello.promised < promised || hello.last_slot < last_slot {
             let text = format!(
-                "{id} at {at} has a promise for ballot {} and entries up to slot {}, but earlier \
-                 it reported ballot {promised} and slot {last_slot}: this is an older copy of its \
-                 data directory, which must not vote",
+                "{id} at {at} has a promise for ballot {} and entries up to slot {}, but \
+                 previously reported ballot {promised} and slot {last_slot}: its data directory is \
+                 stale, so it must not vote",
                 hello.promised, hello.last_slot
             );
             return Err(Refusal::new(RefusalCode::OlderCopy, text));
@@ -78,15 +79,16 @@ impl DiskHistory {
         Ok(())
     }
 
-    /// Remembers the sender of `hello`, which was accepted, as the last process on this disk. Call this
-    /// only when it sends more than handshakes. Until then another witness may fence it, and the
-    /// operator may put the right folder back, which does not know this process.
+    /// Records the accepted sender of `hello` as the latest process on this disk. Call this only
+    /// once it sends more than handshakes. Until then, another witness may fence it and the
+    /// operator may restore the correct directory, which has no record of this process.
     pub fn met(&self, hello: &Hello) {
         self.note(PeerDisk { starts: hello.starts, process: hello.process, ..self.known.get() });
     }
 }
 
-/// Returns the peers' reports that the caller must write to the journal, and marks them as written.
+/// Returns the peer disk reports that the caller must write to the journal, and marks them as
+/// written.
 pub fn for_journal<'a>(disks: impl Iterator<Item = ((NodeId, u64), &'a DiskHistory)>) -> PeerDisks {
     let mut found = PeerDisks::default();
     for ((node, incarnation), disk) in disks {
@@ -97,14 +99,14 @@ pub fn for_journal<'a>(disks: impl Iterator<Item = ((NodeId, u64), &'a DiskHisto
     found
 }
 
-/// Checks that `hello` comes from a later process than `seen`, on the same data directory.
+/// Verifies that `hello` comes from a later process than `seen`, on the same data directory.
 fn check_successor(hello: &Hello, seen: PeerDisk, at: &str) -> Result<(), Refusal> {
     let process = Process { starts: hello.starts, nonce: hello.process, former: hello.former };
     let id = hello.id;
     if process.starts < seen.starts {
         let text = format!(
-            "the disk of {id} at {at} has counted {} starts, but earlier it had counted {}: this \
-             is an older copy of its data directory, which has forgotten promises",
+            "the disk of {id} at {at} has counted {} starts, but previously had counted {}: its \
+             data directory is stale and has forgotten promises",
             process.starts, seen.starts
         );
         return Err(Refusal::new(RefusalCode::OlderCopy, text));
@@ -112,7 +114,7 @@ fn check_successor(hello: &Hello, seen: PeerDisk, at: &str) -> Result<(), Refusa
     let ancestor = process.ancestor(seen.starts).filter(|_| seen.starts > 0);
     if ancestor.is_some_and(|ancestor| ancestor != seen.process) {
         let text = format!(
-            "the data directory of {id} was copied: process {:016x} at {at} does not know the \
+            "the data directory of {id} was copied: process {:016x} at {at} has no record of the \
              earlier process {:016x} (start {} of {id})",
             process.nonce, seen.process, seen.starts
         );

@@ -1,18 +1,21 @@
-//! Detects that a member runs twice, because its data directory was copied or its virtual machine
-//! was cloned. Each of the two processes could be elected with its own vote and the vote of one
-//! peer. The log shows this only if both have clients that write (`log/order.rs`).
+//! Detects a member that is running twice, because its data directory was copied or its virtual
+//! machine was cloned. Each of the two processes could be elected with its own vote plus one
+//! peer's. The log reveals this only if both have clients that write (`log/order.rs`).
 //!
-//! No peer alone can see it, because the two processes may be connected to different peers. So each
-//! heartbeat carries a [`Pulse`] of its sender, and the pulses that the sender receives from other
-//! members. Each member also gets back all pulses with its own id. This has two effects:
+//! No single peer can detect it, because the two processes may be connected to different peers.
+//! Each heartbeat therefore carries the sender's [`Pulse`], plus the pulses that the sender
+//! receives from other members. All pulses with a member's id are also echoed back to that member.
+//! This has two effects:
 //!
-//! - A peer refuses a new process while another peer receives pulses from another process.
-//! - Both processes may be accepted while the peers cannot reach each other. Later, a process gets
-//!   back a pulse that it has not sent. If this pulse comes from a later process or from a clone
-//!   with the same memory, the process closes all its connections for ever.
+//! - A peer rejects a new process while another peer is receiving pulses from a different process
+//!   of that member.
+//! - Both processes may be accepted while the peers are partitioned from each other. Later, one
+//!   process receives an echo of a pulse that it did not send. If that pulse came from a later
+//!   process or from a clone with the same memory, the process permanently closes all its
+//!   connections.
 //!
-//! After a restart, one of the two is accepted again if it knows everything that both have reported
-//! (`disk_history.rs`). The check does not compare clocks of different machines.
+//! After a restart, one of the two is accepted again if its disk holds everything that both have
+//! reported (`disk_history.rs`). The check never compares the clocks of different machines.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::SystemTime;
@@ -24,22 +27,23 @@ use super::error::LinkError;
 use crate::os::clock;
 use crate::wire::{Frame, Pulse, Refusal, RefusalCode};
 
-/// A process makes a new pulse every 2^16 microseconds. With the default timing, this is longer
-/// than the time between two heartbeats, so that each pulse is sent.
+/// A process generates a new pulse every 2^16 microseconds. With the default timing this is longer
+/// than the heartbeat interval, so every pulse is sent.
 const NUMBER_SHIFT: u32 = 16;
-/// A process remembers this many of its own pulses: those of the last 33 seconds.
+/// How many of its own pulses a process remembers: the last 33 seconds' worth.
 const OWN_PULSES_MAX: usize = 512;
-/// A member that has sent no heartbeat for this time is left out of the reports to other members.
+/// A member that has sent no heartbeat for this long is omitted from reports to other members.
 const SILENT_US: u64 = 300_000;
-/// A pulse is forgotten after this time.
+/// A received pulse expires after this long.
 const FORGET_US: u64 = 1_000_000;
 
 pub(super) struct DuplicateCheck {
-    /// The last pulses of this process, oldest first. Never empty.
+    /// This process's most recent pulses, oldest first. Never empty.
     own: VecDeque<Pulse>,
-    /// The last pulse of each member that each witness has received. This node is a witness too.
+    /// The latest pulse that each witness has received from each member. This node is a witness
+    /// too.
     sightings: BTreeMap<(Member, Witness), Sighting>,
-    /// Whether this process has found that it runs twice.
+    /// Whether this process has detected a duplicate of itself.
     runs_twice: bool,
 }
 
@@ -63,8 +67,8 @@ impl DuplicateCheck {
         self.own[self.own.len() - 1]
     }
 
-    /// Returns the pulses for a heartbeat to the member `to`: the own one, and those of others.
-    /// `chance` must be random, and differ between clones.
+    /// Returns the pulses for a heartbeat to member `to`: this process's own, and those received
+    /// from others. `chance` must be random and must differ between clones.
     fn report(&mut self, now_us: u64, to: NodeId, chance: u64) -> (Pulse, Vec<Pulse>) {
         let (last, number) = (self.newest(), now_us >> NUMBER_SHIFT);
         if number > last.number {
@@ -80,7 +84,7 @@ impl DuplicateCheck {
         (self.newest(), heard.map(|(_, seen)| seen.pulse).collect())
     }
 
-    /// Handles the pulses in a heartbeat of the member `from`.
+    /// Handles the pulses in a heartbeat from member `from`.
     fn hear(&mut self, at_us: u64, from: NodeId, own: Pulse, heard: &[Pulse]) {
         let me = self.newest().node;
         for ((_, witness), seen) in &mut self.sightings {
@@ -97,8 +101,9 @@ impl DuplicateCheck {
         }
     }
 
-    /// Returns true if a later process or a clone has sent this pulse with the id of this node. A
-    /// pulse of an earlier process proves nothing: it may be from before an ordinary restart.
+    /// Returns true if this pulse, which carries this node's id, came from a later process or a
+    /// clone. A pulse from an earlier process proves nothing, because it may predate an ordinary
+    /// restart.
     fn is_of_twin(&self, pulse: Pulse) -> bool {
         let oldest = self.own[0];
         if pulse.process != oldest.process {
@@ -107,28 +112,29 @@ impl DuplicateCheck {
         pulse.number >= oldest.number && !self.own.iter().rev().any(|own| *own == pulse)
     }
 
-    /// Called when the connection from the member `node` has ended.
+    /// Called when the connection from member `node` closes.
     pub(super) fn lost(&mut self, node: NodeId) {
         self.sightings.entry((node, self.newest().node)).and_modify(|seen| seen.is_current = false);
     }
 
-    /// Describes a process other than `process` that runs as the member `node` now.
+    /// Describes a process other than `process` that is currently running as member `node`, if any.
     pub(super) fn other(&self, now_us: u64, node: NodeId, process: u64) -> Option<String> {
         let ((_, witness), seen) = self.sightings.iter().find(|((member, _), seen)| {
             let is_alive = seen.is_current && now_us < seen.at_us + FORGET_US;
             *member == node && is_alive && seen.pulse.process != process
         })?;
         Some(format!(
-            "process {:016x}, connected to {witness}. If both still run, stop one of them permanently",
+            "process {:016x}, connected to {witness}. If both are still running, stop one of them \
+             permanently",
             seen.pulse.process
         ))
     }
 
-    /// Returns the reason why this process refuses all connections, if it does.
+    /// Returns why this process rejects all connections, if it does.
     pub(super) fn refusal(&self) -> Option<Refusal> {
         let id = self.runs_twice.then(|| self.newest().node)?;
         let text = format!(
-            "{id} runs twice, because its disk or its whole machine was copied. One of its \
+            "{id} is running twice, because its disk or its entire machine was copied. One of its \
              processes has closed all connections: stop one of the two permanently, then restart \
              the other"
         );
@@ -138,15 +144,15 @@ impl DuplicateCheck {
 
 impl Shared {
     pub(super) fn pulse(&self, to: NodeId) -> Frame {
-        // Use the nanoseconds of the clock as random value, because they differ even between
-        // clones.
+        // Use the clock's nanoseconds as the random value, because they differ even between clones.
         let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         let chance = since_1970.unwrap_or_default().as_nanos() as u64;
         let (own, heard) = self.twins.borrow_mut().report(clock::mono_us(), to, chance);
         Frame::Pulse { own, heard }
     }
 
-    /// Handles the pulses of a peer. If they show that this node runs twice, closes all connections.
+    /// Handles a peer's pulses. Closes all connections if they show that this node is running
+    /// twice.
     pub(super) fn hear_pulse(
         &self,
         from: NodeId,
@@ -171,16 +177,16 @@ mod tests {
 
     const BEAT_US: u64 = 25_000;
 
-    /// Two processes of n1 stand at the ends of a chain: the first one, n2, n3, the second one.
+    /// A chain topology with a process of n1 at each end: first n1, n2, n3, second n1.
     struct Chain {
         nodes: [DuplicateCheck; 4],
-        /// How far the clock of each machine is ahead.
+        /// How far ahead each machine's clock is.
         ahead_us: [u64; 4],
         now_us: u64,
     }
 
     impl Chain {
-        /// `first` and `second` are the number of starts and the random number of a process.
+        /// `first` and `second` are the start count and nonce of each n1 process.
         fn new(first: (u64, u64), second: (u64, u64)) -> Chain {
             let nodes = [(1, first), (2, (1, 22)), (3, (1, 33)), (1, second)];
             let nodes =
@@ -188,8 +194,8 @@ mod tests {
             Chain { nodes, ahead_us: [0; 4], now_us: 1_000_000 }
         }
 
-        /// Exchanges heartbeats on these links of the chain. Returns which processes of n1 have
-        /// found that they run twice.
+        /// Exchanges heartbeats over the given links of the chain. Returns which n1 processes have
+        /// detected a duplicate.
         fn beat(&mut self, beats: u64, links: &[usize]) -> [bool; 2] {
             for _ in 0..beats {
                 self.now_us += BEAT_US;
@@ -232,7 +238,7 @@ mod tests {
         assert_eq!(chain.beat(2, &[0, 1, 2]), [true, true]);
     }
 
-    /// The clone was paused for an hour, so the original no longer remembers pulses of its time.
+    /// The clone was paused for an hour, so the original no longer remembers pulses from that time.
     #[test]
     fn clone_whose_clock_is_far_behind_stops() {
         let mut chain = Chain::new((4, 9), (4, 9));
@@ -241,7 +247,7 @@ mod tests {
         assert_eq!(chain.beat(2, &[0, 1, 2]), [false, true]);
     }
 
-    /// n1 restarts and connects to n3. n2 has not noticed the end of the old process.
+    /// n1 restarts and connects to n3, while n2 has not yet detected that the old process exited.
     #[test]
     fn restart_is_no_second_process() {
         let mut chain = Chain::new((4, 9), (5, 1));
@@ -253,7 +259,7 @@ mod tests {
         assert_eq!(chain.beat(100, &[1, 2]), [false, false]);
     }
 
-    /// A pulse comes back so late that its sender has forgotten it.
+    /// A pulse is echoed back so late that its sender has forgotten it.
     #[test]
     fn very_old_own_pulse_is_no_clone() {
         let mut chain = Chain::new((4, 9), (4, 9));

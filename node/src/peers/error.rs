@@ -1,4 +1,4 @@
-//! Why a connection to a peer could not be established, or why it has ended.
+//! Errors that prevent or terminate a peer connection.
 
 use std::io;
 use std::time::Duration;
@@ -9,12 +9,12 @@ use crate::wire::{Refusal, RefusalCode, WireError};
 pub(super) enum LinkError {
     #[error("cannot {doing}: {}", certificate::explain_io(source))]
     Io { doing: &'static str, source: io::Error },
-    /// The socket of an established connection has failed.
+    /// A socket error on an established connection.
     #[error("{}", certificate::explain_io(.0))]
     Socket(#[from] io::Error),
     #[error("the TLS handshake failed: {0}")]
     Tls(String),
-    #[error("the peer speaks another protocol: {0}")]
+    #[error("the peer speaks a different protocol: {0}")]
     Wire(#[from] WireError),
     #[error("the peer sent something unexpected in the handshake: {0}")]
     Unexpected(&'static str),
@@ -24,21 +24,21 @@ pub(super) enum LinkError {
     ClosedInHandshake,
     #[error("the peer closed the connection")]
     Closed,
-    #[error("the handshake did not finish in time")]
+    #[error("the handshake timed out")]
     TimedOut,
     #[error("the peer has sent nothing for {0:?}")]
     Silent(Duration),
-    #[error("its packets were lost, and a new connection is quicker than their retransmission")]
+    #[error("packets were lost, and reconnecting is faster than waiting for retransmission")]
     Stalled,
-    #[error("an injected fault cuts this node off from the peer")]
+    #[error("an injected fault partitions this node from the peer")]
     Deaf,
-    #[error("the peer refuses this node: {0}")]
+    #[error("the peer rejected this node: {0}")]
     RefusedByPeer(Refusal),
-    #[error("this node refuses the peer: {0}")]
+    #[error("this node rejected the peer: {0}")]
     Refused(Refusal),
 }
 
-/// Which of the two nodes runs on an older copy of its data directory. The other node refuses it.
+/// Which of the two nodes has a stale data directory, and is therefore rejected by the other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OlderCopy {
     OfThisNode,
@@ -46,8 +46,8 @@ pub enum OlderCopy {
 }
 
 impl LinkError {
-    /// Returns why one of the two nodes refuses the other. This will not change soon, so this node
-    /// waits longer before it connects again.
+    /// Returns the rejection, if either node rejected the other. Rejections tend to persist, so
+    /// this node waits longer before reconnecting.
     pub(super) fn refusal(&self) -> Option<&Refusal> {
         match self {
             LinkError::RefusedByPeer(refusal) | LinkError::Refused(refusal) => Some(refusal),
@@ -55,7 +55,7 @@ impl LinkError {
         }
     }
 
-    /// Whether the disk of a node was refused as a copy or as formatted again.
+    /// Whether a node's disk was rejected as a copy or as reformatted.
     pub(super) fn is_refused_copy(&self) -> bool {
         let copies =
             [RefusalCode::OlderCopy, RefusalCode::SecondProcess, RefusalCode::WrongIncarnation];
@@ -68,7 +68,8 @@ impl LinkError {
         Some(if is_this_node { OlderCopy::OfThisNode } else { OlderCopy::OfPeer })
     }
 
-    /// Names the kind of error without details such as ports, to recognize a repeated error.
+    /// Returns the kind of error without details such as ports, so that repeated errors can be
+    /// recognized.
     pub(super) fn kind(&self) -> String {
         match (self, self.refusal()) {
             (_, Some(refusal)) => format!("{:?}", refusal.code),

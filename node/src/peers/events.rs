@@ -1,4 +1,4 @@
-//! What the links tell the event loop.
+//! Events that peer connections deliver to the event loop.
 
 use paxos::NodeId;
 use tokio::sync::mpsc;
@@ -7,13 +7,14 @@ use crate::wire::Frame;
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum LinkEvent {
-    /// Messages to this peer can be sent.
+    /// Messages can now be sent to this peer.
     Connected(NodeId),
-    /// The connection to this peer is lost.
+    /// The connection to this peer was lost.
     Disconnected(NodeId),
-    /// Another process of this peer has connected. This event comes before its state hashes.
+    /// A different process of this peer has connected. This event precedes that process's state
+    /// hashes.
     Restarted(NodeId),
-    /// The messages, parts of snapshots, state hashes and statistics that arrived with one read, in order.
+    /// The messages, snapshot parts, state hashes and statistics received in one read, in order.
     Received { from: NodeId, frames: Vec<Frame> },
 }
 
@@ -22,12 +23,13 @@ pub struct LinkEvents {
     bulk: mpsc::Receiver<LinkEvent>,
 }
 
-/// Maximum number of events with short messages that wait for the event loop.
+/// Maximum number of control lane events queued for the event loop.
 const CONTROL_EVENTS_MAX: usize = 256;
-/// Like `CONTROL_EVENTS_MAX`, for long messages, which take much memory.
+/// Like `CONTROL_EVENTS_MAX`, for the bulk lane, whose messages use much more memory.
 const BULK_EVENTS_MAX: usize = 4;
 
-/// Returns the queues of the lanes, in the order of `Lane::ALL`, and the event loop's end of them.
+/// Returns one sender per lane, in the order of `Lane::ALL`, and the receiving end for the event
+/// loop.
 pub(super) fn channel() -> ([mpsc::Sender<LinkEvent>; 2], LinkEvents) {
     let (control_sender, control) = mpsc::channel(CONTROL_EVENTS_MAX);
     let (bulk_sender, bulk) = mpsc::channel(BULK_EVENTS_MAX);
@@ -35,7 +37,8 @@ pub(super) fn channel() -> ([mpsc::Sender<LinkEvent>; 2], LinkEvents) {
 }
 
 impl LinkEvents {
-    /// Returns the next event, short messages first. Dropping the future loses no event.
+    /// Returns the next event, preferring the control lane. Cancel safe: dropping the future loses
+    /// no event.
     pub async fn recv(&mut self) -> Option<LinkEvent> {
         tokio::select! {
             biased;
@@ -44,8 +47,8 @@ impl LinkEvents {
         }
     }
 
-    /// Like `recv`, without waiting. The event loop takes all events before other tasks run again, so
-    /// short messages cannot keep long ones waiting.
+    /// Non-blocking variant of `recv`. The event loop drains all events before other tasks run
+    /// again, so the control lane cannot starve the bulk lane.
     pub fn try_recv(&mut self) -> Option<LinkEvent> {
         self.control.try_recv().or_else(|_| self.bulk.try_recv()).ok()
     }

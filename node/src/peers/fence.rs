@@ -1,8 +1,9 @@
-//! Decides whether this process may vote (DESIGN §3, "Fencing"). This module does no I/O.
+//! Decides whether this process may vote (DESIGN §3, "Fencing"). No I/O.
 //!
-//! A node cannot see that its own disk has lost the newest records. Only a *witness* can: a peer that
-//! remembers more about this disk (`disk_history.rs`). So a new process first asks all members, and one
-//! refusal *fences* it. A quorum of welcomes is not enough, because there may be only one witness.
+//! A node cannot detect that its own disk has lost its newest records. Only a *witness* can: a peer
+//! that remembers a newer state of that disk (`disk_history.rs`). A new process therefore contacts
+//! all members first, and a single rejection *fences* it. Acceptance by a quorum is not enough,
+//! because there may be only one witness.
 
 use std::collections::BTreeSet;
 
@@ -11,16 +12,17 @@ use rules::{required, rule};
 
 use crate::wire::{Refusal, RefusalCode};
 
-/// A new process waits this long for a member that is down. The member may be about to start too.
+/// How long a new process waits for a member that is down, since that member may also be about to
+/// start.
 pub const WITNESS_WAIT_US: u64 = 2_000_000;
 
 #[derive(Debug)]
 pub struct Fence {
-    /// The other members at the start of this process.
+    /// The other members at process startup.
     asked: BTreeSet<NodeId>,
     deadline_us: u64,
     welcomed_by: BTreeSet<NodeId>,
-    /// Why this node is fenced. It is never cleared.
+    /// Why this node is fenced. Never cleared.
     reason: Option<String>,
 }
 
@@ -33,25 +35,26 @@ impl Fence {
         self.welcomed_by.insert(member);
     }
 
-    /// The caller must have checked that a current member has sent `refusal`.
+    /// The caller must have verified that `refusal` came from a current member.
     pub fn on_refusal(&mut self, member: NodeId, refusal: &Refusal) {
-        // An ordinary restart causes other refusals, such as `SecondProcess`.
+        // An ordinary restart causes other kinds of rejection, such as `SecondProcess`.
         let is_accusation = required!(OnlyOlderCopyFences, refusal.code == RefusalCode::OlderCopy);
-        // A running process forgets nothing. So a member that changes its mind has a wrong memory
-        // itself, and must not stop all other nodes.
+        // A running process forgets nothing. If a member first accepts this process and later
+        // rejects it, that member's own records are wrong, and it must not be able to stop all
+        // other nodes.
         let has_welcomed = rule!(WelcomeIsFinal, self.welcomed_by.contains(&member));
         if rule!(OneWitnessFences, is_accusation && !has_welcomed) {
-            self.reason.get_or_insert_with(|| format!("{member} says: {refusal}"));
+            self.reason.get_or_insert_with(|| format!("{member} reports: {refusal}"));
         }
     }
 
-    /// Returns why this node must stop, and must never vote again.
+    /// Returns why this node must stop and never vote again, if it is fenced.
     pub fn reason(&self) -> Option<&str> {
         self.reason.as_deref()
     }
 
-    /// Returns how much longer this process may have to wait for answers. Until the result is `None`,
-    /// it must exchange only handshakes.
+    /// Returns how much longer this process may have to wait for replies. Until this returns
+    /// `None`, the process must exchange only handshakes.
     pub fn wait_us(&self, now_us: u64) -> Option<u64> {
         let lacks_answer = rule!(
             AllWitnessesAreAsked,
@@ -62,7 +65,7 @@ impl Fence {
         waits.then(|| self.deadline_us - now_us)
     }
 
-    /// Returns the members that have not welcomed this process.
+    /// Returns the members that have not accepted this process yet.
     pub fn silent(&self) -> impl Iterator<Item = NodeId> {
         self.asked.difference(&self.welcomed_by).copied()
     }

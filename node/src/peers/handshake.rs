@@ -1,9 +1,9 @@
 //! The handshake: the first two frames of every connection.
 //!
-//! The dialling side sends a `Hello`. The other side checks it and answers with a `Welcome`, which
-//! the dialling side checks by the same rules. Either side may answer with `Refused` and a reason
-//! instead. With TLS, each side has already proven that it owns the key of a member. The `Hello`
-//! must have the id of this member.
+//! The dialing side sends a `Hello`. The other side validates it and replies with a `Welcome`,
+//! which the dialing side validates by the same rules. Either side may instead reply with `Refused`
+//! and a reason. With TLS, each side has already proven that it holds a member's key, and the
+//! `Hello` must carry that member's id.
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
@@ -25,13 +25,14 @@ use super::members::Peer;
 use crate::os::clock;
 use crate::wire::{FRAME_BYTES_MAX, Frame, Hello, Lane, Led, Refusal, RefusalCode};
 
-/// Time limit for one attempt to establish a TCP connection. The kernel's own retries are slower.
+/// Timeout for one TCP connection attempt. The kernel's own retries are slower.
 const CONNECT_MAX: Duration = Duration::from_secs(1);
-/// Time limit for the short attempts beside it. They notice soon that a nearby peer is back.
+/// Timeout for the short attempts that run in parallel with it. They quickly detect that a nearby
+/// peer is back up.
 const SHORT_CONNECT_MAX: Duration = Duration::from_millis(100);
 
 impl Shared {
-    /// Waits for the connection to `peer`, sends this node's identity, and checks the answer.
+    /// Waits for the connection to `peer`, sends this node's identity, and validates the reply.
     pub(super) async fn dial(
         &self,
         peer: &Peer,
@@ -88,13 +89,14 @@ impl Shared {
         self.fence.send_modify(|fence| fence.on_welcome(peer.id));
     }
 
-    /// Handles a refusal that has arrived on a connection with `peer`. Another key may answer at the
-    /// address of the peer, and the key of a removed member may be stolen. Neither can fence this node.
+    /// Handles a rejection received on a connection with `peer`. A process with a different key may
+    /// be listening at the peer's address, and a removed member's key may have been stolen. Neither
+    /// can fence this node.
     pub(super) fn refused_by(&self, peer: &Peer, channel: &Channel, refusal: Refusal) -> LinkError {
         let is_member = channel.key == peer.member.key && !peer.is_removed();
         if !required!(OnlyMembersFence, is_member) && refusal.code == RefusalCode::OlderCopy {
             return LinkError::Unexpected(
-                "a verdict on this disk, but not with the key of this member",
+                "a rejection of this disk from a sender without this member's key",
             );
         }
         self.fence.send_modify(|fence| fence.on_refusal(peer.id, &refusal));
@@ -107,10 +109,9 @@ impl Shared {
         Hello { to, lane, led, ..self.me.clone() }
     }
 
-    /// Checks whether the sender of `hello` is a member with its original disk. If not,
-    /// tells the sender why it is refused. `expected` is the node that must
-    /// have sent the hello, if this is known. Returns the sender and the frame version of the
-    /// connection.
+    /// Verifies that the sender of `hello` is a member running on its original disk, and sends it a
+    /// rejection otherwise. `expected` is the node that should have sent the hello, if known.
+    /// Returns the sender and the connection's frame version.
     async fn check(
         &self,
         channel: &mut Channel,
@@ -124,7 +125,7 @@ impl Shared {
                 return Err(refusal);
             }
             if let Some(expected) = expected.filter(|expected| *expected != hello.id) {
-                let text = format!("{} answered at the address of {expected}", hello.id);
+                let text = format!("{} replied at the address of {expected}", hello.id);
                 return Err(Refusal::new(RefusalCode::Misdirected, text));
             }
             let peer = self.peer(hello.id);
@@ -157,10 +158,12 @@ impl Shared {
     }
 }
 
-/// `from` is the local address for the connection. If it is `None` or cannot be used, the kernel chooses.
+/// Opens a TCP connection from the local address `from`. If that is `None` or unusable, the kernel
+/// chooses one.
 pub(super) async fn connect(address: &str, from: Option<IpAddr>) -> Result<TcpStream, LinkError> {
-    let found = tokio::net::lookup_host(address).await.map_err(io_error("look up the address"))?;
-    let mut failure = io::Error::new(ErrorKind::NotFound, "the host name has no address");
+    let found = tokio::net::lookup_host(address).await.map_err(io_error("resolve the address"))?;
+    let mut failure =
+        io::Error::new(ErrorKind::NotFound, "the host name does not resolve to any address");
     for address in found {
         let attempt = async || {
             let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;

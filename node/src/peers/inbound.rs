@@ -1,4 +1,5 @@
-//! Incoming connections: a bounded number of handshakes, then one task per connection.
+//! Accepts incoming peer connections: a bounded number of concurrent handshakes, then one task per
+//! connection.
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
@@ -18,32 +19,33 @@ use super::{LinkEvent, Shared};
 use crate::os::sockets::{self, Place, Places};
 use crate::wire::{Frame, Hello, Lane, kind_index};
 
-/// How often a connection is checked for new bytes during the time limit `idle`. It is closed after
-/// more checks in a row without new bytes. One check is not enough: after a pause of this process,
-/// the peer's bytes may not have been read yet.
+/// How many times per `idle` timeout a connection is checked for new bytes. It is closed after more
+/// than this many consecutive checks without any. A single check is not enough: after this process
+/// was paused, the peer's bytes may not have been read yet.
 const LOOKS: u32 = 4;
-/// Other tasks run each time this many bytes were read.
+/// The task yields to other tasks after reading this many bytes.
 const BURST_BYTES_MAX: usize = 256 << 10;
-/// How often a connection checks whether an injected fault has ended.
+/// How often a connection checks whether an injected partition has ended.
 const DEAF_CHECK_EVERY: Duration = Duration::from_millis(20);
-/// Each [`HandshakeQueue`] starts at most one handshake in this time. Handshakes run on the consensus
-/// thread, so many of them would delay its heartbeats.
+/// Each [`HandshakeQueue`] starts at most one handshake per interval. Handshakes run on the
+/// consensus thread, so a flood of them would delay heartbeats.
 const HANDSHAKE_EVERY: Duration = Duration::from_millis(2);
 
-/// Incoming connections whose handshake is not finished.
+/// Incoming connections that have not completed the handshake.
 #[derive(Default)]
 struct HandshakeQueue {
     places: Places,
-    /// A connection holds this lock while it waits for the start of its handshake.
+    /// Spaces out handshakes: a connection holds this lock while it waits for its handshake to
+    /// start.
     turn: Rc<Mutex<()>>,
 }
 
 pub(super) async fn accept(shared: Rc<Shared>, listener: TcpListener) {
-    // The addresses of members have their own queue, so that unauthenticated clients cannot keep
-    // members out.
+    // Member addresses get their own queue, so that unauthenticated clients cannot lock members
+    // out.
     let (mut of_members, mut of_unauthenticated) = <(HandshakeQueue, HandshakeQueue)>::default();
     loop {
-        let failure = "cannot accept a peer's connection";
+        let failure = "cannot accept a peer connection";
         let (socket, from) = sockets::accept(|| listener.accept(), failure).await;
         let is_forbidden =
             shared.settings.security == PeerSecurity::Plain && !from.ip().is_loopback();
@@ -69,7 +71,7 @@ async fn serve(
     from: SocketAddr,
 ) {
     let welcome = timeout(shared.settings.limits.handshake, async {
-        // The lock is held during the sleep, so the connections pass one after the other.
+        // The lock is held during the sleep, so connections proceed one at a time.
         let _ = (turn.lock().await, sleep(HANDSHAKE_EVERY).await);
         shared.welcome(socket, from).await
     });
@@ -80,20 +82,20 @@ async fn serve(
             shared.quiet_unauthenticated.log(format!("{} {}", from.ip(), error.kind()), |more| {
                 tracing::warn!(
                     %from,
-                    "closed an incoming connection on the port for peers: {error}{more}"
+                    "closed an incoming connection on the peer port: {error}{more}"
                 );
             })
         }
     }
 }
 
-/// An incoming connection whose handshake is finished.
+/// An incoming connection that has completed the handshake.
 pub(super) struct Arrival {
     pub(super) peer: Rc<Peer>,
     pub(super) hello: Hello,
     pub(super) from: SocketAddr,
     pub(super) channel: Channel,
-    /// Whether the peer has answered the `Welcome` with another frame than a refusal.
+    /// Whether the peer has followed the `Welcome` with any frame other than a rejection.
     pub(super) is_accepted: bool,
 }
 
@@ -102,7 +104,8 @@ impl Arrival {
         let (peer, from, lane) = (self.peer.clone(), self.from, self.hello.lane);
         let close = Rc::new(Notify::new());
         let inbound = Inbound { process: self.hello.process, from, close: close.clone() };
-        // Close the older connection: the peer has lost it, but this node may not have noticed yet.
+        // Close the previous connection: the peer has lost it, but this node may not have noticed
+        // yet.
         if let Some(former) = peer.inbound.borrow_mut()[lane as usize].replace(inbound) {
             former.close.notify_one();
         }
@@ -139,7 +142,7 @@ impl Arrival {
         let mut silent_looks = 0;
         let mut read_bytes = 0;
         loop {
-            // Check at each wake-up, because TLS can receive many bytes before a read ends.
+            // Check on every wakeup, because TLS can consume many bytes before a read completes.
             let read = poll_fn(|context| {
                 if self.peer.is_removed() {
                     self.channel.distrust();
@@ -170,8 +173,8 @@ impl Arrival {
             let mut frames = Vec::new();
             let decoded = self.decode(shared, &mut frames);
             let (has_frames, is_burst) = (!frames.is_empty(), read_bytes >= BURST_BYTES_MAX);
-            // After a burst of bytes, an event without frames makes the event loop run, so that it
-            // does not wait while a long value arrives.
+            // After a burst of bytes, send an event even without frames, so that the event loop
+            // keeps running while a large value arrives.
             if has_frames || is_burst {
                 let event = LinkEvent::Received { from: self.peer.id, frames };
                 if shared.events[self.hello.lane as usize].send(event).await.is_err() {
@@ -186,8 +189,8 @@ impl Arrival {
         }
     }
 
-    /// Decodes the received frames, and adds those for the event loop to `frames`. After an error,
-    /// the caller must still process them.
+    /// Decodes the received frames and appends those meant for the event loop to `frames`. The
+    /// caller must process them even if this returns an error.
     fn decode(&mut self, shared: &Shared, frames: &mut Vec<Frame>) -> Result<(), LinkError> {
         let peer = &self.peer;
         while let Some(frame) = self.channel.decoder.next_frame()? {

@@ -1,4 +1,4 @@
-//! The sending side of one connection to a peer (a lane), with a bounded buffer of whole frames.
+//! The sending side of one peer connection (a lane), with a bounded buffer of complete frames.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -18,40 +18,40 @@ use crate::wire::{EncodedFrame, Frame, Hello, Lane, Led};
 
 /// Approximate maximum size of one write. A larger write would delay heartbeats.
 const WRITE_BYTES_MAX: usize = 256 << 10;
-/// A longer payload is not copied into the buffer, but needs a write of its own.
+/// Larger payloads are not copied into the buffer, at the cost of a separate write.
 const COPY_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Default)]
 pub(super) struct OutLane {
     bytes_max: usize,
     pub(super) connection: RefCell<Option<Connection>>,
-    /// Whether something was sent since the last keep-alive check.
+    /// Whether anything was sent since the last keep-alive check.
     pub(super) active: Cell<bool>,
-    /// Notified at each heartbeat while [`OutLane::is_stalled`].
+    /// Notified on each heartbeat while [`OutLane::is_stalled`] is true.
     pub(super) stalled: Notify,
 }
 
 pub(super) struct Connection {
     stream: Pin<Box<dyn Stream>>,
     out: OutBuffer,
-    /// Wakes the task of this connection, which writes what [`OutLane::flush`] has left.
+    /// Wakes this connection's task, which writes whatever [`OutLane::flush`] could not.
     task: Waker,
     pub(super) version: u8,
     pub(super) process: u64,
     pub(super) introduction: Introduction,
 }
 
-/// Data that a peer has sent about itself in the handshake.
+/// What a peer reported about itself in the handshake.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Introduction {
-    /// The newest store version that the peer's program supports, if it has sent it.
+    /// The newest store version that the peer's binary supports, if reported.
     pub store_version_newest: Option<u32>,
-    /// The log time (see `log/time.rs`) as the peer has sent it, if the peer knew it.
+    /// The log time (see `log/time.rs`) reported by the peer, if it knew it.
     pub log_time: Option<LogTimeSample>,
 }
 
 impl Connection {
-    /// `welcome` is the answer of the peer in the handshake.
+    /// `welcome` is the peer's handshake reply.
     pub(super) fn new(stream: Pin<Box<dyn Stream>>, welcome: &Hello, version: u8) -> Connection {
         let now_us = clock::mono_us() as i64;
         let introduction = Introduction {
@@ -65,7 +65,8 @@ impl Connection {
         Connection { stream, out, task, version, process: welcome.process, introduction }
     }
 
-    /// Writes what the socket takes now. Is ready only after an error or after `WRITE_BYTES_MAX`.
+    /// Writes as much as the socket accepts without blocking. Returns `Ready` only on error or
+    /// after writing `WRITE_BYTES_MAX`.
     fn write(&mut self) -> Poll<Result<(), LinkError>> {
         let context = &mut Context::from_waker(&self.task);
         let mut budget = WRITE_BYTES_MAX;
@@ -92,7 +93,7 @@ impl OutLane {
         self.connection.borrow().is_some()
     }
 
-    /// Calls `value` with the connection, and returns the result. `None` if there is no connection.
+    /// Applies `value` to the connection. Returns `None` if there is no connection.
     pub(super) fn get<T>(&self, value: impl FnOnce(&Connection) -> T) -> Option<T> {
         self.connection.borrow().as_ref().map(value)
     }
@@ -101,8 +102,9 @@ impl OutLane {
         self.get(|connection| connection.out.len_bytes).unwrap_or(0)
     }
 
-    /// Whether packets are lost, and a new connection would help. A long frame on a link that loses some
-    /// packets would never arrive if it began again each time. So the bulk lane keeps such a connection.
+    /// Whether packets are being lost and reconnecting would help. On a lossy link, a large frame
+    /// would never arrive if it restarted each time, so the bulk lane keeps its connection while it
+    /// has data queued.
     pub(super) fn is_stalled(&self, lane: Lane) -> bool {
         self.connection.borrow_mut().as_mut().is_some_and(|connection| {
             (lane == Lane::Control || connection.out.len_bytes == 0)
@@ -110,8 +112,8 @@ impl OutLane {
         })
     }
 
-    /// Appends a frame. An empty buffer accepts a frame above the limit, because it
-    /// could never be sent otherwise.
+    /// Appends a frame. An empty buffer accepts a frame that exceeds the limit, because it could
+    /// never be sent otherwise.
     pub(super) fn push(&self, frame: EncodedFrame) -> Sent {
         let mut connection = self.connection.borrow_mut();
         let Some(Connection { out, version, .. }) = connection.as_mut() else {
@@ -125,13 +127,13 @@ impl OutLane {
         Sent::Queued
     }
 
-    /// Appends a short frame. Drops it if the buffer is full.
+    /// Appends a small frame, or drops it if the buffer is full.
     pub(super) fn push_short(&self, frame: Frame) {
         self.push(frame.encode().expect("the frame is short"));
     }
 
-    /// Writes what the socket takes now, and leaves the rest to the task of this connection. After
-    /// an error, this task gets an error too.
+    /// Writes as much as the socket accepts without blocking, and leaves the rest to this
+    /// connection's task. If the write fails, the task sees an error too.
     pub(super) fn flush(&self) {
         if let Some(connection) = self.connection.borrow_mut().as_mut()
             && connection.out.len_bytes > 0
@@ -141,13 +143,14 @@ impl OutLane {
         }
     }
 
-    /// The work of this connection's task. Is ready with `Ok` if other tasks should run before it
-    /// writes more, and with an error if the connection has ended.
+    /// Drives this connection's task. Returns `Ready(Ok)` if the task should yield before writing
+    /// more, or an error if the connection has closed.
     pub(super) fn poll(&self, context: &mut Context<'_>) -> Poll<Result<(), LinkError>> {
         let mut connection = self.connection.borrow_mut();
         let connection = connection.as_mut().ok_or(LinkError::Closed)?;
         connection.task.clone_from(context.waker());
-        // The peer sends nothing on this connection. So a read ends only when the connection does.
+        // The peer sends nothing on this connection, so a read completes only when the connection
+        // closes.
         match connection.stream.as_mut().poll_read(context, &mut ReadBuf::new(&mut [0])) {
             Poll::Pending => connection.write(),
             Poll::Ready(Err(error)) if error.raw_os_error().is_some() => Err(error)?,
@@ -156,12 +159,12 @@ impl OutLane {
     }
 }
 
-/// Frames that wait for the socket.
+/// Frames waiting to be written to the socket.
 #[derive(Default)]
 struct OutBuffer {
-    /// The bytes to send first: long payloads, and the short frames between them.
+    /// The bytes to send first: large payloads, and the small frames between them.
     pieces: VecDeque<Bytes>,
-    /// The bytes to send after `pieces`: short frames, one after another.
+    /// The bytes to send after `pieces`: small frames, concatenated.
     last: BytesMut,
     len_bytes: usize,
 }
@@ -181,7 +184,7 @@ impl OutBuffer {
         }
     }
 
-    /// Moves `last` to `pieces`, unless it is empty. Its memory is used again only if it is small.
+    /// Moves `last` to `pieces`, unless it is empty. Its allocation is reused only if it is small.
     fn end_piece(&mut self) {
         if !self.last.is_empty() {
             let is_small = self.last.capacity() <= WRITE_BYTES_MAX;
@@ -197,7 +200,7 @@ impl OutBuffer {
         self.pieces.front()
     }
 
-    /// Removes `count` bytes of the piece that [`OutBuffer::front`] has returned.
+    /// Consumes `count` bytes of the piece returned by [`OutBuffer::front`].
     fn advance(&mut self, count: usize) {
         self.len_bytes -= count;
         self.pieces[0].advance(count);
@@ -214,7 +217,7 @@ mod tests {
     use super::*;
     use crate::wire::{FileId, TransferMessage};
 
-    /// A frame has the same bytes in the buffer as in one piece. Its long payloads are not copied.
+    /// The buffer yields the same bytes as contiguous encoding, without copying large payloads.
     #[test]
     fn long_payloads_are_not_copied() {
         let payload = Bytes::from(vec![7; 100_000]);
@@ -234,7 +237,7 @@ mod tests {
         ] {
             let mut out = OutBuffer::default();
             let whole = frame.clone().into_bytes(1);
-            out.push(frame.encode().expect("it is not too long"), 1);
+            out.push(frame.encode().expect("the frame is not too long"), 1);
             let mut pieces = Vec::new();
             while let Some(piece) = out.front().cloned() {
                 out.advance(piece.len());

@@ -1,4 +1,4 @@
-//! The members that this node has links to, and the state kept for each of them.
+//! The members that this node connects to, and the state kept for each.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -17,23 +17,23 @@ use crate::os::clock;
 use crate::tls::PublicKey;
 use crate::wire::{Frame, Lane, Refusal};
 
-/// Frames with more bytes than this are sent on the bulk lane.
+/// Frames larger than this are sent on the bulk lane.
 const CONTROL_FRAME_LEN_MAX: usize = 64 << 10;
-/// Maximum number of messages that the node takes from a removed member in each `REMOVED_INTERVAL_US`. A
-/// short question can make it send 256 KiB of the log.
+/// Maximum number of messages accepted from a removed member per `REMOVED_INTERVAL_US`. A small
+/// request can make this node send 256 KiB of the log.
 const REMOVED_MESSAGES_MAX: u32 = 8;
 const REMOVED_INTERVAL_US: u64 = 200_000;
 
 #[derive(Clone, Debug)]
 pub(super) struct Member {
     pub(super) incarnation: u64,
-    /// `None` if the links between nodes are not encrypted.
+    /// `None` if peer connections are not encrypted.
     pub(super) key: Option<PublicKey>,
     /// The address for new connections to this member, as host:port.
     pub(super) address: RefCell<String>,
-    /// Set to true when the cluster has removed the peer. Its connections stay open for a while, so
-    /// that it learns of its removal, but they can no longer be used for anything else. The key of
-    /// a removed member may have been stolen.
+    /// Set when the cluster removes the peer. Its connections stay open for a while so that it can
+    /// learn of its removal, but they cannot be used for anything else, because a removed member's
+    /// key may have been stolen.
     is_removed: Cell<bool>,
 }
 
@@ -44,29 +44,31 @@ pub(super) struct Peer {
     pub(super) inbound: RefCell<[Option<Inbound>; 2]>,
     pub(super) counters: Rc<PeerCounters>,
     pub(super) disk: Rc<DiskHistory>,
-    /// Why this node has refused the peer as an older copy. Cleared when an accepted process sends frames.
+    /// Why this node rejected the peer's disk as stale. Cleared when an accepted process sends
+    /// frames.
     pub(super) older_copy: RefCell<Option<Refusal>>,
-    /// Set to true when the peer must have no connections any more.
+    /// Set when all connections to the peer must be closed for good.
     pub(super) gone: watch::Sender<bool>,
-    /// Notified when the peer has connected to this node, which then connects to the peer too.
+    /// Notified when the peer connects to this node, so that this node connects back.
     pub(super) alive: Notify,
-    /// The IP address at which this node has last reached the peer port of the peer.
+    /// The IP address at which this node last reached the peer.
     pub(super) reached_at: Cell<Option<IpAddr>>,
-    /// The IP address at which the peer has last reached this node. If this node connects from another
-    /// address, the peer limits it like an unknown machine until the handshake is finished.
+    /// The local IP address at which the peer last reached this node. If this node connects from a
+    /// different address, the peer limits it like an unknown host until the handshake completes.
     pub(super) knows_us_at: Cell<Option<IpAddr>>,
-    /// Whether the event loop was told that this peer is connected.
+    /// Whether the event loop has been notified that this peer is connected.
     announced: Cell<bool>,
-    /// The interval in which a removed member was last heard, and how many messages it has sent in it.
+    /// Rate limit state for a removed member: the interval of its latest message, and the message
+    /// count in that interval.
     heard: Cell<(u64, u32)>,
-    /// While this is true, the node reads nothing from the peer, as if the network lost its packets.
-    /// Only an injected fault sets it (`consensus_thread/fault_injection.rs`).
+    /// While set, the node reads nothing from the peer, as if the network dropped its packets. Set
+    /// only by fault injection (`consensus_thread/fault_injection.rs`).
     pub(super) is_deaf: Cell<bool>,
-    /// The random number of the last process that has connected on the control lane.
+    /// The nonce of the last process that connected on the control lane.
     pub(super) last_process: Cell<Option<u64>>,
 }
 
-/// An incoming connection whose handshake is finished.
+/// An incoming connection that has completed the handshake.
 pub(super) struct Inbound {
     pub(super) process: u64,
     pub(super) from: SocketAddr,
@@ -78,8 +80,7 @@ impl Peer {
         &self.lanes[lane as usize]
     }
 
-    /// Describes a process other than `process` that is connected as this peer. `None` if there is
-    /// none.
+    /// Describes a process other than `process` that is connected as this peer, if any.
     pub(super) fn other_process(&self, process: u64) -> Option<String> {
         let inbound = self.inbound.borrow();
         let mut connected = inbound.iter().flatten();
@@ -100,7 +101,8 @@ impl Peer {
         self.member.is_removed.get()
     }
 
-    /// Returns whether the event loop gets this message. It gets only a few from a removed member.
+    /// Returns whether to deliver this message to the event loop. Only a few messages from a
+    /// removed member are delivered.
     pub(super) fn may_say(&self, message: &Message) -> bool {
         !self.is_removed()
             || (message.is_allowed_after_removal() && self.count_message() <= REMOVED_MESSAGES_MAX)
@@ -114,9 +116,9 @@ impl Peer {
         count
     }
 
-    /// Returns true if this is still the same node with the same key. If its address has changed,
-    /// new connections use the new address. Existing ones stay open, because the peer may still run
-    /// with its old address.
+    /// Updates this peer from its new member entry. Returns true if it is still the same node with
+    /// the same key. If the address changed, new connections use the new one. Existing connections
+    /// stay open, because the peer may still be running at its old address.
     fn goes_on_as(&self, now: &Member) -> bool {
         let Member { incarnation, key, address, is_removed } = &self.member;
         let is_same = (*incarnation, *key) == (now.incarnation, now.key);
@@ -129,7 +131,7 @@ impl Peer {
         is_same
     }
 
-    /// Queues a frame on `lane`, or on the bulk lane if it is long.
+    /// Queues a frame on `lane`, or on the bulk lane if the frame is large.
     pub(super) fn send(&self, shared: &Shared, lane: Lane, frame: Frame) -> Sent {
         let peer = self.id;
         let sent = match frame.encode() {
@@ -159,8 +161,8 @@ impl Peer {
         sent
     }
 
-    /// Tells the event loop when both connections to this peer are established, unless the peer was
-    /// removed: the leader writes a log entry for each new connection.
+    /// Notifies the event loop once both connections to this peer are established. Removed peers
+    /// are not announced, because the leader writes a log entry for each new connection.
     pub(super) async fn connected(&self, shared: &Shared) {
         if !self.is_removed() && self.lanes.iter().all(OutLane::is_connected) {
             self.announced.set(true);
@@ -251,7 +253,7 @@ pub(super) fn read(
             }
         };
         if let Some(other) = key.and_then(|key: PublicKey| owners.insert(key, id)) {
-            bail!("member {id}: it has the same public key as {other}");
+            bail!("member {id} has the same public key as {other}");
         }
         let address = member.peer_address.clone();
         let has_port =
@@ -270,8 +272,8 @@ pub(super) fn read(
     (members, validity)
 }
 
-/// Checks that the list of members has this node's incarnation and key. Accepts a node that is not
-/// in the list, because it is joining or was removed.
+/// Verifies that the member list has this node's incarnation and key. A node that is not in the
+/// list passes, because it is either joining or removed.
 pub fn check_own(
     id: NodeId,
     incarnation: u64,
@@ -290,15 +292,15 @@ pub fn check_own(
         Some(_) => return Ok(()),
     };
     bail!(
-        "the data directory of {id} does not match the list of members: the directory has \
-         incarnation {incarnation:016x} and key {}, but the list has {listed}. If the directory was \
-         formatted again, replace this node under a new id with `paxosctl member replace`",
+        "the data directory of {id} does not match the member list: the directory has incarnation \
+         {incarnation:016x} and key {}, but the list has {listed}. If the directory was \
+         reformatted, replace this node under a new id with `paxosctl member replace`",
         hex::encode(public_key)
     )
 }
 
-/// Without TLS, `address` must be on `localhost` or on a loopback IP address. Other host names are
-/// not looked up, because their addresses may change later.
+/// Without TLS, `address` must be `localhost` or a loopback IP address. Other host names are not
+/// resolved, because their addresses may change later.
 pub(super) fn refuse_plain_beyond_loopback(
     security: PeerSecurity,
     who: &str,

@@ -1,7 +1,9 @@
-//! Keeps connections to peers open. If a socket does not take all bytes, writes the rest later.
+//! Maintains the outgoing peer connections, and finishes writes that a socket did not accept in
+//! full.
 //!
-//! The kernel doubles its pause after each lost packet. So a connection would stay silent for about as long
-//! again as its link was down. Therefore a new connection replaces a stalled one as soon as it is possible.
+//! The kernel doubles its retransmission timeout after each lost packet, so after a network outage
+//! a connection would stay silent for about as long again as the outage lasted. A stalled
+//! connection is therefore replaced as soon as a new one can be opened.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -18,8 +20,7 @@ use super::lane::{Connection, OutLane};
 use super::members::Peer;
 use crate::wire::{Frame, Lane};
 
-/// If a connection has lasted this long, the node waits only the shortest delay before it connects
-/// again.
+/// A connection that lasts this long resets the reconnect delay to its minimum.
 const STEADY: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(shared: Rc<Shared>, peer: Rc<Peer>, lane: Lane) {
@@ -37,8 +38,8 @@ async fn keep_connected(shared: &Shared, peer: &Peer, lane: Lane) {
     let mut kernel_chooses = false;
     let mut replacement = None;
     loop {
-        // Connect from the address that the peer knows. It may be out of date, so the kernel chooses
-        // the address in every second attempt.
+        // Connect from the address that the peer knows. It may be outdated, so let the kernel
+        // choose the address on every other attempt.
         let from = peer.knows_us_at.get().filter(|_| !kernel_chooses);
         let began = Instant::now();
         let connected = async {
@@ -50,7 +51,8 @@ async fn keep_connected(shared: &Shared, peer: &Peer, lane: Lane) {
         let dialled = shared.dial(peer, lane, connected).await;
         kernel_chooses = dialled.is_err() && from.is_some();
         let is_refused = dialled.as_ref().is_err_and(|error| error.refusal().is_some());
-        // An attempt without an answer has already waited.
+        // Measure the delay from the start of the attempt, because an attempt that timed out has
+        // already waited.
         let mut pause_begins = began;
         match dialled {
             Ok(connection) => {
@@ -77,7 +79,7 @@ async fn keep_connected(shared: &Shared, peer: &Peer, lane: Lane) {
     }
 }
 
-/// Uses a connection until it ends. Returns the socket that replaces it, if it was stalled.
+/// Uses a connection until it closes. If it stalled, returns the replacement socket.
 async fn use_connection(
     shared: &Shared,
     peer: &Peer,
@@ -108,7 +110,7 @@ async fn use_connection(
     replacement
 }
 
-/// Returns a new socket as soon as the peer answers it while the current connection is stalled.
+/// Returns a new socket as soon as one connects while the current connection is stalled.
 async fn replace_if_stalled(peer: &Peer, lane: Lane) -> TcpStream {
     loop {
         peer.lane(lane).stalled.notified().await;
@@ -120,7 +122,7 @@ async fn replace_if_stalled(peer: &Peer, lane: Lane) -> TcpStream {
     }
 }
 
-/// Watches a connection until it ends. Returns the reason.
+/// Drives writes and keep-alives on a connection until it closes. Returns the reason.
 async fn watch(lane: &OutLane, idle: Duration) -> Result<Infallible, LinkError> {
     let mut beat = tokio::time::interval(idle / 4);
     beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -149,7 +151,7 @@ fn trouble(shared: &Shared, peer: &Peer, lane: Lane, error: LinkError) {
                 peer = %id,
                 address = peer.address(),
                 %lane,
-                "cannot connect to the peer; trying again: {error}{more}"
+                "cannot connect to the peer; retrying: {error}{more}"
             );
         });
     }

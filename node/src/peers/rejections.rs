@@ -1,4 +1,4 @@
-//! Passes the rejections of stale peers to the disk and to the event loop.
+//! Records rejections of stale peers on disk and reports them to the event loop.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -11,19 +11,19 @@ use paxos::NodeId;
 use super::Links;
 use crate::disk::stale_peers;
 
-/// A rejection waits at most this long for its record. A slow disk must not delay it beyond
+/// How long a rejection waits for its record to be written. A slow disk must not delay it beyond
 /// [`super::WITNESS_WAIT_US`], after which the stale peer would vote.
 const RECORD_WITHIN: Duration = Duration::from_millis(250);
 
 #[derive(Default)]
 pub(super) struct Rejections {
     disk: RefCell<Option<Arc<dyn Disk>>>,
-    /// The rejected peers that the event loop has not taken yet.
+    /// The rejected peers that have not been reported to the event loop yet.
     new: RefCell<BTreeSet<NodeId>>,
 }
 
 impl Rejections {
-    /// Call this before the rejection is sent, because the peer then exits and never connects again.
+    /// Call this before sending the rejection, because the peer then exits and never reconnects.
     pub(super) async fn record(&self, peer: NodeId) {
         self.new.borrow_mut().insert(peer);
         let Some(disk) = self.disk.borrow().clone() else { return };
@@ -38,12 +38,13 @@ impl Rejections {
 }
 
 impl Links {
-    /// Sets the directory for `disk/stale_peers.rs`. Call this before the tasks of the links first run.
+    /// Sets the directory for `disk/stale_peers.rs`. Call this before the connection tasks first
+    /// run.
     pub fn record_stale_peers_in(&self, snapshots: Arc<dyn Disk>) {
         self.shared.rejections.disk.replace(Some(snapshots));
     }
 
-    /// Returns the peers that were rejected as stale copies since the last call.
+    /// Returns the peers rejected as stale since the last call.
     pub fn take_stale_peers(&self) -> BTreeSet<NodeId> {
         self.shared.rejections.new.take()
     }

@@ -1,4 +1,5 @@
-//! What this node reports to its peers about its own disk, its state, the log time and the cluster.
+//! What this node reports to its peers: its durable state, its state hash, the log time and cluster
+//! statistics.
 
 use std::cell::Cell;
 
@@ -8,8 +9,8 @@ use super::Links;
 use crate::log::time::LogTimeSample;
 use crate::wire::{Frame, Lane, Stats};
 
-/// The highest promise and the last log slot that a replica knows. Peers refuse a node that knows
-/// less than it has reported before: see `disk_history.rs`.
+/// A replica's highest promise and last log slot. Peers reject a node whose values are lower than
+/// it previously reported: see `disk_history.rs`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Remembered {
     pub promised: Ballot,
@@ -18,8 +19,8 @@ pub struct Remembered {
 }
 
 impl Remembered {
-    /// Returns the highest promise and the last slot that a replica knows after its start. This
-    /// includes trimmed slots and its snapshot.
+    /// Returns a replica's highest promise and last slot after startup, including trimmed slots and
+    /// those covered by its snapshot.
     pub fn of(replica: &Replica) -> Remembered {
         let durable = Remembered::durable(replica);
         let below = replica.first_unchosen().max(replica.first_kept());
@@ -27,9 +28,9 @@ impl Remembered {
         Remembered { last_slot, ..durable }
     }
 
-    /// Returns the highest promise and the last slot in the journal of a replica. Slots that only a
-    /// snapshot covers are not reported as durable. Otherwise a node with a damaged snapshot would
-    /// look like an older copy of its disk.
+    /// Returns the highest promise and last slot in a replica's journal. Slots covered only by a
+    /// snapshot are not reported as durable; otherwise a node with a corrupt snapshot would appear
+    /// to have a stale disk.
     pub fn durable(replica: &Replica) -> Remembered {
         let trimmed = Slot(replica.recorded_trimmed_below().0.saturating_sub(1));
         let last_slot = replica.last_slot().map_or(trimmed, |last_slot| last_slot.max(trimmed));
@@ -39,24 +40,24 @@ impl Remembered {
 
 #[derive(Default)]
 pub(super) struct Reports {
-    /// The promise and the last slot that are durable on this node. Sent with heartbeats and proposals.
+    /// This node's durable promise and last slot. Sent with heartbeats and proposals.
     pub(super) durable: Cell<Remembered>,
     /// The log time (see `log/time.rs`). Sent to every peer that connects.
     pub(super) log_time: Cell<Option<LogTimeSample>>,
-    /// The newest applied slot and the hash of the state after it. Sent to every new connection.
+    /// The newest applied slot and the state hash after it. Sent on every new connection.
     pub(super) state: Cell<Option<(Slot, u128)>>,
-    /// Until this time, news about the peers' disks is written only together with other records.
+    /// Until this time, changed peer disk reports are written only together with other records.
     pub(super) news_wait_until_us: Cell<u64>,
 }
 
 impl Links {
-    /// Sets the promise and the last slot that are durable on this node. After the next heartbeat,
-    /// the peers refuse older copies of this node's data directory.
+    /// Sets this node's durable promise and last slot. After the next heartbeat, peers reject any
+    /// copy of this node's data directory that is older than this.
     pub fn note_durable(&self, durable: Remembered) {
         self.shared.reports.durable.set(durable);
     }
 
-    /// Sets the log time and this node's newest state hash, for peers that connect.
+    /// Sets the log time and the newest state hash to send to peers when they connect.
     pub fn note_state(&self, log_time: Option<LogTimeSample>, newest: Option<(Slot, u128)>) {
         self.shared.reports.log_time.set(log_time);
         self.shared.reports.state.set(newest);

@@ -1,4 +1,5 @@
-//! One scrub: reads the journal, the snapshots and the small files from the disk, and not from its cache.
+//! A single scrub: reads the journal, the snapshots and the small files from disk, bypassing the
+//! page cache.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
@@ -20,7 +21,7 @@ use crate::disk::{JOURNAL_DIR, MEMBERS_COPY, SNAPSHOT_DIR};
 use crate::os::held_dir::HeldDir;
 use crate::snapshot::verify_checksums;
 
-/// The daily scrub reads 8 MB in a second, which is 690 GB in a day.
+/// The daily scrub reads 8 MB/s, or 690 GB per day.
 const BYTES_PER_US: u64 = 8;
 const PAUSE_EVERY_BYTES: u64 = 1 << 20;
 
@@ -41,10 +42,10 @@ pub(super) struct Files {
     pub(super) data_dir: HeldDir,
     pub(super) journal: Reader,
     snapshots: Arc<dyn Disk>,
-    /// The right content of each small file.
+    /// The expected content of each small file.
     small: Mutex<BTreeMap<&'static str, Vec<u8>>>,
     longest_lease_us: AtomicU64,
-    /// True while an operator waits. The scrub then makes no pauses.
+    /// True while an operator is waiting. The scrub then runs unthrottled.
     pub(super) is_awaited: AtomicBool,
 }
 
@@ -68,10 +69,11 @@ impl Files {
     }
 
     fn small(&self) -> MutexGuard<'_, BTreeMap<&'static str, Vec<u8>>> {
-        self.small.lock().expect("a panic ends the process")
+        self.small.lock().expect("a panic aborts the process")
     }
 
-    /// The file may be damaged by now, so the former length comes from memory.
+    /// The file may have been corrupted since startup, so the previous duration is taken from
+    /// memory.
     pub(super) fn store_lease(&self, lease_us: u64) -> Result<()> {
         let mut small = self.small();
         let former_us = self.longest_lease_us.fetch_max(lease_us, Relaxed);
@@ -85,12 +87,13 @@ impl Files {
         Ok(())
     }
 
-    /// Returns the damaged files, and rewrites the small ones among them.
+    /// Returns the corrupt files, and rewrites the small ones among them.
     pub(super) fn scrub(&self, snapshot_names: Vec<String>) -> Vec<Damage> {
-        // The folder may only be moved or unmounted, so nothing must be written in its place.
+        // The directory may merely have been moved or unmounted, so nothing must be written in its
+        // place.
         if !self.journal.is_in_place() {
-            let error =
-                "the folder is gone, or is no longer the one that this node has opened".to_owned();
+            let error = "the directory is missing, or is no longer the one that this node opened"
+                .to_owned();
             return vec![Damage { kind: Kind::Small, name: JOURNAL_DIR.to_owned(), error }];
         }
         let mut unpaused_bytes = 0;
@@ -108,14 +111,14 @@ impl Files {
                 Ok(self.journal.verify(number, &mut pace)?)
             }));
         }
-        // The files may come from an older copy. Peers notice this by the old `starts`, so it must stay
-        // until the journal is right.
+        // The files may come from a stale copy. Peers detect that by the old `starts` file, so it
+        // must stay until the journal is intact.
         let may_rewrite = found.is_empty();
         let folder = self.data_dir.path().join(SNAPSHOT_DIR);
         if !folder.exists()
             && let Err(error) = create_durably(&folder)
         {
-            tracing::error!(%error, "cannot create {} again", folder.display());
+            tracing::error!(%error, "cannot recreate {}", folder.display());
         }
         for name in snapshot_names {
             let verify = || Ok(verify_checksums(&*self.snapshots, &name, &mut pace)?);
@@ -128,21 +131,22 @@ impl Files {
             let Some(damage) = check(Kind::Small, &path, compare) else { continue };
             found.push(damage);
             if may_rewrite && let Err(error) = write_durably(&path, content) {
-                tracing::error!(%error, "cannot write {} again", path.display());
+                tracing::error!(%error, "cannot rewrite {}", path.display());
             }
         }
         found
     }
 }
 
-/// Creates no missing parent: a new data directory would block the return of a renamed one.
+/// Does not create missing parents: a new data directory would prevent a renamed one from being
+/// moved back.
 fn create_durably(dir: &Path) -> std::io::Result<()> {
     DirBuilder::new().mode(0o700).create(dir)?;
     File::open(dir.join(".."))?.sync_all()
 }
 
 fn check(kind: Kind, path: &Path, verify: impl FnOnce() -> Result<()>) -> Option<Damage> {
-    // If the file cannot be opened, `verify` says so.
+    // If the file cannot be opened, `verify` reports it.
     if let Ok(file) = File::open(path) {
         let _ = fadvise(file, 0, None, Advice::DontNeed);
     }

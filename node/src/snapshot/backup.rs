@@ -1,8 +1,8 @@
-//! Backups: snapshot files outside the data directory.
+//! Backups, which are snapshot files kept outside the data directory.
 //!
 //! `paxosctl backup` asks a node for a snapshot that covers certain slots ([`Snapshots::cover`])
-//! and copies the file ([`open_checked`], [`stream`]). `paxosctl restore` copies a backup into the data
-//! directories of new nodes. Each node then turns it into its first snapshot ([`install`]).
+//! and copies the file ([`open_checked`], [`stream`]). `paxosctl restore` copies a backup into the
+//! data directories of new nodes, and each node turns it into its first snapshot ([`install`]).
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -40,7 +40,7 @@ pub struct Coverage {
 
 impl Snapshots {
     /// Requests a snapshot that covers all slots below `below`, which this node must have applied.
-    /// The caller repeats the call until the snapshot is complete.
+    /// The caller polls this until the snapshot is complete.
     pub fn cover(&mut self, below: Slot) -> Coverage {
         let newest = self.newest_below();
         if newest < below && self.writing.is_none() {
@@ -51,7 +51,7 @@ impl Snapshots {
     }
 }
 
-/// Reads a whole backup and checks it in the same way as a node that starts from it.
+/// Reads an entire backup and verifies it just as a node starting from it would.
 pub fn check(path: &Path) -> Result<CheckedBackup> {
     let name = path.file_name().and_then(|name| name.to_str());
     let name = name.ok_or_else(|| anyhow!("cannot check {}: it is not a file", path.display()))?;
@@ -90,15 +90,16 @@ fn facts(disk: &dyn Disk, name: &str) -> Result<BackupFacts> {
     })
 }
 
-/// Opens and checks a snapshot. Locks the file, because the running node may reuse it at any time.
+/// Opens and verifies a snapshot. Locks the file, because the running node may reuse it at any
+/// time.
 pub fn open_checked(snapshot_dir: &Path, owner: Owner, below: Slot) -> Result<(File, BackupFacts)> {
     let path = snapshot_dir.join(name_of(below));
     let file = File::open(&path).with_context(|| format!("cannot open {}", path.display()))?;
     flock(&file, FlockOperation::LockShared).context("cannot lock the snapshot")?;
-    // The node may have replaced the file before this function locked it. The path then leads to
-    // another inode.
+    // The node may have replaced the file before it was locked. The path then refers to a different
+    // inode.
     if fs::metadata(&path).map(|there| there.ino()).ok() != Some(file.metadata()?.ino()) {
-        bail!("cannot copy {}: the node has just replaced it; try again", path.display());
+        bail!("cannot copy {}: the node just replaced it; try again", path.display());
     }
     let disk = RealDisk::open_to_read(snapshot_dir)?.owned_by(owner);
     let facts = facts(&disk, &name_of(below))?;
@@ -129,7 +130,7 @@ pub fn stream(
 
 pub(crate) type WritePiece<'a> = dyn FnMut(&[u8]) -> Result<()> + 'a;
 
-/// Like [`stream`], but `produce` passes the data piece by piece to the function that it gets.
+/// Like [`stream`], but `produce` supplies the data piece by piece through a callback.
 pub(crate) fn stream_pieces(
     head: &impl Serialize,
     out: &mut impl Write,
@@ -165,22 +166,23 @@ fn write_state(state: RestoredState, disk: &Arc<dyn Disk>) -> io::Result<u64> {
 fn name_in(data_dir: &Path) -> Result<Option<String>> {
     let names = RealDisk::open_to_read(data_dir)?.list();
     let names = names.with_context(|| format!("cannot list {}", data_dir.display()))?;
-    // Ignore files with the ending `.part`, which an interrupted copy has left.
+    // Ignore `.part` files, which are left behind by an interrupted copy.
     Ok(names.into_iter().find(|name| name.starts_with(BACKUP_PREFIX) && !name.ends_with(".part")))
 }
 
-/// Returns the first store version of a new cluster, whose nodes support `newest` and the version
-/// before. A restored cluster keeps the version of its backup if possible, because a restore must
-/// not finish an update. This function ignores the oldest version of this node's release, because
-/// all nodes must get the same result.
+/// Returns the initial store version of a new cluster whose nodes support `newest` and the version
+/// before it. A restored cluster keeps its backup's version if possible, because a restore must not
+/// finish an upgrade. The oldest version that this node's release supports is ignored, because all
+/// nodes must get the same result.
 pub(crate) fn first_store_version(data_dir: &Path, newest: u32) -> Result<u32> {
     let Some(name) = name_in(data_dir)? else { return Ok(newest) };
     let (_, _, configuration, _) = file::open(&RealDisk::open_to_read(data_dir)?, &name)?;
     Ok(configuration.store_version.max(newest - 1))
 }
 
-/// Returns the checkpoint with which the journal of a new node begins. It says that the slots of the backup
-/// are trimmed. No node has voted in them, so a majority that lost their data would fill them with no-ops.
+/// Returns the checkpoint that starts a new node's journal. It marks the backup's slots as trimmed.
+/// No node has voted in them, so a majority that lost its data would otherwise fill them with
+/// no-ops.
 pub(crate) fn first_checkpoint(data_dir: &Path) -> Result<Bytes> {
     let Some(name) = rules::rule!(RestoredSlotsAreTrimmed, name_in(data_dir)?) else {
         return Ok(Bytes::new());
@@ -189,13 +191,13 @@ pub(crate) fn first_checkpoint(data_dir: &Path) -> Result<Bytes> {
     Ok(wire::encode_records(&[Record::TrimmedBelow(below)], &[]))
 }
 
-/// If the data directory of a new node holds a backup, turns it into the first snapshot of the
-/// node. The members come from `initial`, because the backup contains the old cluster. The
-/// store version rises to that of `initial`.
+/// If a new node's data directory contains a backup, turns it into the node's first snapshot. The
+/// members are taken from `initial`, because the backup describes the old cluster. The store
+/// version is raised to that of `initial`.
 ///
-/// All nodes of the new cluster begin with the same backup, so they continue the log at the same
-/// slot. After an interruption, the next start repeats the work. Call this function only at the
-/// first start of a node.
+/// All nodes of the new cluster start from the same backup, so they continue the log at the same
+/// slot. If this is interrupted, the next startup repeats the work. Call this only on a node's
+/// first start.
 pub fn install(
     data_dir: &Path,
     (journal, options): (&Arc<dyn Disk>, Options),
@@ -204,26 +206,28 @@ pub fn install(
 ) -> Result<()> {
     let source = RealDisk::open_to_read(data_dir)?;
     let Some(name) = &name_in(data_dir)? else { return Ok(()) };
-    // The backup may have come after `paxos-node format`. This call fails if the journal has records.
+    // The backup may have been copied in after `paxos-node format`. This call fails if the journal
+    // has records.
     Journal::create(Arc::clone(journal), options, &first_checkpoint(data_dir)?)
-        .context("cannot begin the journal behind the backup")?;
+        .context("cannot initialize the journal for the restored backup")?;
     let (_, RestoredState { below, order: _order, mut store, .. }) =
         file::read(&source, name, store::Loader::new)?;
-    // This release may no longer apply the version of an old backup.
+    // This release may no longer support an old backup's store version.
     store.set_version(store.version().max(initial.store_version));
     let configuration = Configuration { store_version: store.version(), ..initial.clone() };
-    // Remove the sessions of gateways. The backup lacks their later chunks, so the store would
-    // wrongly report these as not executed.
+    // Remove the gateway sessions. The backup is missing their later chunks, so the store would
+    // wrongly report those as not executed.
     store.clear_sessions();
-    // In the new cluster, ballots and the start counts of nodes begin again.
+    // Ballots and node start counts restart from zero in the new cluster.
     let order = rules::rule!(RestoreClearsOrder, Order::default(), instead_of = _order);
     let keys = store.len();
     let bytes = write_state(RestoredState { below, configuration, order, store }, disk)
         .context("cannot write the first snapshot from the backup")?;
     fs::remove_file(data_dir.join(name)).with_context(|| format!("cannot remove {name}"))?;
-    // Sync the removal. If the backup came back after a power cut, the node would refuse to start.
-    source.sync_dir().with_context(|| format!("cannot sync {}", data_dir.display()))?;
-    tracing::info!(%below, bytes, keys, "this node starts from a restored backup");
+    // Fsync the removal. If the backup reappeared after a power failure, the node would refuse to
+    // start.
+    source.sync_dir().with_context(|| format!("cannot fsync {}", data_dir.display()))?;
+    tracing::info!(%below, bytes, keys, "starting from a restored backup");
     Ok(())
 }
 
@@ -231,7 +235,8 @@ pub fn install(
 pub(crate) fn refuse(data_dir: &Path) -> Result<()> {
     let Some(name) = name_in(data_dir)? else { return Ok(()) };
     bail!(
-        "this node has data of its own, so it cannot start from a backup: move {name} out of {}",
+        "this node already has data of its own, so it cannot start from a backup: move {name} out \
+         of {}",
         data_dir.display()
     )
 }
@@ -248,7 +253,7 @@ mod tests {
 
     const CHUNK: ChunkId = ChunkId { session: SessionId(7), number: 1 };
 
-    /// Writes a snapshot with `keys` keys that covers the slots below 40. Returns it as a file.
+    /// Writes a snapshot with `keys` keys that covers the slots below 40, and returns its path.
     fn backup(folder: &Path, keys: u64) -> std::path::PathBuf {
         let disk: Arc<dyn Disk> = Arc::new(FaultyDisk::new(1));
         let mut store = Store::new();
@@ -271,21 +276,21 @@ mod tests {
         path
     }
 
-    /// A new node begins with the state of the backup, at the same slot, but with the members of
-    /// the new cluster, and without sessions.
+    /// A new node starts with the backup's state, at the same slot, but with the new cluster's
+    /// members and without sessions.
     #[test]
     fn new_node_begins_with_the_backup_and_its_own_members() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("temporary directory");
         let path = backup(folder.path(), 300);
-        let facts = check(&path).expect("a good backup").facts;
+        let facts = check(&path).expect("a valid backup").facts;
         let disk: Arc<dyn Disk> = Arc::new(FaultyDisk::new(2));
         let members = [(NodeId(5), Member::default())].into();
         let initial = Configuration { members, ..Configuration::default() };
         let journal: Arc<dyn Disk> = Arc::new(FaultyDisk::new(3));
         let journal =
             (&journal, Options { segment_bytes: 16 << 10, reserve_bytes: 0, ..Options::default() });
-        install(folder.path(), journal, &disk, &initial).expect("it is installed");
-        assert!(!path.exists(), "the backup is removed after it was installed");
+        install(folder.path(), journal, &disk, &initial).expect("install");
+        assert!(!path.exists(), "the backup is removed once it is installed");
         let mut loaded = load_newest(&*disk).expect("readable").newest.expect("a snapshot");
         assert_eq!((loaded.below, loaded.store.len() as u64), (Slot(40), facts.keys));
         assert_eq!(loaded.store.settle_chunk(CHUNK), Settled::Unknown);
@@ -297,31 +302,34 @@ mod tests {
         );
         install(folder.path(), journal, &disk, &initial).expect("nothing is left to do");
 
-        // The process may end after it has written the first snapshot, but before it has removed
-        // the backup. The next start must then install the backup again and remove it.
+        // The process may exit after writing the first snapshot but before removing the backup. The
+        // next startup must then reinstall the backup and remove it.
         backup(folder.path(), 300);
-        install(folder.path(), journal, &disk, &initial).expect("it is installed again");
+        install(folder.path(), journal, &disk, &initial).expect("reinstall");
         assert!(!path.exists());
 
         backup(folder.path(), 300);
-        let error = refuse(folder.path()).expect_err("it has run before");
+        let error = refuse(folder.path()).expect_err("the node has run before");
         assert!(error.to_string().contains("data of its own"), "{error}");
     }
 
     #[test]
     fn truncated_and_damaged_backups_are_refused() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("temporary directory");
         let path = backup(folder.path(), 300);
         let good = fs::read(&path).expect("read");
         let said = |bytes: &[u8]| {
             fs::write(&path, bytes).expect("write");
-            let error = check(&path).expect_err("it must be refused");
+            let error = check(&path).expect_err("the backup must be rejected");
             assert!(matches!(error.downcast_ref(), Some(SnapshotError::Corrupt { .. })), "{error}");
             error.to_string()
         };
         for length in [0, 5, good.len() / 2, good.len() - 1] {
             let text = said(&good[..length]);
-            assert!(text.contains("too early") || text.contains("frame length"), "{text}");
+            assert!(
+                text.contains("unexpected end of file") || text.contains("frame length"),
+                "{text}"
+            );
         }
         let mut damaged = good.clone();
         damaged[good.len() / 2] ^= 1;
@@ -330,11 +338,11 @@ mod tests {
         said(&[&good[..], b"x"].concat());
     }
 
-    /// While a backup command reads an old snapshot, the node must not reuse the disk space of this
-    /// file.
+    /// While a backup command is reading an old snapshot, the node must not reuse that file's disk
+    /// space.
     #[test]
     fn snapshot_that_is_read_for_a_backup_is_not_reused() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("temporary directory");
         let disk = RealDisk::create(folder.path()).expect("a disk");
         for below in [Slot(1), Slot(2)] {
             fs::write(folder.path().join(name_of(below)), "content").expect("write");
@@ -342,7 +350,7 @@ mod tests {
         let reader = File::open(folder.path().join(name_of(Slot(1)))).expect("open");
         flock(&reader, FlockOperation::LockShared).expect("lock");
         for below in [Slot(1), Slot(2)] {
-            file::retire(&disk, below, 3).expect("retire");
+            file::retire(&disk, below, 3).expect("recycle");
         }
         let mut text = String::new();
         (&reader).read_to_string(&mut text).expect("read");

@@ -1,11 +1,11 @@
-//! Makes snapshot files and their names durable.
+//! Makes snapshot files and their directory entries durable.
 //!
-//! A failed sync of a snapshot stops the node, because the content of the disk is unknown then, and
-//! a second sync may report success although data is missing (PITFALLS 2). [`is_failed_sync`]
-//! recognizes such an error. A full disk does not stop the node: the file is written again later.
+//! A failed fsync of a snapshot stops the node, because the disk's contents are then unknown, and a
+//! second fsync may report success even though data was lost (PITFALLS 2). [`is_failed_sync`]
+//! recognizes such an error. A full disk does not stop the node: the file is rewritten later.
 //!
-//! The journal uses the same disk, and its syncs have to wait for all other writes. So a snapshot
-//! is written and synced in small pieces, with pauses in between ([`DiskPacing`]).
+//! The journal shares the disk, and its fsyncs have to wait for all other writes. A snapshot is
+//! therefore written and fsynced in small pieces, with pauses in between ([`DiskPacing`]).
 
 use std::io;
 use std::path::PathBuf;
@@ -16,28 +16,28 @@ use std::time::{Duration, Instant};
 use journal::{Disk, DiskFile, is_full};
 
 const PIECE_BYTES_MIN: usize = 128 << 10;
-/// Maximum number of bytes between two syncs of a snapshot file.
+/// Maximum bytes written to a snapshot file between two fsyncs.
 const PIECE_BYTES_MAX: usize = 2 << 20;
-/// If a snapshot file is written more slowly than this, the pieces between two syncs become larger.
-/// If it is written at least twice as fast, they become smaller.
+/// Below this throughput, the pieces between fsyncs grow. At twice this throughput or more, they
+/// shrink.
 const SLOW_BYTES_PER_S: f64 = (64 << 20) as f64;
-/// Maximum pause after a sync. One slow sync must not cause a long pause.
+/// Maximum pause after an fsync, so that one slow fsync cannot cause a long pause.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 #[derive(Debug, thiserror::Error)]
-#[error("cannot sync {path}: {error}")]
+#[error("cannot fsync {path}: {error}")]
 struct FailedSync {
     path: PathBuf,
     error: io::Error,
 }
 
-/// Returns true if this is the error of a failed sync, and the reason was not a full disk.
+/// Returns true if the error is from an fsync that failed for a reason other than a full disk.
 pub(super) fn is_failed_sync(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|inner| inner.is::<FailedSync>())
 }
 
-/// Wraps the error of a failed sync, so that [`is_failed_sync`] recognizes it. Does not wrap the
-/// error of a full disk. `name` is the synced file, or empty if the directory was synced.
+/// Wraps an fsync error so that [`is_failed_sync`] recognizes it, unless the disk was full. `name`
+/// is the file that was fsynced, or empty for the directory.
 fn synced(result: io::Result<()>, disk: &dyn Disk, name: &str) -> io::Result<()> {
     result.map_err(|error| match is_full(&error) {
         true => error,
@@ -50,14 +50,14 @@ pub(super) fn sync_names(disk: &dyn Disk) -> io::Result<()> {
     synced(disk.sync_dir(), disk, "")
 }
 
-/// A file that is being written from the beginning to the end.
+/// A file that is being written sequentially.
 pub(super) struct Growing {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) name: String,
     file: Box<dyn DiskFile>,
     pub(super) length: u64,
     synced: u64,
-    /// Computes the pauses between two syncs. `None` for a file that is written without pauses.
+    /// Computes the pauses between fsyncs. `None` if the file is written unthrottled.
     pace: Option<DiskPacing>,
 }
 
@@ -73,7 +73,7 @@ impl Growing {
         Growing { disk: Arc::clone(disk), name, file, length, synced: length, pace }
     }
 
-    /// Appends bytes in pieces and syncs the file after each piece.
+    /// Appends bytes in pieces, with an fsync after each piece.
     pub(super) fn append(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             let piece_bytes = self.pace.as_ref().map_or(PIECE_BYTES_MAX, |pace| pace.piece_bytes);
@@ -88,7 +88,7 @@ impl Growing {
         Ok(())
     }
 
-    /// Syncs the whole file. If it reuses the space of an older file, cuts off the old content.
+    /// Fsyncs the whole file. If it reuses an older file, first truncates the leftover content.
     pub(super) fn end(&mut self) -> io::Result<()> {
         if self.file.len()? > self.length {
             self.file.truncate(self.length)?;
@@ -107,7 +107,7 @@ impl Growing {
         Ok(())
     }
 
-    /// Gives the synced file its final name. If the name cannot be synced, removes the file.
+    /// Gives the fsynced file its final name. If the directory fsync fails, removes the file.
     pub(super) fn publish(&self, name: &str) -> io::Result<()> {
         self.disk.rename(&self.name, name)?;
         sync_names(&*self.disk).inspect_err(|_| {
@@ -115,34 +115,33 @@ impl Growing {
                 tracing::warn!(
                     %error,
                     name,
-                    "the folder of a new snapshot could not be synced, and removing the snapshot \
-                     failed too"
+                    "cannot remove a new snapshot after the fsync of its directory failed"
                 );
             }
         })
     }
 }
 
-/// Limits how fast a snapshot file is written, so that syncs of the journal are not delayed. But
-/// old values stay in memory until the file is complete, so writing must not take too long. If every
-/// sync is slow, the pieces between two syncs become larger. If even the largest pieces are written
-/// slowly, there are no pauses between them.
+/// Throttles snapshot writes so that they do not delay journal fsyncs. Old values stay in memory
+/// until the file is complete, however, so writing must not take too long either. If every fsync is
+/// slow, the pieces between fsyncs grow. If even the largest pieces are written slowly, the pauses
+/// are dropped.
 #[derive(Clone)]
 pub(super) struct DiskPacing {
     piece_bytes: usize,
-    /// Returns the duration of a sync that began at this time.
+    /// Returns the duration of an fsync that started at the given time.
     elapsed: fn(&Instant) -> Duration,
 }
 
 impl DiskPacing {
     pub(super) const START: DiskPacing =
         DiskPacing { piece_bytes: PIECE_BYTES_MIN, elapsed: Instant::elapsed };
-    /// Treats each sync as fast, even on a busy machine.
+    /// Treats every fsync as fast, even on a busy machine.
     #[cfg(test)]
     pub(super) const OF_FAST_DISK: DiskPacing =
         DiskPacing { elapsed: |_| Duration::from_micros(100), ..DiskPacing::START };
 
-    /// Returns how long to pause after a piece that took the time `took` to write and sync.
+    /// Returns how long to pause after a piece that took `took` to write and fsync.
     fn pause_after(&mut self, bytes: usize, took: Duration) -> Duration {
         let pause = took.min(PAUSE_MAX);
         let bytes_per_s = bytes as f64 / (took + pause).as_secs_f64().max(1e-9);
@@ -162,8 +161,9 @@ impl DiskPacing {
 mod tests {
     use super::*;
 
-    /// Writes 256 MiB to a simulated disk. A sync takes `sync_ms`, plus `mebibyte_ms` for each MiB.
-    /// Returns the total time, the time spent in pauses, and the longest sync, all in milliseconds.
+    /// Writes 256 MiB to a simulated disk on which an fsync takes `sync_ms`, plus `mebibyte_ms` per
+    /// MiB. Returns the total time, the time spent in pauses, and the longest fsync, all in
+    /// milliseconds.
     fn written(sync_ms: f64, mebibyte_ms: f64) -> (f64, f64, f64) {
         let (mut pace, mut left) = (DiskPacing::START, 256 << 20);
         let (mut all, mut paused, mut longest) = (0.0, 0.0, 0.0f64);
@@ -179,25 +179,25 @@ mod tests {
         (all, paused, longest)
     }
 
-    /// The journal and the snapshot share a disk, so writing a snapshot can delay the syncs of the
-    /// journal. On a fast disk, this delay must be short. On a slow disk, the snapshot must still
-    /// be finished in a limited time.
+    /// The journal and the snapshots share a disk, so writing a snapshot can delay journal fsyncs.
+    /// On a fast disk, the delay must be short. On a slow disk, the snapshot must still finish in
+    /// bounded time.
     #[test]
     fn a_file_is_written_gently_where_there_is_time_for_it() {
         let (all, paused, longest) = written(0.2, 2.0);
         assert!(all < 2_000.0 && longest < 0.5, "{all}, {longest}");
         assert!(paused > 0.49 * all, "{paused} of {all}");
-        // On a disk with slow syncs but a high write speed, the pieces between two syncs grow from
-        // 128 KiB to 1 MiB. There is still a pause after each sync.
+        // On a disk with slow fsyncs but high throughput, the pieces grow from 128 KiB to 1 MiB.
+        // There is still a pause after each fsync.
         let (all, paused, longest) = written(3.5, 2.0);
         assert!(all < 4_500.0 && longest < 6.0, "{all}, {longest}");
         assert!(paused > 0.49 * all, "{paused} of {all}");
-        // On a hard disk, where each sync takes long, the file is written in pieces of 2 MiB,
-        // without pauses.
+        // On a hard disk, where every fsync is slow, the file is written in 2 MiB pieces without
+        // pauses.
         let (all, ..) = written(10.0, 8.0);
         assert!(all < 4_000.0, "{all}");
-        // On a disk that writes only 10 MiB/s, there are no pauses either, so that the snapshot is
-        // finished in time.
+        // On a disk that writes only 10 MiB/s, there are no pauses either, so that the snapshot
+        // finishes in time.
         let (all, ..) = written(1.0, 100.0);
         assert!(all < 27_000.0, "{all}");
     }

@@ -1,12 +1,14 @@
-//! Snapshot files. The name `snapshot-<slot>` contains the first slot that the file does not cover.
+//! The snapshot file format. The name `snapshot-<slot>` gives the first slot that the file does not
+//! cover.
 //!
-//! A file is a sequence of frames. Each frame has a kind (u8), a length (u32), a crc32 (u32), and
-//! then its content. The checksum also covers the number of the frame: 0, 1, 2, and so on.
+//! A file is a sequence of frames. Each frame has a kind (u8), a length (u32) and a crc32 (u32),
+//! followed by its payload. The checksum also covers the frame's sequence number: 0, 1, 2, and so
+//! on.
 //!
-//! The first frame is the head: format version, slot, configuration, order, and the state hash of
-//! the store. The next frames contain the records. The last frame marks the end. A file is invalid if
-//! the end frame is missing, or if its records have another state hash. In the folder of a node, it is
-//! also invalid if its configuration is that of another cluster.
+//! The first frame is the header: format version, slot, configuration, batch order, and the store's
+//! state hash. The following frames contain the records, and the last frame marks the end. A file
+//! is invalid if the end frame is missing, or if its records do not match the state hash. In a
+//! node's snapshot directory, it is also invalid if its configuration belongs to another cluster.
 
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
@@ -24,27 +26,29 @@ use crate::log::order::Order;
 use crate::wire::{FileId, Versions, WireError};
 use store::{Loader, SnapshotHead};
 
-/// The version of the whole format, including the head and the pieces of the store's `snapshot.rs`.
-/// Backups are such files, so all later releases must read each released version.
+/// The version of the entire format, including the header and the chunks defined in the store's
+/// `snapshot.rs`. Backups use this format, so every later release must be able to read every
+/// released version.
 const VERSION: u8 = 8;
 const HEAD: u8 = b'H';
 const CHUNK: u8 = b'C';
 const END: u8 = b'E';
 const PREFIX: &str = "snapshot-";
-/// Prefix of files that are being received. A restart keeps them, to resume the transfer.
+/// Prefix of files that are being received. They survive a restart, so that the transfer can
+/// resume.
 pub(super) const INCOMING: &str = "incoming-";
 pub(super) const UNFINISHED: &str = ".part";
 /// An old snapshot file whose disk space the next snapshot reuses. Freeing and allocating that much
-/// space would delay syncs of the journal by tens of milliseconds.
+/// space would delay journal fsyncs by tens of milliseconds.
 pub(super) const SPARE: &str = "spare.part";
 
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
     #[error("cannot {doing} {path}")]
     Io { doing: &'static str, path: PathBuf, source: io::Error },
-    #[error("snapshot {path} is damaged: {what}")]
+    #[error("snapshot {path} is corrupt: {what}")]
     Corrupt { path: PathBuf, what: String },
-    #[error("snapshot {path} belongs to cluster {cluster}, and not to the cluster of this node")]
+    #[error("snapshot {path} belongs to cluster {cluster}, not to this node's cluster")]
     Foreign { path: PathBuf, cluster: ClusterUuid },
     #[error("snapshot {path}: {version}; nothing was changed. Start the release that wrote it")]
     OtherVersion { path: PathBuf, version: WireError },
@@ -53,7 +57,7 @@ pub enum SnapshotError {
 pub struct Found {
     /// The state from the newest readable snapshot. `None` if there is none.
     pub newest: Option<RestoredState>,
-    /// The newest readable file and all older ones: the first slot that the file does not cover,
+    /// The newest readable file and all older ones, each as the first slot that it does not cover
     /// and its size in bytes.
     pub files: Vec<(Slot, u64)>,
     /// The newer files, newest first, each with the reason why it cannot be read.
@@ -75,7 +79,7 @@ fn slot_of(name: &str) -> Option<Slot> {
     name.strip_prefix(PREFIX)?.parse().ok().map(Slot)
 }
 
-/// Returns the first slot that no snapshot file covers. Reads only the names, and changes nothing.
+/// Returns the first slot that no snapshot file covers. Only lists file names, and changes nothing.
 pub fn newest_on(disk: &dyn Disk) -> io::Result<Slot> {
     Ok(disk.list()?.iter().filter_map(|name| slot_of(name)).max().unwrap_or(Slot::FIRST))
 }
@@ -89,16 +93,16 @@ pub fn set_aside_after(disk: &dyn Disk, slot: Slot) -> io::Result<()> {
             disk.rename(&name, &aside)?;
             tracing::warn!(
                 file = %disk.path(&aside).display(),
-                "this snapshot may hold wrong data, so the node does not use it; delete it when \
-                 the node is healthy again"
+                "this snapshot may contain incorrect data, so the node will not use it; delete it \
+                 once the node is healthy again"
             );
         }
     }
     sync_names(disk)
 }
 
-/// Renames the snapshots of other clusters, and returns their former names. A repair would delete them,
-/// but they may be the only copy of that data.
+/// Renames snapshots that belong to other clusters, and returns their original names. A repair
+/// would otherwise delete them, and they may be the only copy of that data.
 pub(crate) fn set_aside_foreign(disk: &dyn Disk) -> io::Result<Vec<String>> {
     let mut foreign = Vec::new();
     for name in disk.list()?.into_iter().filter(|name| slot_of(name).is_some()) {
@@ -121,14 +125,14 @@ pub fn store_versions_on(disk: &dyn Disk) -> io::Result<Vec<u32>> {
     Ok(slots.iter().rev().take(2).filter_map(|below| store_version_of(disk, *below)).collect())
 }
 
-/// Returns `None` if the head of the file cannot be read.
+/// Returns `None` if the file's header cannot be read.
 pub(super) fn store_version_of(disk: &dyn Disk, below: Slot) -> Option<u32> {
     let (_, _, configuration, _) = open(disk, &name_of(below)).ok()?;
     Some(configuration.store_version)
 }
 
-/// Lists complete snapshot files, oldest first: the first slot that the file does not cover, and
-/// its size in bytes. Removes unfinished files.
+/// Lists the complete snapshot files, oldest first, each as the first slot that it does not cover
+/// and its size in bytes. Removes unfinished files.
 fn list(disk: &dyn Disk) -> Result<Vec<(Slot, u64)>, SnapshotError> {
     let fail = |doing, name: &str| {
         let path = disk.path(name);
@@ -150,14 +154,14 @@ fn list(disk: &dyn Disk) -> Result<Vec<(Slot, u64)>, SnapshotError> {
     Ok(found)
 }
 
-/// Loads the newest readable snapshot. The journal says which slots are trimmed, so a node without a
-/// snapshot knows that it must fetch them.
+/// Loads the newest readable snapshot. The journal records which slots are trimmed, so a node
+/// without a snapshot knows that it must fetch them.
 pub fn load_newest(disk: &dyn Disk) -> Result<Found, SnapshotError> {
     let mut found = Found { newest: None, files: list(disk)?, unreadable: Vec::new() };
     while let (None, Some(&(below, _))) = (&found.newest, found.files.last()) {
         match load(disk, below) {
             Ok(loaded) => found.newest = Some(loaded),
-            // Only another release can read this file. Do not load an older snapshot instead.
+            // Only a different release can read this file. Do not fall back to an older snapshot.
             Err(error @ SnapshotError::OtherVersion { .. }) => return Err(error),
             // The file may be intact, and may be the only copy of its slots.
             Err(SnapshotError::Io { doing, path, source })
@@ -166,7 +170,7 @@ pub fn load_newest(disk: &dyn Disk) -> Result<Found, SnapshotError> {
                 return Err(SnapshotError::Io { doing, path, source });
             }
             Err(error) => {
-                tracing::error!(%error, "the start has found a damaged snapshot; trying the previous one");
+                tracing::error!(%error, "found a corrupt snapshot at startup; trying the previous one");
                 found.unreadable.push((below, error));
                 found.files.pop();
             }
@@ -175,7 +179,7 @@ pub fn load_newest(disk: &dyn Disk) -> Result<Found, SnapshotError> {
     Ok(found)
 }
 
-/// Loads the snapshot file whose name contains the slot `below`.
+/// Loads the snapshot file named after slot `below`.
 pub(super) fn load(disk: &dyn Disk, below: Slot) -> Result<RestoredState, SnapshotError> {
     let name = name_of(below);
     let (_, state) = read(disk, &name, Loader::new)?;
@@ -183,18 +187,18 @@ pub(super) fn load(disk: &dyn Disk, below: Slot) -> Result<RestoredState, Snapsh
     Ok(state)
 }
 
-/// Returns an error if `name` is that of a complete snapshot with another slot than `below`.
+/// Returns an error if `name` denotes a complete snapshot for a slot other than `below`.
 pub(super) fn check_name(disk: &dyn Disk, name: &str, below: Slot) -> Result<(), SnapshotError> {
     let Some(named) = slot_of(name).filter(|named| *named != below) else { return Ok(()) };
     let what = format!("it covers the slots below {below}, but its name says {named}");
     Err(SnapshotError::Corrupt { path: disk.path(name), what })
 }
 
-/// Checks a whole snapshot file like a restart would, but builds no store. Returns the identity of
-/// the file, and the configuration in effect after the snapshot.
+/// Verifies an entire snapshot file as a restart would, but without building a store. Returns the
+/// file's identity, and the configuration in effect after the snapshot.
 ///
-/// A new file is checked before it gets its final name, because the log is trimmed afterwards
-/// (PITFALLS 7). A file is also checked before it is sent to a peer.
+/// A new file is verified before it gets its final name, because the log is trimmed afterwards
+/// (PITFALLS 7). A file is also verified before it is sent to a peer.
 pub(super) fn verify(
     disk: &dyn Disk,
     name: &str,
@@ -204,8 +208,8 @@ pub(super) fn verify(
     Ok((file, state.configuration))
 }
 
-/// Checks only the checksums of a file that [`verify`] has accepted before. Calls `has_read` with the size of
-/// each frame.
+/// Checks only the checksums of a file that has already passed [`verify`]. Calls `has_read` with
+/// the size of each frame.
 pub fn verify_checksums(
     disk: &dyn Disk,
     name: &str,
@@ -234,8 +238,8 @@ pub(super) fn read(
     Ok((file, RestoredState { below, configuration, order, store }))
 }
 
-/// Returns how many bytes at the beginning of an unfinished file are valid. After a power cut, data
-/// that was not synced may be missing.
+/// Returns the length of an unfinished file's valid prefix. After a power failure, data that was
+/// not fsynced may be missing.
 pub(super) fn good_prefix(disk: &dyn Disk, name: &str) -> io::Result<u64> {
     let mut frames = Frames::open(disk, name)?;
     loop {
@@ -247,20 +251,20 @@ pub(super) fn good_prefix(disk: &dyn Disk, name: &str) -> io::Result<u64> {
     }
 }
 
-/// Lists the damaged snapshot files that [`load_newest`] has skipped. They are newer than `newest`,
-/// the file that it has loaded.
+/// Lists the corrupt snapshot files that [`load_newest`] skipped. They are newer than `newest`, the
+/// file that it loaded.
 pub(super) fn skipped(disk: &dyn Disk, newest: Slot) -> Vec<Slot> {
-    // After an error, the files stay on the disk. The next start of the node finds them again.
+    // On error, the files stay on disk, and the next startup finds them again.
     let names = disk.list().unwrap_or_default();
     names.iter().filter_map(|name| slot_of(name)).filter(|below| *below > newest).collect()
 }
 
-/// Renames an old snapshot file, so that the next snapshot can reuse its disk space. Shortens it to
-/// `newest_bytes`, the expected size of the next snapshot. Removes the file instead if another
-/// process is reading it for a backup, because its content must not change.
+/// Renames an old snapshot file so that the next snapshot can reuse its disk space, and truncates
+/// it to `newest_bytes`, the expected size of that snapshot. If another process is reading the file
+/// for a backup, removes it instead, because its content must not change.
 ///
-/// After a power cut, the shortened file may have its old name again. This is harmless: the oldest
-/// snapshot is read only if all others are damaged.
+/// After a power failure, the truncated file may reappear under its old name. That is safe: the
+/// oldest snapshot is read only if all others are corrupt.
 pub(super) fn retire(disk: &dyn Disk, below: Slot, newest_bytes: u64) -> io::Result<()> {
     disk.rename(&name_of(below), SPARE)?;
     let file = disk.open(SPARE)?;
@@ -305,8 +309,8 @@ pub(super) fn open(
 pub(super) struct Frames {
     path: PathBuf,
     file: Box<dyn DiskFile>,
-    /// Length of the file. It limits the memory for a frame, because a damaged frame can state any
-    /// length.
+    /// The file's length. It bounds the allocation for a frame, because a corrupt frame can claim
+    /// any length.
     length: u64,
     /// Offset and number of the next frame.
     offset: u64,
@@ -324,7 +328,7 @@ impl Frames {
     /// Checks that nothing follows the end frame. Returns the checksum of the whole file.
     fn finish(self) -> Result<u128, SnapshotError> {
         if self.offset < self.length {
-            return Err(self.corrupt("extra bytes after the end"));
+            return Err(self.corrupt("trailing bytes after the end frame"));
         }
         Ok(self.hash.digest128())
     }
@@ -352,13 +356,13 @@ impl Frames {
         match self.next()? {
             (CHUNK, bytes) => Ok(Some(bytes)),
             (END, _) => Ok(None),
-            (other, _) => Err(self.corrupt(&format!("unknown kind of frame {other}"))),
+            (other, _) => Err(self.corrupt(&format!("unknown frame kind {other}"))),
         }
     }
 
     fn read(&mut self, offset: u64, bytes: &mut [u8]) -> Result<(), SnapshotError> {
         self.file.read_at(offset, bytes).map_err(|source| match source.kind() {
-            ErrorKind::UnexpectedEof => self.corrupt("the file ends too early"),
+            ErrorKind::UnexpectedEof => self.corrupt("unexpected end of file"),
             _ => SnapshotError::Io { doing: "read", path: self.path.clone(), source },
         })?;
         self.hash.update(bytes);
@@ -380,8 +384,8 @@ fn checksum(number: u64, kind: u8, bytes: &[u8]) -> u32 {
     crc.finalize()
 }
 
-/// A snapshot file that is being written. If this value is dropped before [`Writer::finish`] has
-/// succeeded, the file is removed, because the disk may be full (PITFALLS 11, 59).
+/// A snapshot file that is being written. If it is dropped before [`Writer::finish`] succeeds, the
+/// file is removed, because the disk may be full (PITFALLS 11, 59).
 pub(super) struct Writer {
     final_name: String,
     file: Growing,
@@ -401,7 +405,7 @@ impl Writer {
         Writer::create_as(disk, &name_of(below), below, head, configuration, pace)
     }
 
-    /// Like [`Writer::create`], for a file with another name than that of a snapshot.
+    /// Like [`Writer::create`], but for a file that is not named like a snapshot.
     pub(super) fn create_as(
         disk: &Arc<dyn Disk>,
         final_name: &str,
@@ -422,8 +426,8 @@ impl Writer {
         };
         let file = Growing::new(disk, name, file, 0, pace);
         let mut writer = Writer { final_name, file, number: 0, is_finished: false };
-        // Sync the new name before the old content is overwritten. Otherwise, after a power cut,
-        // the new data could be in a file with the old name.
+        // Make the new name durable before overwriting the old content. Otherwise a power failure
+        // could leave the new data in a file with the old name.
         sync_names(&**disk)?;
         writer.frame(HEAD, &borsh::to_vec(&(VERSION, below, configuration, head))?)?;
         Ok(writer)
@@ -434,7 +438,7 @@ impl Writer {
         self.frame(CHUNK, bytes)
     }
 
-    /// Completes and syncs the file, checks it, and gives it its final name. Returns its length.
+    /// Completes, fsyncs and verifies the file, then gives it its final name. Returns its length.
     pub(super) fn finish(mut self) -> io::Result<u64> {
         self.frame(END, &[])?;
         self.file.end()?;

@@ -1,14 +1,16 @@
-//! Keeps the log for a peer that fetches a snapshot, because it needs the entries after the
-//! snapshot too. Otherwise it would need one snapshot after another (PITFALLS 68). The peer reports
-//! its progress to all members. So all of them keep the log, and the leader may change meanwhile.
+//! Retains the log for a peer that is fetching a snapshot, because it also needs the entries after
+//! that snapshot. Otherwise it would need one snapshot after another (PITFALLS 68). The peer
+//! reports its progress to all members, so all of them retain the log and the leader may change in
+//! the meantime.
 //!
-//! The *lag* of the peer is the size of these entries. It has a limit, and the leader throttles
-//! writers near this limit (`log_share.rs`). The limit rises while the file arrives. Afterwards it
-//! sinks by half of what the peer receives. So writers get half of the link, and the peer catches
-//! up.
+//! The peer's *lag* is the size of those entries. It has a limit, near which the leader throttles
+//! writers (`log_share.rs`). The limit rises while the file is being transferred, and afterwards
+//! falls by half of what the peer receives. Writers thus get half of the bandwidth, and the peer
+//! catches up.
 //!
-//! The log is not kept for a peer that makes no progress, or whose lag has grown by the log's share
-//! of the memory. The peer holds the new entries in its memory until it has the older ones.
+//! The log is not retained for a peer that makes no progress, or whose lag has grown by the log's
+//! whole memory budget, because the peer must buffer new entries in memory until it has the older
+//! ones.
 
 use paxos::{NodeId, Now, PeerView, Replica, Slot};
 use rules::rule;
@@ -17,13 +19,13 @@ use super::log_share::LogShare;
 use super::{PartSender, Snapshots};
 use crate::wire::FileId;
 
-/// At first, writers may add this many steps (see [`LogShare::step_bytes`]) to the lag.
+/// Initially, writers may add this many steps (see [`LogShare::step_bytes`]) to the lag.
 const STEPS_AHEAD: u64 = 5;
-/// The log is no longer kept for a peer that has made no progress for this time.
+/// The log is no longer retained for a peer that has made no progress for this long.
 const STALLED_US: u64 = 10_000_000;
-/// Writers are not throttled for a peer that this node has not heard of for this time.
+/// Writers are not throttled for a peer that has been silent for this long.
 const SILENT_US: u64 = 2_000_000;
-/// If this many bytes wait to be sent to the peer, a part or an entry may wait behind them.
+/// With this many bytes queued for the peer, a part or an entry may be stuck behind them.
 const QUEUED_BYTES_LONG: usize = 64 << 10;
 
 pub(super) struct LaggingPeer {
@@ -31,17 +33,18 @@ pub(super) struct LaggingPeer {
     pub(super) started_us: u64,
     /// How many bytes of the file the peer has.
     have: u64,
-    /// The first slot that the peer needs from the log. It rises when the file is installed.
+    /// The first slot that the peer needs from the log. It advances once the file is installed.
     needs: Slot,
     lag_bytes_max: u64,
-    /// With a larger lag than this, the log is no longer kept for the peer.
+    /// Above this lag, the log is no longer retained for the peer.
     given_up_bytes: u64,
-    /// By how much each byte of the file raises `lag_bytes_max`. Below 1 if memory is scarce.
+    /// How much each transferred byte of the file raises `lag_bytes_max`. Below 1 if memory is
+    /// scarce.
     lag_per_byte: f64,
     progress_us: u64,
     heard_us: u64,
     is_installed: bool,
-    /// Whether this node keeps the log and the file for the peer.
+    /// Whether this node retains the log and the file for the peer.
     is_served: bool,
     /// While writers are throttled for this peer: how many bytes they may still add.
     room_bytes: Option<u64>,
@@ -55,7 +58,8 @@ impl LaggingPeer {
         share: &LogShare,
         lag_bytes: u64,
     ) -> LaggingPeer {
-        // Writers get a third of the log's share now, and a third while the file arrives.
+        // Writers get a third of the log's memory budget now, and another third during the
+        // transfer.
         let third = share.share_bytes() / 3;
         LaggingPeer {
             file,
@@ -73,7 +77,7 @@ impl LaggingPeer {
         }
     }
 
-    /// Returns the slot in the name of the file, until the peer has installed it.
+    /// Returns the slot in the file's name, until the peer has installed it.
     pub(super) fn fetched_below(&self) -> Option<Slot> {
         (!self.is_installed).then_some(self.file.below)
     }
@@ -91,8 +95,9 @@ impl LaggingPeer {
         self.have >= self.file.bytes && !self.is_installed
     }
 
-    /// Follows the progress of the peer. Returns false if it has nearly caught up. `is_queued` is
-    /// true if many bytes wait to be sent to the peer. `log_bytes` is the log's size from a slot on.
+    /// Tracks the peer's progress. Returns false once it has nearly caught up. `is_queued` is true
+    /// if many bytes are queued for the peer. `log_bytes` returns the log's size from a given slot
+    /// onward.
     fn tick(
         &mut self,
         now_us: u64,
@@ -110,28 +115,30 @@ impl LaggingPeer {
             self.lag_bytes_max = self.lag_bytes_max.saturating_sub((before - lag_bytes) / 2);
             (self.progress_us, self.heard_us) = (now_us, now_us);
         }
-        // Values of clients may fill the link. The peer continues when the writers are throttled.
+        // Client values may be saturating the link. The peer will make progress again once writers
+        // are throttled.
         if self.is_served && is_queued {
             (self.progress_us, self.heard_us) = (now_us, now_us);
         }
         let is_served = now_us < self.progress_us + STALLED_US && lag_bytes <= self.given_up_bytes;
         let peer = view.node;
         if std::mem::replace(&mut self.is_served, is_served) && !is_served {
-            tracing::warn!(%peer, lag_bytes, "the peer does not catch up; giving up its log entries");
+            tracing::warn!(%peer, lag_bytes, "the peer is not catching up; no longer retaining the log for it");
         }
         let receives = view.connected || now_us < self.heard_us + SILENT_US;
         let may_slow = is_served && receives && !self.is_loading() && leads;
         if !may_slow {
-            // Writers need not make up for what they add now.
+            // Writers are not penalized later for what they add now.
             self.lag_bytes_max = self.lag_bytes_max.max(lag_bytes);
         }
         let room_bytes = self.lag_bytes_max.saturating_sub(lag_bytes);
-        // Throttling ends later than it begins, because each part of the file adds some room.
+        // Use a higher threshold to stop throttling than to start it, because each part of the file
+        // adds some room.
         let was_slowed = self.room_bytes.is_some();
         let plenty = share.step_bytes() * (1 + u64::from(was_slowed));
         let slows = rule!(WritersAreThrottledForPeer, may_slow && room_bytes < plenty);
         if slows && !was_slowed {
-            tracing::warn!(%peer, "throttling writes, so that the peer can catch up");
+            tracing::warn!(%peer, "throttling writes so that the peer can catch up");
         }
         self.room_bytes = slows.then_some(room_bytes);
         !self.is_installed || lag_bytes > share.step_bytes() / 4
@@ -139,12 +146,12 @@ impl LaggingPeer {
 }
 
 impl Snapshots {
-    /// Returns the lagging peers for which writers are throttled now.
+    /// Returns the lagging peers for which writers are currently throttled.
     pub fn slowed_for(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.lagging.iter().filter_map(|(peer, lagging)| lagging.room_bytes.map(|_| *peer))
     }
 
-    /// Returns the peers for which this node keeps its log and a file.
+    /// Returns the peers for which this node retains its log and a file.
     pub(super) fn served(&self) -> impl Iterator<Item = &LaggingPeer> {
         self.lagging.values().filter(|lagging| lagging.is_served)
     }
@@ -154,7 +161,7 @@ impl Snapshots {
         self.served().map(|lagging| lagging.needs).min()
     }
 
-    /// Follows all lagging peers. If writers must be throttled, returns how much they may add.
+    /// Tracks all lagging peers. If writers must be throttled, returns how many bytes they may add.
     pub(super) fn tick_lagging(
         &mut self,
         now: Now,

@@ -1,15 +1,16 @@
-//! Saves the state of this node before a peer's snapshot replaces it, if it may be the last copy of
-//! acknowledged writes. That is so after a *fork*: a node with a stale disk has formed a quorum while
-//! this node was away, and other values were chosen for the same slots (`design/fencing.md`).
+//! Saves this node's state before a peer's snapshot replaces it, if it may be the last copy of
+//! acknowledged writes. That can happen after a *fork*: a node with a stale disk formed a quorum
+//! while this node was down, and different values were chosen for the same slots
+//! (`design/fencing.md`).
 //!
-//! - With **evidence** of a fork, the state goes into a backup file, which the status reports until
-//!   the operator removes it. If it cannot be saved, the snapshot is not installed.
-//! - While a voter is **unreachable**, the evidence may still come. The state then goes into a
-//!   provisional file, if there is space. It is reported if that voter is rejected or removed, and
-//!   deleted when the voter connects.
+//! - With **evidence** of a fork, the state is written to a backup file, which the status reports
+//!   until the operator removes it. If it cannot be saved, the snapshot is not installed.
+//! - While a voter is **unreachable**, evidence may still turn up. The state is then written to a
+//!   provisional file, space permitting. That file is reported if the voter is rejected or removed,
+//!   and deleted when the voter connects.
 //!
-//! A restart loads the newest snapshot file. So all this happens before the received file gets its
-//! final name.
+//! A restart loads the newest snapshot file, so all of this happens before the received file gets
+//! its final name.
 
 mod files;
 
@@ -28,28 +29,28 @@ use crate::consensus::{AcceptedTail, Consensus};
 use crate::disk::stale_peers;
 use crate::wire::FileId;
 
-/// Interval at which the node looks whether the operator has removed a saved state.
+/// Interval at which the node checks whether the operator has removed a saved state.
 const LIST_EVERY_US: u64 = 1_000_000;
 
 #[derive(Default)]
 pub(super) struct LastCopy {
-    /// The files after the last task.
+    /// The directory listing after the last task.
     files: Listing,
-    /// The peers that were rejected as stale. Each counts as evidence until a majority confirms a state
-    /// after its slot, which was this node's last one. The slot is `None` until the next tick.
+    /// Peers that were rejected as stale, each with this node's last slot at the time (`None` until
+    /// the next tick). Each counts as evidence until a majority confirms a state after that slot.
     stale_peers: BTreeMap<NodeId, Option<Slot>>,
-    /// The members with which this node has no connection.
+    /// The members that this node is not connected to.
     unreachable: BTreeSet<NodeId>,
-    /// A completely received snapshot, and its sender. It waits until the state is saved.
+    /// A fully received snapshot and its sender, held until the state is saved.
     received: Option<(FileId, NodeId)>,
-    /// The last snapshot before which a provisional copy was attempted.
+    /// The last received snapshot for which a provisional copy was attempted.
     provisional_for: Option<FileId>,
     work: Work,
-    /// Why no snapshot is installed, and the first unapplied slot at that time.
+    /// Why snapshot installation is blocked, and the first unapplied slot at that time.
     blocked: Option<(InstallBlocker, Slot)>,
-    /// When the directory is listed next. `None` until this process has seen a saved state.
+    /// When to list the directory next. `None` until this process has seen a saved state.
     list_us: Option<u64>,
-    /// After a failed task, files are renamed or removed again only from this time on.
+    /// After a failed task, renames and removals are not retried before this time.
     retry_us: u64,
 }
 
@@ -58,17 +59,17 @@ pub(super) struct LastCopy {
 enum Work {
     #[default]
     Idle,
-    /// The data thread copies the store.
+    /// The data thread is copying the store.
     Copying(Target, Box<AcceptedTail>),
-    /// The snapshot thread writes a file that the install needs.
+    /// The snapshot thread is writing a file that the installation is waiting for.
     Saving,
-    /// The snapshot thread runs any other task.
+    /// The snapshot thread is running any other task.
     Running,
 }
 
 impl LastCopy {
     pub(super) fn found_on(disk: &dyn Disk) -> LastCopy {
-        // The start has just listed this directory, and would have failed after an error.
+        // Startup just listed this directory, and would have failed on an error.
         let files = Listing::read(disk).unwrap_or_default();
         let recorded = files.stale_peers.iter().map(|peer| (*peer, None));
         LastCopy {
@@ -79,7 +80,7 @@ impl LastCopy {
         }
     }
 
-    /// Whether the next copy of the store is for this module, and not for a snapshot.
+    /// Whether the next copy of the store is for this module rather than for a snapshot.
     pub(super) fn awaits_store(&self) -> bool {
         matches!(self.work, Work::Copying(..))
     }
@@ -88,7 +89,7 @@ impl LastCopy {
         self.received = Some((file, from));
     }
 
-    /// Returns the task that resolves the provisional copy, if its voters are no longer unknown.
+    /// Returns the task that resolves the provisional copy, once the status of its voters is known.
     fn settle_provisional(&self, consensus: &Consensus) -> Option<Action> {
         let provisional = self.files.provisional.as_ref()?;
         // The disk of a removed member can never be checked.
@@ -103,7 +104,8 @@ impl LastCopy {
         (is_obsolete || consensus.is_full()).then(|| Action::Remove(vec![provisional.name()]))
     }
 
-    /// Forgets the rejections for whose slot `is_over` is true. Returns the task that removes their records.
+    /// Forgets the rejections whose slot satisfies `is_over`. Returns the task that removes their
+    /// records.
     fn forget_stale_peers(&mut self, is_over: impl Fn(Option<Slot>) -> bool) -> Option<Action> {
         let over = self.stale_peers.iter().filter(|(_, slot)| is_over(**slot));
         let names = Vec::from_iter(over.map(|(peer, _)| stale_peers::name_of(*peer)));
@@ -146,8 +148,8 @@ impl LastCopy {
 }
 
 impl Snapshots {
-    /// Call this before each [`Snapshots::tick`]. `stale` are the peers that this node has rejected as
-    /// stale copies since the last call.
+    /// Call this before each [`Snapshots::tick`]. `stale` holds the peers that this node has
+    /// rejected as stale since the last call.
     pub fn note_peers(
         &mut self,
         consensus: &Consensus,
@@ -167,7 +169,7 @@ impl Snapshots {
         self.last_copy.files.saved.first().map(|name| self.disk.path(name))
     }
 
-    /// Returns why this node does not install the snapshot that it needs.
+    /// Returns why this node cannot install the snapshot that it needs.
     pub fn install_blocker(&self) -> Option<InstallBlocker> {
         self.last_copy.blocked.map(|(blocker, _)| blocker)
     }
@@ -209,7 +211,7 @@ impl Snapshots {
         self.order(Job::LastCopy(Task(action)));
     }
 
-    /// Lets the install of a received snapshot continue, or first begins to save the state.
+    /// Lets the installation of a received snapshot proceed, or starts saving the state first.
     fn pass_on_received(&mut self, now: Now, consensus: &mut Consensus, links: &dyn PartSender) {
         let Some((file, sender)) = self.last_copy.received else { return };
         if !self.is_loading(file) {
@@ -219,7 +221,8 @@ impl Snapshots {
         let below = consensus.first_unpassed();
         let saved = &self.last_copy.files.saved;
         let target = if saved.contains(&saved_name(below)) {
-            // The evidence is about the saved state. It must not block the next install.
+            // The evidence applies to the state that is already saved. It must not block the next
+            // installation.
             if let Some(action) = self.last_copy.forget_stale_peers(|_| true) {
                 self.start_task(action);
             }
@@ -244,17 +247,17 @@ impl Snapshots {
                 self.last_copy.work = Work::Copying(target, Box::new(consensus.accepted_tail()));
                 consensus.begin_snapshot();
             }
-            // A snapshot of this node still waits for its copy of the store.
+            // A local snapshot is still waiting for its copy of the store.
             Some(_) => {}
         }
     }
 
-    /// Whether this node has data, and has rejected a stale peer or has applied batches that are
-    /// missing in the received snapshot.
+    /// Whether this node has data, and has either rejected a stale peer or applied batches that are
+    /// missing from the received snapshot.
     fn has_evidence_of_fork(&self, file: FileId, consensus: &Consensus) -> bool {
         let has_data = consensus.first_unpassed() > Slot::FIRST
             || consensus.replica.value_at(Slot::FIRST).is_some();
-        // If the head cannot be read, the check of the whole file rejects it.
+        // If the header cannot be read, verification of the whole file will reject it.
         let contradicts = || {
             partial_file::order_in(&*self.disk, file)
                 .is_some_and(|order| !consensus.order().can_precede(&order))
@@ -262,7 +265,7 @@ impl Snapshots {
         has_data && (!self.last_copy.stale_peers.is_empty() || contradicts())
     }
 
-    /// Ends the transfer. The received file stays on disk, and a later offer resumes with it.
+    /// Aborts the transfer. The received file stays on disk, and a later offer resumes from it.
     fn block_install(
         &mut self,
         now: Now,
@@ -273,8 +276,8 @@ impl Snapshots {
         let Some((file, _)) = self.last_copy.received.take() else { return };
         tracing::error!(
             "not installing a snapshot: this node must first save its state, which may hold \
-             acknowledged writes that the cluster does not have, but {blocker}. It tries again; \
-             `paxosctl status` shows what to do"
+             acknowledged writes that the cluster does not have, but {blocker}. It will retry; run \
+             `paxosctl status` for next steps"
         );
         self.last_copy.blocked = Some((blocker, below));
         self.on_receive_failed(now, file, false, links);
@@ -304,7 +307,7 @@ impl Snapshots {
                 file = %self.disk.path(name).display(),
                 "saved this node's previous state, because the cluster may have continued from a \
                  stale disk. The file may hold acknowledged writes that the cluster does not have; \
-                 `paxosctl status` shows what to do"
+                 run `paxosctl status` for next steps"
             );
             self.last_copy.list_us.get_or_insert(now.mono_us + LIST_EVERY_US);
         }

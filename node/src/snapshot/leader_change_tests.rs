@@ -1,5 +1,5 @@
-//! Tests of a leader change during a snapshot transfer, while clients write. Three nodes run with
-//! the real protocol in virtual time. Clients write more than the link to one of the peers can
+//! Tests of a leader change during a snapshot transfer, while clients write. Three nodes run the
+//! real protocol in virtual time. The clients write more than the link to one of the peers can
 //! carry.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -48,7 +48,7 @@ struct World {
     machines: BTreeMap<NodeId, Machine>,
     carried: VecDeque<(u64, NodeId, NodeId, Frame)>,
     busy_until_us: BTreeMap<(NodeId, NodeId), u64>,
-    /// Whether the link to node B is cut.
+    /// Whether the link to node B is down.
     cut: bool,
     /// Capacity of the link to node B for snapshots and log entries, in bytes per second in each
     /// direction.
@@ -87,7 +87,7 @@ impl World {
     }
 
     fn at(&mut self, id: NodeId) -> &mut Machine {
-        self.machines.get_mut(&id).expect("one of three")
+        self.machines.get_mut(&id).expect("one of the three nodes")
     }
 
     fn below(&self, id: NodeId) -> u64 {
@@ -124,7 +124,7 @@ impl World {
         self.carried.insert(place, (arrival_us, from, to, frame));
     }
 
-    /// Runs one iteration of the node `id`. Its journal records count as durable immediately.
+    /// Runs one iteration of node `id`. Its journal records become durable immediately.
     fn turn(&mut self, id: NodeId) {
         let now = self.now();
         let Machine { engine, snapshots, outbox, journal_bytes, .. } = self.at(id);
@@ -165,7 +165,7 @@ impl World {
             while let Ok(job) = machine.jobs.received.try_recv() {
                 if let Some(done) = machine.files.work(job) {
                     machine.installed += u32::from(matches!(done, Done::RestoredState { .. }));
-                    machine.jobs.results.send(done).expect("the event loop runs");
+                    machine.jobs.results.send(done).expect("the event loop is running");
                 }
             }
             let Machine { engine, snapshots, outbox, journal_bytes, .. } = machine;
@@ -180,7 +180,7 @@ impl World {
         let Some(leader) = self.leader() else { return };
         let (now, key) = (self.now(), format!("k{}", self.written % KEYS));
         let Machine { engine, client_id, .. } = self.at(leader);
-        let client = engine.data.clients.table.get_mut(*client_id).expect("it is open");
+        let client = engine.data.clients.table.get_mut(*client_id).expect("the connection is open");
         client.take_replies();
         if !client.has_pending() {
             let value = vec![b'v'; VALUE_BYTES];
@@ -215,8 +215,8 @@ impl World {
         }
     }
 
-    /// Lets node A lead until every node has trimmed log entries that node B needs. Then connects
-    /// node B, which begins to receive a snapshot.
+    /// Keeps node A as leader until the other nodes have trimmed log entries that node B needs.
+    /// Then connects node B, which starts receiving a snapshot.
     fn begin_transfer(&mut self) {
         self.until(10, "a leader", |world| world.leader().is_some());
         self.make_lead(A);
@@ -230,8 +230,8 @@ impl World {
     }
 }
 
-/// PITFALLS 68: after a change of leader, a peer continues to fetch the file of the old leader. The
-/// new leader has kept the log too, and throttles writers. So one snapshot must be enough.
+/// PITFALLS 68: after a leader change, a peer keeps fetching the old leader's file. The new leader
+/// has also retained the log, and throttles writers, so one snapshot must be enough.
 #[test]
 fn one_snapshot_is_enough_though_the_leader_changes_on_its_way() {
     let mut world = World::new();
@@ -244,9 +244,9 @@ fn one_snapshot_is_enough_though_the_leader_changes_on_its_way() {
     assert_eq!(world.machines[&B].installed, 1, "snapshots, in {seconds} s");
 }
 
-/// Clients write more than the link to a peer can carry, and the leader's heartbeats wait behind
-/// these writes. So the peer seems to be unconnected, but it receives a snapshot. The leader must
-/// throttle the writers, because the peer would never catch up otherwise.
+/// Clients write more than the link to a peer can carry, and the leader's heartbeats queue behind
+/// those writes. The peer therefore appears disconnected even though it is receiving a snapshot.
+/// The leader must throttle the writers, or the peer would never catch up.
 #[test]
 fn writers_are_throttled_although_heartbeats_to_the_peer_are_late() {
     let mut world = World::new();

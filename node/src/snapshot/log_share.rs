@@ -1,18 +1,19 @@
-//! Limits the memory that the log uses, by throttling the clients that write.
+//! Bounds the log's memory use by throttling clients that write.
 //!
-//! The log in memory is short. But while a snapshot is written, the store keeps the old values that
-//! the snapshot still needs. They count for the log's share until the snapshot file is complete.
+//! The in-memory log is short, but while a snapshot is being written, the store retains the old
+//! values that the snapshot still needs. They count toward the log's share of memory until the
+//! snapshot file is complete.
 //!
-//! When a snapshot begins, clients may fill only half of the memory that is left for the log. The
-//! other half becomes available step by step while the snapshot is written. So clients are
-//! throttled evenly.
+//! When a snapshot starts, clients may fill only half of the log's remaining memory. The other half
+//! is released gradually as the snapshot progresses, so that clients are throttled evenly.
 //!
-//! A lagging peer can leave less room than the memory does (`lagging.rs`). The lower one counts.
+//! A lagging peer may impose a tighter limit than memory does (`lagging.rs`). The lower limit
+//! applies.
 
-/// Writers are throttled if they may add less than 1 / `PLENTY` of the log's memory limit.
+/// Writers are throttled once less than 1 / `PLENTY` of the log's memory limit is left for them.
 const PLENTY: u64 = 8;
-/// Minimum speed of throttled writers: [`LogShare::step_bytes`] in this time. So clients can still
-/// delete data when the disk is full and no snapshot can be written.
+/// Throttled writers may always add [`LogShare::step_bytes`] in this time, so that clients can
+/// still delete data when the disk is full and no snapshot can be written.
 const FLOOR_US: u64 = 256_000_000;
 
 /// How many bytes throttled writers may propose until the next tick, and their maximum batch size.
@@ -22,17 +23,16 @@ pub(super) type Pace = (u64, usize);
 pub struct LogShare {
     share_bytes: u64,
     step_bytes: u64,
-    /// Current memory limit for the log: `share_bytes`, or half of it if the node is short of
-    /// memory.
+    /// The log's current memory limit: `share_bytes`, or half of it if the node is low on memory.
     bytes_max: u64,
-    /// Current memory use of the log. This includes records that wait for the disk, and old values
-    /// that the store keeps for a snapshot.
+    /// The log's current memory use, including records waiting for the disk and old values that the
+    /// store retains for a snapshot.
     bytes: u64,
-    /// Bytes of records that wait for the disk.
+    /// Bytes of records waiting for the disk.
     unsynced_bytes: u64,
-    /// Current memory use of the clients of this node.
+    /// Current memory use of this node's clients.
     client_bytes: u64,
-    /// The value of `bytes` when the current snapshot began.
+    /// The value of `bytes` when the current snapshot started.
     bytes_at_start: u64,
     paced_us: u64,
 }
@@ -52,7 +52,7 @@ impl LogShare {
         self.step_bytes
     }
 
-    /// While the node is short of memory (`is_short`), the log may use only half of its share.
+    /// While the node is low on memory (`is_short`), the log may use only half of its share.
     pub fn note_memory(&mut self, is_short: bool, unsynced_bytes: u64, client_bytes: u64) {
         self.bytes_max = if is_short { self.share_bytes / 2 } else { self.share_bytes };
         (self.unsynced_bytes, self.client_bytes) = (unsynced_bytes, client_bytes);
@@ -67,18 +67,19 @@ impl LogShare {
     }
 
     /// Returns true if a follower must not accept more log entries. Its log may borrow the unused
-    /// part of the clients' share, which is half as large as the log's share. Usually the leader
-    /// throttles its clients earlier, unless it has more memory or a faster disk than this follower.
+    /// part of the clients' share, which is half the size of the log's share. The leader usually
+    /// throttles its clients before this point, unless it has more memory or a faster disk than
+    /// this follower.
     pub(super) fn is_exceeded(&self, ignored_bytes: u64) -> bool {
         let borrowed_bytes = (self.share_bytes / 2).saturating_sub(self.client_bytes);
         self.bytes.saturating_sub(ignored_bytes) > self.share_bytes.saturating_add(borrowed_bytes)
     }
 
-    /// Returns how much the clients may write until the next tick. `None` means no limit.
+    /// Returns how much clients may write until the next tick. `None` means no limit.
     ///
-    /// `bytes` is the size of the log and of the overwritten values that the store keeps for the
-    /// snapshot. `written` is the finished fraction of the snapshot that is being written.
-    /// `peers_room` is how much the clients may add if they are throttled for a lagging peer.
+    /// `bytes` is the size of the log plus the overwritten values that the store retains for the
+    /// snapshot. `written` is the completed fraction of the snapshot in progress. `peers_room` is
+    /// how much clients may add if they are throttled for a lagging peer.
     pub(super) fn pace(
         &mut self,
         now_us: u64,
@@ -116,9 +117,9 @@ mod tests {
     const MAX: u64 = 64 << 20;
     const TICK_US: u64 = 5_000;
 
-    /// Simulates clients that write `writers` bytes per second, while a snapshot is written for
-    /// `snapshot_s` seconds. Returns the maximum size of the log, and the bytes that the clients
-    /// wrote in the first and in the second half of this time.
+    /// Simulates clients that write `writers` bytes per second while a snapshot is written for
+    /// `snapshot_s` seconds. Returns the peak log size, and the bytes written in the first and
+    /// second half of that time.
     fn race(writers: u64, snapshot_s: u64) -> (u64, u64, u64) {
         let mut share = LogShare::new(MAX, MAX);
         let mut bytes = MAX / 2;
@@ -153,10 +154,10 @@ mod tests {
         assert_eq!(first + second, 10_000_000);
     }
 
-    /// The log of a follower uses too much memory, and the follower writes a snapshot. But it lacks
-    /// slot 3, so it cannot apply the later entries, and the snapshot will free little memory. The
-    /// follower must accept the missing entry. Then it must accept no more entries until the
-    /// snapshot is complete, even if it has not applied the log yet.
+    /// A follower's log uses too much memory, and the follower is writing a snapshot. But it is
+    /// missing slot 3, so it cannot apply the later entries, and the snapshot will free little
+    /// memory. The follower must accept the missing entry. After that it must accept no more
+    /// entries until the snapshot is complete, even if it has not applied the log yet.
     #[test]
     fn follower_without_memory_accepts_the_entries_that_it_lacks() {
         let ballot = Ballot { configuration: 0, round: 1, node: NodeId(1) };
@@ -177,7 +178,8 @@ mod tests {
         assert_eq!(taken_after(3..4, 10), [false, false]);
     }
 
-    /// A follower needs long to fetch old entries from a peer's journal. It writes no snapshot.
+    /// A follower takes a long time to fetch old entries from a peer's journal, and writes no
+    /// snapshot.
     #[test]
     fn new_entries_do_not_fill_the_memory_of_a_follower_that_catches_up() {
         let ballot = Ballot { configuration: 0, round: 1, node: NodeId(1) };
@@ -197,8 +199,9 @@ mod tests {
         assert!(snapshots.takes_in(&missing, &engine));
     }
 
-    /// A follower writes a snapshot, and its copy of the store keeps all data that `FLUSHALL` has
-    /// removed. The leader needs this follower, so it must go on accepting, and ask for a pause.
+    /// A follower is writing a snapshot, and its copy of the store retains all the data that
+    /// `FLUSHALL` removed. The leader needs this follower, so it must keep accepting entries and
+    /// ask for a pause.
     #[test]
     fn needed_follower_with_a_large_copy_accepts_and_asks_for_a_pause() {
         let (ballot, slot) = (Ballot { configuration: 0, round: 1, node: NodeId(1) }, Slot(20));

@@ -1,7 +1,7 @@
-//! The part of a snapshot file that this node has received from a peer so far.
+//! A partially received snapshot file.
 //!
-//! The name of the partial file contains the checksum of the complete file. So the node can resume
-//! the transfer after a lost connection, a change of sender or a restart.
+//! Its name contains the checksum of the complete file, so that the node can resume the transfer
+//! after a lost connection, a change of sender or a restart.
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -21,8 +21,8 @@ pub(super) struct PartialFile {
 }
 
 impl PartialFile {
-    /// Opens or creates the partial file of this snapshot. Removes all other partial files, because
-    /// the disk may have space for only one.
+    /// Opens or creates the partial file for this snapshot. Removes all other partial files,
+    /// because the disk may have space for only one.
     pub(super) fn open(disk: &Arc<dyn Disk>, file: FileId) -> io::Result<PartialFile> {
         let name = name_of_incoming(&file);
         file::remove_if_there(&**disk, file::SPARE)?;
@@ -38,8 +38,8 @@ impl PartialFile {
         Ok(PartialFile { file, here: Growing::new(disk, name, handle, have, None) })
     }
 
-    /// Appends a part if it begins exactly where the received data ends. Any other part is ignored.
-    /// Returns how many bytes of the file are on disk now.
+    /// Appends a part if it starts exactly where the received data ends, and ignores it otherwise.
+    /// Returns how many bytes of the file are now on disk.
     pub(super) fn take(&mut self, offset: u64, bytes: &[u8]) -> io::Result<u64> {
         if offset == self.here.length && bytes.len() as u64 <= self.file.bytes - offset {
             self.here.append(bytes)?;
@@ -47,11 +47,14 @@ impl PartialFile {
         Ok(self.here.length)
     }
 
-    /// Checks the complete file and gives it its final name. Returns the configuration in effect
-    /// after the snapshot. If the content is wrong, deletes the file, and returns the reason. The
-    /// check builds no store, because the old store still uses the memory.
+    /// Verifies the complete file and gives it its final name. Returns the configuration in effect
+    /// after the snapshot. If the content is invalid, deletes the file and returns the reason.
+    /// Verification builds no store, because the old store still occupies the memory.
     pub(super) fn finish(mut self) -> io::Result<Result<Box<Configuration>, String>> {
-        assert!(self.here.length == self.file.bytes, "the file is checked before it is complete");
+        assert!(
+            self.here.length == self.file.bytes,
+            "the file must be complete before it is verified"
+        );
         self.here.end()?;
         let disk = &*self.here.disk;
         let bad = match file::verify(disk, &self.here.name) {
@@ -69,7 +72,7 @@ impl PartialFile {
     }
 }
 
-/// Reads the order of batches from the head of a received file. `None` if the head is not valid.
+/// Reads the batch order from a received file's header. `None` if the header is invalid.
 pub(super) fn order_in(disk: &dyn Disk, file: FileId) -> Option<Order> {
     let (_, below, _, (_, order)) = file::open(disk, &name_of_incoming(&file)).ok()?;
     (below == file.below).then_some(order)

@@ -1,11 +1,11 @@
-//! The receiver's side of a snapshot transfer. It fetches one file, one part at a time.
+//! The receiving side of a snapshot transfer. It fetches one file, one part at a time.
 //!
-//! Meanwhile it reports its progress to all members, and those that have the file answer with an
-//! offer. If a part is overdue, it asks the next node that offers the file. So the transfer
-//! continues after a lost message, a partition or the death of the sender.
+//! During the transfer, the receiver reports its progress to all members, and those that have the
+//! file reply with an offer. If a part is overdue, it asks the next node that offers the file. The
+//! transfer thus survives a lost message, a partition or a sender crash.
 //!
-//! The disk may have space for only one partial file. So the receiver changes to another file only
-//! if nobody offers the current one any more (PITFALLS 68, 70).
+//! The disk may have space for only one partial file, so the receiver switches to another file only
+//! when no peer offers the current one anymore (PITFALLS 68, 70).
 
 use std::time::Duration;
 
@@ -16,17 +16,17 @@ use super::{Job, PART_BYTES_MAX, PartSender, Snapshots};
 use crate::status::metrics::SnapshotKind;
 use crate::wire::{FileId, TransferMessage};
 
-/// Length of the first part. The length then adapts, so that a part takes at most about a second.
-/// A longer part would delay other messages too much.
+/// Size of the first part. The size then adapts so that a part takes about a second at most. A
+/// larger part would delay other messages too much.
 const PART_BYTES_MIN: u64 = 8 << 10;
 const REPORT_US: u64 = 250_000;
 /// A part is overdue after this time, or later on a slow link.
 const PATIENCE_US_MIN: u64 = 1_000_000;
 const PATIENCE_US_MAX: u64 = 4_000_000;
 /// How long offers of other files are ignored. After a partition, another peer may reconnect before
-/// the sender does. This time is enough for two connection attempts over a slow link.
+/// the sender does. This is long enough for two connection attempts over a slow link.
 const OTHER_FILE_US: u64 = 4_000_000;
-/// After a failed transfer, this node ignores the offers of its sender for this time.
+/// After a failed transfer, the sender's offers are ignored for this long.
 const PAUSE_US: u64 = 5_000_000;
 
 pub(super) struct Incoming {
@@ -37,7 +37,8 @@ pub(super) struct Incoming {
     stage: Stage,
     part_bytes: u64,
     patience_us: u64,
-    /// When a peer first offered another file. `None` again if the current file is still available.
+    /// When a peer first offered a different file. Reset to `None` if the current file turns out to
+    /// be available.
     other_since_us: Option<u64>,
     started_us: u64,
     reported_us: u64,
@@ -45,13 +46,14 @@ pub(super) struct Incoming {
 
 #[derive(Clone, Copy, PartialEq)]
 enum Stage {
-    /// The snapshot thread finds out how much of the file is on disk from an earlier transfer.
+    /// The snapshot thread is checking how much of the file is left from an earlier transfer.
     Opening,
-    /// This node waits for the next part. It has asked for it at these times, first and last.
+    /// Waiting for the next part, which was first and last requested at these times.
     Asked { first_us: u64, last_us: u64 },
-    /// The snapshot thread writes a part.
+    /// The snapshot thread is writing a part.
     Writing,
-    /// The whole file has arrived. The node saves its state if necessary, then checks and loads the file.
+    /// The whole file has arrived. The node saves its state if necessary, then verifies and loads
+    /// the file.
     Loading,
 }
 
@@ -73,7 +75,7 @@ impl Incoming {
         }
     }
 
-    /// Handles an offer of another file. Returns true if this node should fetch it instead.
+    /// Handles an offer of a different file. Returns true if this node should switch to it.
     fn gives_way(&mut self, now_us: u64) -> bool {
         matches!(self.stage, Stage::Asked { .. })
             && now_us >= *self.other_since_us.get_or_insert(now_us) + OTHER_FILE_US
@@ -85,7 +87,7 @@ impl Snapshots {
         self.incoming.is_some()
     }
 
-    /// Returns true if the snapshot thread will probably soon have work for a received file.
+    /// Returns true if the snapshot thread is likely to have work for an incoming file soon.
     pub(super) fn receives(&self, now: Now) -> bool {
         self.incoming.as_ref().is_some_and(|incoming| match incoming.stage {
             Stage::Asked { first_us, .. } => now.mono_us < first_us + PATIENCE_US_MIN,
@@ -113,7 +115,7 @@ impl Snapshots {
         if let Some(incoming) = self.incoming_of(file) {
             return incoming.on_same_offer(now_us, from, links);
         }
-        // The offer may be late: this node may have installed an older file meanwhile.
+        // The offer may be outdated: this node may have installed an older file in the meantime.
         let is_needed = replica.first_unchosen() < first_kept.min(file.below);
         if !is_needed
             || self.paused_until_us.get(&from).is_some_and(|until_us| now_us < *until_us)
@@ -153,14 +155,14 @@ impl Snapshots {
         self.order(Job::Receive { file, offset, bytes });
     }
 
-    /// Ends the transfer if its sender no longer has the file. The partial file stays on disk.
+    /// Aborts the transfer if its sender no longer has the file. The partial file stays on disk.
     pub(super) fn on_gone(&mut self, from: NodeId, file: FileId) {
         self.incoming.take_if(|incoming| {
             (incoming.from, incoming.file) == (from, file) && incoming.stage != Stage::Loading
         });
     }
 
-    /// Handles the report of the snapshot thread that `have` bytes of the file are on disk.
+    /// Handles the snapshot thread's report that `have` bytes of the file are on disk.
     pub(super) fn on_received(
         &mut self,
         now: Now,
@@ -188,7 +190,7 @@ impl Snapshots {
         incoming.fetch(incoming.from, incoming.part_bytes, links);
     }
 
-    /// Reports the progress to all members. Ends the transfer if this node no longer needs the file.
+    /// Reports progress to all members. Aborts the transfer if this node no longer needs the file.
     pub(super) fn tick_incoming(&mut self, now: Now, replica: &Replica, links: &dyn PartSender) {
         let Some(incoming) = &mut self.incoming else { return };
         if incoming.file.below <= replica.first_unchosen() {
@@ -197,7 +199,7 @@ impl Snapshots {
             self.incoming = None;
         } else if now.mono_us >= incoming.reported_us + REPORT_US {
             incoming.reported_us = now.mono_us;
-            // A node that was away for long may not know yet that the sender is a member.
+            // A node that was down for a long time may not know yet that the sender is a member.
             let members = replica.peer_views(now).into_iter().map(|view| view.node);
             for peer in members.filter(|peer| *peer != incoming.from).chain([incoming.from]) {
                 incoming.fetch(peer, 0, links);
@@ -213,8 +215,8 @@ impl Snapshots {
         Some(incoming.from)
     }
 
-    /// Ends a failed transfer. `bad` is true if the content of the file is damaged, and false if
-    /// this node could not write the file.
+    /// Ends a failed transfer. `bad` is true if the file's content is corrupt, and false if this
+    /// node could not write the file.
     pub(super) fn on_receive_failed(
         &mut self,
         now: Now,

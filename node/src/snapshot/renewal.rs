@@ -1,5 +1,5 @@
-//! Replaces all large files of a node with the data in its memory, because one of them is damaged. After two
-//! new snapshots, the ordinary trim removes the old snapshots and the old segments.
+//! Rewrites all of a node's large files from the data in memory, after one of them was found to be
+//! corrupt. Once two new snapshots exist, the regular trim removes the old snapshots and segments.
 
 use paxos::Replica;
 
@@ -7,18 +7,18 @@ use super::Snapshots;
 use super::file::name_of;
 
 impl Snapshots {
-    /// Returns the names of the files that a start would try to load.
+    /// Returns the names of the files that the node would try to load at startup.
     pub fn needed_files(&self) -> Vec<String> {
         let newest = self.kept.keys().rev().take(2);
         newest.chain(&self.unreadable).map(|below| name_of(*below)).collect()
     }
 
-    /// Returns the names of the files that the node has failed to read, and has not replaced yet.
+    /// Returns the names of the files that the node failed to read and has not replaced yet.
     pub(crate) fn unreadable_files(&self) -> impl Iterator<Item = String> {
         self.unreadable.iter().map(|below| name_of(*below))
     }
 
-    /// Writes snapshots until two new ones cover all slots that the journal has now.
+    /// Keeps writing snapshots until two new ones cover all slots currently in the journal.
     pub fn renew(&mut self, replica: &Replica) {
         let last = replica.last_slot().unwrap_or_default().max(replica.first_kept());
         self.renewed_below = Some(last.max(self.newest_below()).next());

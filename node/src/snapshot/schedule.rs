@@ -1,14 +1,14 @@
 //! Decides when the journal has grown enough for the next snapshot.
 //!
-//! A snapshot is due when the journal has grown by the size of the data. So snapshots write about
-//! as much as the journal does, at any size. On a small disk, they are due earlier.
+//! A snapshot is due when the journal has grown by the size of the data, so snapshots write about
+//! as much as the journal does, regardless of the data size. On a small disk, they are due earlier.
 
 use journal::Disk;
 
 /// The sizes on which the schedule depends, in bytes.
 #[derive(Clone, Copy)]
 pub(super) struct Sizes {
-    /// The memory of the data. A snapshot of this data is a little smaller.
+    /// The data's size in memory. A snapshot of it is slightly smaller.
     pub(super) data: u64,
     pub(super) newest_file: u64,
     pub(super) all_files: u64,
@@ -16,16 +16,16 @@ pub(super) struct Sizes {
 
 #[derive(Default)]
 pub(super) struct Schedule {
-    /// The minimum growth of the journal between two snapshots.
+    /// Minimum journal growth between two snapshots.
     pub(super) every_bytes: u64,
     /// Bytes that this process has written to the journal.
     journal_bytes: u64,
-    /// The growth of the journal since the last snapshot began.
+    /// Journal growth since the last snapshot started.
     pub(super) grown_bytes: u64,
-    /// The free space is read again when `grown_bytes` reaches this number.
+    /// Free disk space is checked again when `grown_bytes` reaches this value.
     next_look_bytes: u64,
-    /// If set, the next snapshot begins at this time, even if the journal has not grown enough.
-    /// Used after a failure, and if a peer or an administrator needs a snapshot.
+    /// If set, the next snapshot starts at this time even if the journal has not grown enough. Used
+    /// after a failure, and when a peer or an administrator needs a snapshot.
     pub(super) retry_us: Option<u64>,
     /// While the disk is full, the node writes extra snapshots, but none before this time.
     pub(super) full_again_us: u64,
@@ -42,14 +42,14 @@ impl Schedule {
     }
 
     pub(super) fn has_grown_enough(&mut self, sizes: Sizes, disk: &dyn Disk) -> bool {
-        // While clients only add keys, the journal may never reach the size of the data.
+        // If clients only add keys, the journal's growth may never reach the size of the data.
         let due_bytes = sizes.data.min(2 * sizes.newest_file);
         self.grown_bytes >= self.every_bytes
             && (self.grown_bytes >= due_bytes || self.is_space_short(sizes, disk))
     }
 
-    /// Returns true if a longer journal would take space that snapshots need. Only the second
-    /// snapshot from now frees the journal of today, and a node has up to three files.
+    /// Returns true if a longer journal would use space that snapshots need. The current journal is
+    /// freed only by the second snapshot from now, and a node keeps up to three snapshot files.
     fn is_space_short(&mut self, sizes: Sizes, disk: &dyn Disk) -> bool {
         if self.grown_bytes < self.next_look_bytes {
             return false;

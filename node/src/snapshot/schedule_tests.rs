@@ -1,4 +1,4 @@
-//! Tests of when a node writes a snapshot, and which old and damaged files it removes.
+//! Tests of when a node writes a snapshot, and which old and corrupt files it removes.
 
 use std::sync::Arc;
 
@@ -14,15 +14,15 @@ use super::{Done, FileId, Files, Job, Snapshots, load_newest};
 use crate::consensus::Effects;
 use crate::engine::Engine;
 
-/// Two snapshot files are damaged when the node starts. The node must keep them until it has
-/// written a new snapshot, and then remove them.
+/// Two snapshot files are corrupt at startup. The node must keep them until it has written a new
+/// snapshot, and then remove them.
 #[test]
 fn damaged_files_found_at_the_start_are_removed_after_the_next_snapshot() {
     let disk = FaultyDisk::new(1);
     [10, 20, 30].into_iter().for_each(|below| write_snapshot(&disk, below, 1_000));
     let name = |below| super::file::name_of(Slot(below));
     [20, 30].into_iter().for_each(|below| disk.flip(&name(below), 500, 1));
-    assert_eq!(load_newest(&disk).expect("the oldest file is good").files.len(), 1);
+    assert_eq!(load_newest(&disk).expect("the oldest file is intact").files.len(), 1);
     let (mut snapshots, worker) = snapshots_found(&disk, vec![10], 1 << 30);
     assert_eq!(names(&disk), [10, 20, 30].map(name));
 
@@ -31,7 +31,7 @@ fn damaged_files_found_at_the_start_are_removed_after_the_next_snapshot() {
     engine.turn(NOW, &mut Effects::default());
     let mut files = Files::new(Arc::new(disk.clone()));
     let done = written(&mut files, jobs(Slot(40), 1_000));
-    worker.results.send(done).expect("the event loop runs");
+    worker.results.send(done).expect("the event loop is running");
     snapshots.tick_with_data(NOW, &mut engine, 0);
     worker.received.try_iter().for_each(|job| drop(files.work(job)));
     assert_eq!(names(&disk), [10, 40].map(name));
@@ -46,13 +46,13 @@ fn failed_snapshot_frees_the_space_of_the_oldest_file() {
     [10, 20, 30].into_iter().for_each(|below| write_snapshot(&disk, below, 1_000));
     let (mut snapshots, jobs) = snapshots_found(&disk, vec![10, 20, 30], 1 << 30);
     let failed = Done::WriteFailed { below: Slot(40), error: "no space".to_owned() };
-    jobs.results.send(failed).expect("the event loop runs");
+    jobs.results.send(failed).expect("the event loop is running");
     snapshots.tick_with_data(NOW, &mut new_node(), 0);
     let is_oldest = |job: &Job| matches!(job, Job::Retire { below: Slot(10), .. });
     assert!(jobs.received.try_iter().any(|job| is_oldest(&job)));
 }
 
-/// PITFALLS 59: while the disk is full, the node must not keep disk space for the next snapshot.
+/// PITFALLS 59: while the disk is full, the node must not reserve disk space for the next snapshot.
 #[test]
 fn a_full_disk_keeps_no_space_for_the_next_snapshot() {
     let disk = FaultyDisk::new(1);
@@ -63,7 +63,7 @@ fn a_full_disk_keeps_no_space_for_the_next_snapshot() {
     let mut files = Files::new(Arc::new(disk.clone()));
     let mut tick = |below: Option<u64>, is_full| {
         for job in below.map_or(Vec::new(), |below| self::jobs(Slot(below), 1_000)) {
-            files.work(job).into_iter().for_each(|done| jobs.results.send(done).expect("heard"));
+            files.work(job).into_iter().for_each(|done| jobs.results.send(done).expect("send"));
         }
         engine.set_can_accept(true, is_full);
         snapshots.tick_with_data(NOW, &mut engine, 0);
@@ -72,13 +72,13 @@ fn a_full_disk_keeps_no_space_for_the_next_snapshot() {
     };
     let kept = [Some(10), Some(20), Some(30)].map(|below| tick(below, false));
     assert_eq!(kept, [false, false, true]);
-    assert!(!tick(None, true), "the disk is full, and this space is for nobody");
+    assert!(!tick(None, true), "the disk is full, so the spare file must be removed");
     assert!(!tick(Some(40), true));
     assert!(tick(Some(50), false));
 }
 
-/// While this node receives a snapshot file from a peer, it must not write a snapshot of its own.
-/// The received file covers more slots, and its parts must not wait for the snapshot thread.
+/// While this node is receiving a snapshot file from a peer, it must not write a snapshot of its
+/// own. The received file covers more slots, and its parts must not wait for the snapshot thread.
 #[test]
 fn node_writes_no_snapshot_while_it_receives_one() {
     let disk = FaultyDisk::new(1);
@@ -89,20 +89,20 @@ fn node_writes_no_snapshot_while_it_receives_one() {
     let offered = FileId { below: Slot(100), bytes: 8 << 20, sum: 1 };
     let offer = super::TransferMessage::Offer { file: offered, first_kept: Slot(90) };
     snapshots.received(NOW, NodeId(1), offer, &engine.replica, &Nowhere);
-    jobs.results.send(Done::Received { file: offered, have: 0 }).expect("it listens");
+    jobs.results.send(Done::Received { file: offered, have: 0 }).expect("send");
     let mut orders_after = |us| {
         let now = Now { mono_us: NOW.mono_us + us, ..NOW };
         snapshots.tick_with_data(now, &mut engine, 100);
         jobs.received.try_iter().map(|job| matches!(job, Job::Write(_))).collect::<Vec<_>>()
     };
-    assert_eq!(orders_after(0), [false], "the offer, and nothing else");
+    assert_eq!(orders_after(0), [false], "only the task for the offer");
     assert_eq!(orders_after(900_000), [false; 0]);
-    assert_eq!(orders_after(1_100_000), [true], "nothing more has come");
+    assert_eq!(orders_after(1_100_000), [true], "no further part arrived");
 }
 
-/// A peer's snapshot is installed while the node writes its own snapshot. The old store is dropped,
-/// and the node's own snapshot with it. Until the new store is loaded, the node must write no
-/// snapshot. Afterwards, it must begin the next one when it is due.
+/// A peer's snapshot is installed while the node is writing its own. The old store is dropped, and
+/// the node's own snapshot with it. The node must write no snapshot until the new store is loaded,
+/// and afterwards must start the next one when it is due.
 #[test]
 fn node_writes_snapshots_after_an_install_interrupted_one() {
     let mut engine = new_node();
@@ -114,7 +114,7 @@ fn node_writes_snapshots_after_an_install_interrupted_one() {
     let (mut snapshots, jobs) = snapshots(&FaultyDisk::new(1), 1);
     snapshots.tick_with_data(NOW, &mut engine, 10);
     for (done, journal_bytes) in installed(100).into_iter().zip([20, 30]) {
-        jobs.results.send(done).expect("it listens");
+        jobs.results.send(done).expect("send");
         snapshots.tick_with_data(NOW, &mut engine, journal_bytes);
         engine.turn(NOW, &mut Effects::default());
     }
@@ -124,12 +124,12 @@ fn node_writes_snapshots_after_an_install_interrupted_one() {
     let begins = |job| matches!(job, Job::Write(snapshot) if snapshot.state.below == Slot(109));
     assert!(
         std::iter::from_fn(|| jobs.received.try_recv().ok()).any(begins),
-        "no snapshot ever again"
+        "no further snapshot was started"
     );
 }
 
-/// The node writes its own snapshot. Then a snapshot arrives from a peer,
-/// but it covers no new slots. The node must still finish its own snapshot.
+/// While the node is writing its own snapshot, one arrives from a peer that covers no new slots.
+/// The node must still finish its own.
 #[test]
 fn useless_install_does_not_drop_the_own_snapshot() {
     let mut engine = new_node();
@@ -143,7 +143,7 @@ fn useless_install_does_not_drop_the_own_snapshot() {
     };
     tick(&mut engine);
     let [verified, _] = installed(2);
-    jobs.results.send(verified).expect("it listens");
+    jobs.results.send(verified).expect("send");
     tick(&mut engine);
     assert!(matches!(taken[..], [Job::Write(_), ..]) && snapshots.writing.is_some());
     assert!(!taken.iter().any(|job| matches!(job, Job::Load(_))));
@@ -164,9 +164,9 @@ fn journal_bytes_before_a_restart_count_for_the_next_snapshot() {
     }
 }
 
-/// Normally, a node writes a snapshot when its journal has grown by a certain size. On a full disk,
-/// the journal hardly grows. So the node must write a snapshot anyway, because it can then trim its
-/// log, which frees disk space.
+/// Normally a node writes a snapshot when its journal has grown by a certain size. On a full disk
+/// the journal barely grows, but the node must write a snapshot anyway, because that lets it trim
+/// its log and free disk space.
 #[test]
 fn a_full_disk_makes_a_snapshot_due() {
     let mut engine = new_node();
@@ -182,7 +182,7 @@ fn a_full_disk_makes_a_snapshot_due() {
             Job::Write(snapshot) => {
                 let below = snapshot.state.below;
                 let written = Done::Written { below, bytes: 9, started_us: 0 };
-                jobs.results.send(written).expect("it listens");
+                jobs.results.send(written).expect("send");
                 Some(below)
             }
             _ => None,
@@ -193,7 +193,7 @@ fn a_full_disk_makes_a_snapshot_due() {
     engine.set_can_accept(true, true);
     assert_eq!(begins_at(&mut engine, &mut snapshots, 0), Some(Slot(3)));
     learn_in_a_turn(&mut engine, 3..5);
-    assert_eq!(begins_at(&mut engine, &mut snapshots, 1_000_000), None, "not again at once");
+    assert_eq!(begins_at(&mut engine, &mut snapshots, 1_000_000), None, "not again so soon");
     assert_eq!(begins_at(&mut engine, &mut snapshots, 6_000_000), Some(Slot(5)));
     assert_eq!(begins_at(&mut engine, &mut snapshots, 7_000_000), None);
     assert_eq!(engine.replica.first_kept(), Slot(3));
@@ -202,11 +202,12 @@ fn a_full_disk_makes_a_snapshot_due() {
     assert_eq!(begins_at(&mut engine, &mut snapshots, 20_000_000), None);
 }
 
-/// Clients fill a store with `data_bytes`, and overwrite it nine times. Returns the highest ratio of
-/// all bytes on their way to the disk to those of the journal. Fails if the disk becomes full.
+/// Clients fill a store with `data_bytes` and overwrite it nine times. Returns the peak write
+/// amplification: all bytes written to disk, relative to those written to the journal. Fails if the
+/// disk fills up.
 fn write_ratio(data_bytes: u64, disk_bytes: u64) -> f64 {
     let (disk, mut schedule) = (FaultyDisk::new(1), Schedule::new(256 << 20));
-    // Of the three newest snapshots, newest first: the sizes, and the positions in the journal.
+    // The sizes and journal positions of the three newest snapshots, newest first.
     let (mut files, mut positions) = ([0; 3], [0; 3]);
     let (mut snapshot_bytes, mut ratio_max) = (0, 0.0_f64);
     for journal_bytes in (1..10 * data_bytes).step_by(32 << 20) {
@@ -217,7 +218,7 @@ fn write_ratio(data_bytes: u64, disk_bytes: u64) -> f64 {
         let data = data_bytes.min(journal_bytes);
         let sizes = Sizes { data, newest_file: files[0], all_files: files[0] + files[1] };
         if schedule.has_grown_enough(sizes, &disk) {
-            assert!(data <= free + files[2], "the snapshot has no space");
+            assert!(data <= free + files[2], "no space for the snapshot");
             schedule.snapshot_begins(0);
             files = [data, files[0], files[1]];
             positions = [journal_bytes, positions[0], positions[1]];

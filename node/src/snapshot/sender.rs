@@ -1,4 +1,4 @@
-//! The sender's side of a snapshot transfer: offers a file, and answers requests for its parts. The
+//! The sending side of a snapshot transfer: offers a file and serves requests for its parts. The
 //! receiver drives the transfer (`receiver.rs`), so this side has no timers and no window.
 
 use std::io;
@@ -16,7 +16,7 @@ impl Snapshots {
     /// Offers a snapshot to `peer`, which needs trimmed log entries. The replica repeats this
     /// request until the peer has caught up.
     pub fn wanted(&mut self, now: Now, peer: NodeId, replica: &Replica, links: &dyn PartSender) {
-        // After damage to the journal, the log may no longer reach back to the newest snapshot.
+        // After journal corruption, the log may no longer reach back to the newest snapshot.
         let first = replica.first_available();
         if self.writing.is_none()
             && self.newest_below() < first
@@ -24,7 +24,7 @@ impl Snapshots {
         {
             self.schedule.retry_us.get_or_insert(now.mono_us);
         }
-        // Prefer the file that the peer has fetched last, because it may have a part of it.
+        // Prefer the file that the peer was last fetching, because it may already have part of it.
         let begun = self.lagging.get(&peer).and_then(LaggingPeer::fetched_below);
         let begun = begun.filter(|below| self.kept.contains_key(below));
         match begun.or(self.kept.keys().next_back().copied()) {
@@ -39,7 +39,7 @@ impl Snapshots {
         }
     }
 
-    /// Offers the file `below` if this node has it. The snapshot thread checks it first.
+    /// Offers the file for slot `below` if this node has it. The snapshot thread verifies it first.
     fn offer(&mut self, peer: NodeId, below: Slot, replica: &Replica, links: &dyn PartSender) {
         let Some(kept) = self.kept.get_mut(&below) else { return };
         match kept.check {
@@ -57,7 +57,7 @@ impl Snapshots {
         }
     }
 
-    /// Offers a file as soon as it is checked. Under heavy load, it may soon be too old.
+    /// Offers a file as soon as it is verified, because under heavy load it may soon be too old.
     pub(super) fn on_checked(&mut self, file: FileId, replica: &Replica, links: &dyn PartSender) {
         let Some(kept) = self.kept.get_mut(&file.below) else { return };
         if let Check::Running(peer) = std::mem::replace(&mut kept.check, Check::Passed(file)) {
@@ -65,7 +65,8 @@ impl Snapshots {
         }
     }
 
-    /// Handles the request of `peer` for `length` bytes of `file`, or its report if this is 0.
+    /// Handles `peer`'s request for `length` bytes of `file`. A length of 0 is only a progress
+    /// report.
     pub(super) fn on_fetch(
         &mut self,
         now: Now,
@@ -76,7 +77,7 @@ impl Snapshots {
     ) {
         if self.lagging.get(&peer).is_none_or(|lagging| lagging.file != file) {
             let (below, lag_bytes) = (file.below, replica.log_bytes(file.below));
-            tracing::info!(%peer, %below, "the peer fetches a snapshot; keeping the log for it");
+            tracing::info!(%peer, %below, "the peer is fetching a snapshot; retaining the log for it");
             let lagging = LaggingPeer::new(now.mono_us, file, offset, &self.log_share, lag_bytes);
             self.lagging.insert(peer, lagging);
         }
@@ -104,13 +105,13 @@ impl Snapshots {
     fn read_part(&self, below: Slot, offset: u64, length: u64) -> io::Result<Vec<u8>> {
         let (file, mut bytes) = (self.disk.open(&name_of(below))?, vec![0; length as usize]);
         file.read_at(offset, &mut bytes)?;
-        // The event loop must not wait for the disk when it reads the next part.
+        // Read ahead, so that the event loop does not block on the disk for the next part.
         file.read_ahead(offset + length, PART_BYTES_MAX);
         Ok(bytes)
     }
 
-    /// Handles the report of a peer that `file` has arrived damaged. The file on this node may be
-    /// damaged too, so it is checked again before the next offer.
+    /// Handles a peer's report that `file` arrived corrupt. The local file may be corrupt too, so
+    /// it is verified again before the next offer.
     pub(super) fn on_damaged(&mut self, peer: NodeId, file: FileId) {
         tracing::warn!(%peer, below = %file.below, "the peer cannot read a snapshot from this node");
         self.metrics.observe_snapshot(SnapshotKind::Send, Duration::ZERO, false);
@@ -118,8 +119,8 @@ impl Snapshots {
         self.kept.entry(file.below).and_modify(|kept| kept.check = Check::Missing);
     }
 
-    /// Stops offering an unreadable snapshot file, and begins a new snapshot immediately. The
-    /// damaged file stays on disk until the new snapshot is complete.
+    /// Stops offering an unreadable snapshot file, and starts a new snapshot immediately. The
+    /// corrupt file stays on disk until the new snapshot is complete.
     pub(super) fn is_bad(&mut self, now: Now, below: Slot, error: &str) {
         if self.kept.remove(&below).is_some() {
             tracing::error!(

@@ -72,14 +72,14 @@ struct World {
     machines: BTreeMap<NodeId, Machine>,
     /// Capacity of each link between two nodes, in bytes per second in each direction.
     rate: u64,
-    /// Parts on the link, ordered by their time of arrival: time, sender, receiver, content.
+    /// Parts in flight, ordered by arrival time: time, sender, receiver, content.
     carried: VecDeque<(u64, NodeId, NodeId, TransferMessage)>,
     busy_until_us: BTreeMap<(NodeId, NodeId), u64>,
     cut: bool,
-    /// A node whose links are cut.
+    /// A node that is partitioned from the others.
     away: Option<NodeId>,
-    /// The node whose snapshot parts are damaged on the link: one bit of each part is changed.
-    /// `None` if no parts are damaged.
+    /// The node whose snapshot parts are corrupted in transit, by flipping one bit of each. `None`
+    /// for no corruption.
     damages: Option<NodeId>,
     sent_bytes: u64,
 }
@@ -110,15 +110,15 @@ impl World {
     }
 
     fn at(&mut self, id: NodeId) -> &mut Machine {
-        self.machines.get_mut(&id).expect("one of three")
+        self.machines.get_mut(&id).expect("one of the three nodes")
     }
 
     fn below(&self, id: NodeId) -> u64 {
         self.machines[&id].engine.first_unapplied().0
     }
 
-    /// Tells the node `from` that the node `to` needs a snapshot. The protocol repeats this while a
-    /// node lags.
+    /// Tells node `from` that node `to` needs a snapshot. The protocol repeats this while a node
+    /// lags.
     fn want(&mut self, from: NodeId, to: NodeId) {
         let (now, lacks) = (self.now(), self.machines[&to].engine.first_unapplied());
         let machine = self.at(from);
@@ -143,7 +143,7 @@ impl World {
             while let Ok(job) = machine.jobs.received.try_recv() {
                 if let Some(done) = machine.files.work(job) {
                     machine.installed += u32::from(matches!(done, Done::RestoredState { .. }));
-                    machine.jobs.results.send(done).expect("the event loop runs");
+                    machine.jobs.results.send(done).expect("the event loop is running");
                 }
             }
             let Machine { engine, snapshots, outbox, journal_bytes, .. } = machine;
@@ -166,8 +166,8 @@ impl World {
         self.carried.make_contiguous().sort_by_key(|(arrival_us, ..)| *arrival_us);
     }
 
-    /// Lets the node `from` send a snapshot to B until `holds` is true, and returns how many
-    /// seconds it took. Fails after `seconds`.
+    /// Lets node `from` send a snapshot to B until `holds` is true, and returns how many seconds it
+    /// took. Fails after `seconds`.
     fn until(&mut self, seconds: u64, from: NodeId, holds: impl Fn(&World) -> bool) -> u64 {
         let start_us = self.now_us;
         while !holds(self) {
@@ -189,16 +189,16 @@ impl World {
         self.cut = false;
     }
 
-    /// Starts a new process of B on the same disk.
+    /// Restarts B on the same disk.
     fn restart_b(&mut self) {
         let disk = self.machines[&B].disk.clone();
         disk.crash_keeping_all();
-        super::load_newest(&disk).expect("it starts");
+        super::load_newest(&disk).expect("B starts");
         self.machines.insert(B, Machine::new(B, &disk));
     }
 }
 
-/// If the message contains file content, changes one bit of this content.
+/// If the message carries file content, flips one bit of it.
 fn damaged(part: TransferMessage) -> TransferMessage {
     match part {
         TransferMessage::Part { file, offset, bytes } => {
@@ -217,7 +217,7 @@ fn arrived(world: &World) -> u64 {
     names.iter().filter(|name| name.starts_with("incoming-")).map(of).sum()
 }
 
-/// PITFALLS 68: a slow transfer must not be stopped while it makes progress.
+/// PITFALLS 68: a slow transfer must not be aborted while it is making progress.
 #[test]
 fn a_large_state_arrives_over_a_slow_link() {
     let mut world = World::new(20_000, 4_000_000);
@@ -226,20 +226,20 @@ fn a_large_state_arrives_over_a_slow_link() {
     assert!(world.sent_bytes < 4_400_000, "{} bytes were sent", world.sent_bytes);
 }
 
-/// The sender reads a part in its event loop. So a part has a limited length, whatever the receiver
-/// asks for, and the kernel reads the next part ahead.
+/// The sender reads each part on its event loop, so a part's length is capped regardless of what
+/// the receiver asks for, and the kernel reads the next part ahead.
 #[test]
 fn sender_reads_only_a_limited_part_at_once() {
     let mut world = World::new(1 << 50, 8_000_000);
     world.until(10, A, |world| arrived(world) > 0);
     let now = world.now();
     let Machine { disk, engine, snapshots, outbox, .. } = world.at(A);
-    let (file, _) = verify(disk, "snapshot-00000000000000000050").expect("it is good");
+    let (file, _) = verify(disk, "snapshot-00000000000000000050").expect("the file is intact");
     let read_ahead_bytes = disk.counts().read_ahead_bytes;
     let fetch = TransferMessage::Fetch { file, offset: 0, length: u64::MAX };
     snapshots.received(now, B, fetch, &engine.replica, outbox);
-    let (_, answer) = outbox.0.take().pop().expect("an answer");
-    let TransferMessage::Part { bytes, .. } = answer else { panic!("the answer is no part") };
+    let (_, answer) = outbox.0.take().pop().expect("a reply");
+    let TransferMessage::Part { bytes, .. } = answer else { panic!("the reply is not a part") };
     assert_eq!(bytes.len() as u64, PART_BYTES_MAX);
     assert_eq!(disk.counts().read_ahead_bytes - read_ahead_bytes, PART_BYTES_MAX);
 }
@@ -260,8 +260,8 @@ fn late_offer_is_ignored_if_the_log_suffices() {
     }
 }
 
-/// The sender restarts in the middle of a transfer. It knows nothing of the transfer then, and it
-/// has a newer snapshot too.
+/// The sender restarts in the middle of a transfer. It then knows nothing about the transfer, and
+/// also has a newer snapshot.
 #[test]
 fn a_stream_goes_on_after_a_restart_of_the_sender() {
     let mut world = World::new(100_000, 4_000_000);
@@ -274,8 +274,8 @@ fn a_stream_goes_on_after_a_restart_of_the_sender() {
     assert!(world.sent_bytes < 4_400_000, "{} bytes were sent", world.sent_bytes);
 }
 
-/// A snapshot transfer continues after lost connections and after a restart of the receiver. Only
-/// parts that were in flight are sent again.
+/// A snapshot transfer resumes after lost connections and after a receiver restart. Only parts that
+/// were in flight are resent.
 #[test]
 fn a_stream_goes_on_where_it_was() {
     let mut world = World::new(100_000, 4_000_000);
@@ -284,7 +284,7 @@ fn a_stream_goes_on_where_it_was() {
     world.until(60, A, |world| arrived(world) > 2_000_000);
     world.restart_b();
     world.until(60, A, |world| arrived(world) > 2_500_000);
-    // Cut the link until the time limit of the transfer has passed.
+    // Cut the link for longer than the transfer's timeout.
     world.cut(15);
     world.until(60, A, |world| world.below(B) == 50);
     // The file has 4 MB. When the receiver restarted, the last frame on its disk was incomplete.
@@ -292,8 +292,8 @@ fn a_stream_goes_on_where_it_was() {
     assert!(world.sent_bytes < 5_500_000, "{} bytes were sent", world.sent_bytes);
 }
 
-/// The sender of a snapshot fails after half of the file. Another peer has an identical file, and
-/// must send only the second half.
+/// The sender fails halfway through the file. Another peer has an identical file, and must send
+/// only the second half.
 #[test]
 fn a_stream_moves_to_a_peer_with_the_same_file() {
     let mut world = World::new(100_000, 4_000_000);
@@ -308,9 +308,9 @@ fn a_stream_moves_to_a_peer_with_the_same_file() {
     assert!(world.sent_bytes < 4_400_000, "{} bytes were sent", world.sent_bytes);
 }
 
-/// The receiver of a snapshot is isolated until the time limit of the transfer has passed. The
-/// first peer that reconnects has another snapshot file. The receiver must keep its partial file,
-/// because the sender of the partial file reconnects soon after.
+/// The receiver is isolated for longer than the transfer's timeout. The first peer to reconnect has
+/// a different snapshot file. The receiver must keep its partial file, because the original sender
+/// reconnects soon after.
 #[test]
 fn partial_file_is_kept_when_another_peer_reconnects_first() {
     let mut world = World::new(100_000, 4_000_000);
@@ -344,8 +344,9 @@ fn partial_file_is_replaced_if_its_sender_stays_away() {
     assert!(seconds < 25, "took {seconds} s, but sending the file takes only 15 s");
 }
 
-/// Node A writes two more snapshots while B fetches its file. It keeps this file and the log after
-/// it. It removes the file when the transfer ends, because the next snapshot may need the space.
+/// Node A writes two more snapshots while B is fetching its file. It retains that file and the log
+/// after it, and removes the file when the transfer ends, because the next snapshot may need the
+/// space.
 #[test]
 fn oldest_snapshot_is_removed_when_a_transfer_ends() {
     let mut world = World::new(100_000, 1_000_000);
@@ -362,7 +363,7 @@ fn oldest_snapshot_is_removed_when_a_transfer_ends() {
     assert_eq!(world.machines[&A].engine.replica.first_kept(), Slot(50));
 }
 
-/// Creates a node A whose newest snapshot file, snapshot-60, became damaged after it was written.
+/// Creates a node A whose newest snapshot file, snapshot-60, was corrupted after it was written.
 /// Node A has applied all slots below `below`.
 fn with_damaged_snapshot(below: u64) -> (World, FaultyDisk) {
     let mut world = World::new(1_000_000, 1_000_000);
@@ -376,14 +377,14 @@ fn with_damaged_snapshot(below: u64) -> (World, FaultyDisk) {
     (world, disk)
 }
 
-/// The newest snapshot file became damaged after it was written. The node must send the second
-/// newest file, and no part of the damaged one.
+/// The newest snapshot file was corrupted after it was written. The node must send the second
+/// newest file, and no part of the corrupt one.
 #[test]
 fn a_rotten_file_is_not_sent() {
     let (mut world, disk) = with_damaged_snapshot(70);
     world.until(60, A, |world| world.below(B) == 50);
     assert!(world.sent_bytes < 1_200_000, "{} bytes were sent", world.sent_bytes);
-    // Wait until the node has written a new snapshot and removed the damaged file.
+    // Wait until the node has written a new snapshot and removed the corrupt file.
     let damaged = "snapshot-00000000000000000060";
     world.until(200, A, |_| !disk.list().expect("list").iter().any(|name| name == damaged));
     let mut names = disk.list().expect("list");
@@ -391,14 +392,14 @@ fn a_rotten_file_is_not_sent() {
     assert_eq!(names, [50, 70].map(|below| format!("snapshot-{below:020}")));
 }
 
-/// The node has applied nothing since the damaged snapshot. So the new snapshot covers the same
-/// slots, and replaces the damaged file. The node must keep the new file.
+/// The node has applied nothing since the corrupt snapshot, so the new snapshot covers the same
+/// slots and replaces the corrupt file. The node must keep the new file.
 #[test]
 fn new_snapshot_of_the_same_slots_replaces_the_damaged_file() {
     let (mut world, disk) = with_damaged_snapshot(60);
     let newest = "snapshot-00000000000000000060";
     world.until(200, A, |_| verify(&disk, newest).is_ok());
-    // The node removes damaged files after it has written the new snapshot.
+    // The node removes corrupt files after it has written the new snapshot.
     (0..20).for_each(|_| world.step());
     let mut names = disk.list().expect("list");
     names.sort();
@@ -406,8 +407,8 @@ fn new_snapshot_of_the_same_slots_replaces_the_damaged_file() {
     verify(&disk, newest).expect("the new snapshot is readable");
 }
 
-/// A file becomes damaged while it is sent. The receiver must notice and report it. The sender must
-/// then check the file, and send another one.
+/// A file is corrupted while it is being sent. The receiver must detect and report this. The sender
+/// must then verify the file and send a different one.
 #[test]
 fn file_that_becomes_damaged_is_not_sent_again() {
     let mut world = World::new(200_000, 1_000_000);
@@ -420,9 +421,8 @@ fn file_that_becomes_damaged_is_not_sent_again() {
     assert!(world.sent_bytes < 2_300_000, "{} bytes were sent", world.sent_bytes);
 }
 
-/// Everything that node A sends is damaged on the way. The receiver must install none of it, give
-/// no file its final name, and report each damaged file. Then it must accept the file of another
-/// peer.
+/// Everything that node A sends is corrupted in transit. The receiver must install none of it, give
+/// no file its final name, and report each corrupt file. It must then accept another peer's file.
 #[test]
 fn a_file_that_is_damaged_on_the_way_is_refused_and_anothers_is_taken() {
     let mut world = World::new(1_000_000, 1_000_000);
@@ -431,24 +431,25 @@ fn a_file_that_is_damaged_on_the_way_is_refused_and_anothers_is_taken() {
     world.machines.insert(C, Machine::new(C, &disk));
     world.damages = Some(A);
     world.until(60, A, |world| world.sent_bytes > 2_500_000);
-    assert_eq!(world.below(B), 1, "a damaged snapshot was installed");
+    assert_eq!(world.below(B), 1, "a corrupt snapshot was installed");
     let names = world.machines[&B].disk.list().expect("list");
     assert!(names.iter().all(|name| name.starts_with("incoming-")), "{names:?}");
     assert_eq!(world.machines[&B].installed, 0);
-    // The snapshot file on the disk of node A must still be readable.
-    assert!(super::load_newest(&world.machines[&A].disk).expect("good").newest.is_some());
+    // The snapshot file on node A's disk must still be readable.
+    assert!(super::load_newest(&world.machines[&A].disk).expect("readable").newest.is_some());
     world.until(60, C, |world| world.below(B) == 50);
     assert_eq!(world.machines[&B].installed, 1);
     let hash = |id| {
         let found =
             super::load_newest(&world.machines[&id].disk).expect("the snapshot can be read");
-        found.newest.expect("it is there").store.state_hash()
+        found.newest.expect("a snapshot exists").store.state_hash()
     };
     assert_eq!((hash(B), world.machines[&B].engine.data.store.state_hash()), (hash(C), hash(C)));
 }
 
-/// Node A completes a new snapshot while it checks the previous one. It must offer the checked file
-/// at once. If it checked each newer file first, a node under heavy load might never offer any.
+/// Node A completes a new snapshot while it is verifying the previous one. It must offer the
+/// verified file right away. If it verified each newer file first, a node under heavy load might
+/// never offer any.
 #[test]
 fn checked_file_is_offered_although_a_newer_one_is_complete() {
     let mut world = World::new(1_000_000, 100_000);
@@ -459,9 +460,9 @@ fn checked_file_is_offered_although_a_newer_one_is_complete() {
     learn(engine, 50..60, 10);
     engine.turn(now, &mut Effects::default());
     let written = Done::Written { below: Slot(60), bytes: 100_000, started_us: 0 };
-    jobs.results.send(written).expect("the event loop runs");
+    jobs.results.send(written).expect("the event loop is running");
     snapshots.tick(now, engine, outbox, 0);
-    // The replica of A does not ask for a snapshot again.
+    // A's replica does not request a snapshot again.
     (0..40).for_each(|_| world.step());
     assert_eq!(world.below(B), 50);
 }

@@ -1,4 +1,4 @@
-//! Tests of snapshot files on a simulated disk that fails on request, and of nodes that install
+//! Tests of snapshot files on a simulated disk with fault injection, and of nodes that install
 //! snapshots.
 
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use store::Store;
 
 pub(super) const NOW: Now = Now { mono_us: 1_000_000, wall_ms: 1_000_000 };
 
-/// Returns the jobs that write a snapshot of a store with `value_bytes` of values.
+/// Returns the tasks that write a snapshot of a store with `value_bytes` of values.
 pub(super) fn jobs(below: Slot, value_bytes: usize) -> Vec<Job> {
     let mut store = Store::new();
     let applying = store::Applying { slot: 1, time_ms: 1, seed: 0 };
@@ -40,11 +40,11 @@ pub(super) fn jobs(below: Slot, value_bytes: usize) -> Vec<Job> {
 }
 
 pub(super) fn names(disk: &dyn Disk) -> Vec<String> {
-    disk.list().expect("list the folder")
+    disk.list().expect("list the directory")
 }
 
-/// PITFALLS 11, 59: after a failed attempt to write a snapshot, no file may be left, because this
-/// file would keep a full disk full.
+/// PITFALLS 11, 59: a failed snapshot must leave no file behind, because that file would keep a
+/// full disk full.
 #[test]
 fn a_snapshot_that_finds_no_room_leaves_nothing() {
     let disk = FaultyDisk::new(1);
@@ -75,9 +75,9 @@ fn a_snapshot_that_finds_no_room_leaves_nothing() {
     ));
 }
 
-/// PITFALLS 70: the sender of a snapshot file fails after half of the file, and the next sender has
-/// an older file. The node must accept the older file, because perhaps no node can send the missing
-/// half of the newer one.
+/// PITFALLS 70: the sender fails halfway through a snapshot file, and the next sender has an older
+/// file. The node must accept the older file, because there may be no node that can send the rest
+/// of the newer one.
 #[test]
 fn an_older_snapshot_of_another_peer_takes_the_place_of_half_a_newer_one() {
     let source = FaultyDisk::new(1);
@@ -86,7 +86,9 @@ fn an_older_snapshot_of_another_peer_takes_the_place_of_half_a_newer_one() {
     let name = names(&source).pop().expect("the file");
     let whole = Bytes::from(source.contents(&name));
     let checked = files.work(Job::Check { below: Slot(50) });
-    let Some(Done::Checked { result: Ok(older), .. }) = checked else { panic!("it is no good") };
+    let Some(Done::Checked { result: Ok(older), .. }) = checked else {
+        panic!("verification failed")
+    };
 
     let disk = FaultyDisk::new(2);
     let mut files = Files::new(Arc::new(disk.clone()));
@@ -101,18 +103,18 @@ fn an_older_snapshot_of_another_peer_takes_the_place_of_half_a_newer_one() {
     let received = files.work(part(older, 100_000, tail));
     assert!(matches!(received, Some(Done::Received { .. })));
     let verified = files.work(Job::Verify(older));
-    let Some(Done::Verified { file, .. }) = verified else { panic!("it is no good") };
+    let Some(Done::Verified { file, .. }) = verified else { panic!("verification failed") };
     assert_eq!(file, older);
     assert_eq!(names(&disk), [name]);
 }
 
-/// PITFALLS 6, 7: a node trims its log when a snapshot file has its final name. So a file must not
-/// get its final name before it was read again and checked.
+/// PITFALLS 6, 7: a node trims its log once a snapshot file has its final name, so a file must not
+/// get that name until it has been read back and verified.
 #[test]
 fn a_snapshot_that_does_not_read_back_gets_no_name() {
     let disk: Arc<dyn Disk> = Arc::new(FaultyDisk::new(1));
     let mut files = Files::new(Arc::clone(&disk));
-    // The state hash includes the store version, so this file is read as another state.
+    // The state hash includes the store version, so this file reads back as a different state.
     let other_version =
         Configuration { store_version: store::STORE_VERSION_NEWEST, ..Configuration::default() };
     let done = Vec::from_iter(files.work(Job::write(RestoredState {
@@ -123,11 +125,11 @@ fn a_snapshot_that_does_not_read_back_gets_no_name() {
     assert_eq!(names(&*disk), Vec::<String>::new());
 
     assert!(matches!(written(&mut files, jobs(Slot(20), 1_000)), Done::Written { .. }));
-    let found = load_newest(&*disk).expect("it is good");
-    assert_eq!(found.newest.expect("it is there").below, Slot(20));
+    let found = load_newest(&*disk).expect("readable");
+    assert_eq!(found.newest.expect("a snapshot exists").below, Slot(20));
 }
 
-/// Writing a snapshot takes long. Other jobs must not wait for its end. If a snapshot from a peer
+/// Writing a snapshot is slow, and other tasks must not wait for it to finish. If a peer's snapshot
 /// replaces the store, the copy of the old store must be freed first.
 #[test]
 fn later_jobs_are_done_while_a_snapshot_is_written() {
@@ -135,9 +137,9 @@ fn later_jobs_are_done_while_a_snapshot_is_written() {
     for is_replaced in [false, true] {
         let disk = FaultyDisk::new(1);
         let (sender, later) = std::sync::mpsc::channel();
-        sender.send(Job::Receive { file, offset: 0, bytes: Bytes::new() }).expect("it listens");
+        sender.send(Job::Receive { file, offset: 0, bytes: Bytes::new() }).expect("send");
         if is_replaced {
-            sender.send(Job::Load(file)).expect("it listens");
+            sender.send(Job::Load(file)).expect("send");
         }
         let (job, mut done) = (jobs(Slot(10), 4 << 20).remove(0), Vec::new());
         Files::new(Arc::new(disk.clone())).work_and_serve(job, &later, &mut |one| done.push(one));
@@ -151,7 +153,7 @@ fn later_jobs_are_done_while_a_snapshot_is_written() {
 }
 
 impl Snapshots {
-    /// Runs a tick, and lets the data half answer at once.
+    /// Runs a tick, and lets the data side respond immediately.
     pub(super) fn tick_with_data(&mut self, now: Now, engine: &mut Engine, journal_bytes: u64) {
         self.tick(now, engine, &Nowhere, journal_bytes);
         engine.turn_data(now, &mut Default::default());
@@ -159,10 +161,10 @@ impl Snapshots {
     }
 }
 
-/// Does all jobs and returns the result.
+/// Runs all tasks and returns their single result.
 pub(super) fn written(files: &mut Files, jobs: Vec<Job>) -> Done {
     let mut done: Vec<Done> = jobs.into_iter().filter_map(|job| files.work(job)).collect();
-    assert_eq!(done.len(), 1, "a snapshot ends once");
+    assert_eq!(done.len(), 1, "a snapshot reports exactly one result");
     done.remove(0)
 }
 
@@ -192,19 +194,18 @@ fn the_next_snapshot_goes_into_the_space_of_an_old_one() {
     assert!(matches!(written(&mut files, jobs(Slot(30), 700_000)), Done::Written { .. }));
     assert_eq!(names(&disk), [name(20), name(30)]);
 
-    // The next snapshot is smaller than the spare file (an old snapshot) whose space it reuses. So
-    // the file must be shortened. The next spare file must be as small as the newest snapshot.
+    // The next snapshot is smaller than the spare file whose space it reuses, so the file must be
+    // truncated. The next spare file must be as small as the newest snapshot.
     files.work(retire(20, 30));
     assert!(matches!(written(&mut files, jobs(Slot(40), 300_000)), Done::Written { .. }));
     assert!(disk.contents(&name(40)).len() < 301_000);
     files.work(retire(30, 40));
     let kept: Vec<usize> = names(&disk).iter().map(|name| disk.contents(name).len()).collect();
     assert_eq!((kept.len(), kept[0]), (2, kept[1]));
-    let found = load_newest(&disk).expect("it is good");
-    assert_eq!((found.newest.expect("it is there").below, found.files.len()), (Slot(40), 1));
+    let found = load_newest(&disk).expect("readable");
+    assert_eq!((found.newest.expect("a snapshot exists").below, found.files.len()), (Slot(40), 1));
 
-    // The spare file (an old snapshot file) must be removed if the disk is full, and if a file is
-    // being received.
+    // The spare file must be removed if the disk is full or a file is being received.
     assert!(files.work(Job::Remove { below: None }).is_none());
     assert_eq!(names(&disk), [name(40)]);
     disk.set_capacity(None);
@@ -214,13 +215,13 @@ fn the_next_snapshot_goes_into_the_space_of_an_old_one() {
     let file = FileId { below: Slot(60), bytes: 8 << 20, sum: 1 };
     let part = Job::Receive { file, offset: 0, bytes: Bytes::from_static(b"x") };
     assert!(matches!(files.work(part), Some(Done::Received { have: 1, .. })));
-    assert_eq!(names(&disk).len(), 2, "the space is kept from a file that comes in");
+    assert_eq!(names(&disk).len(), 2, "the spare file withholds space from an incoming file");
     files.work(retire(50, 50));
-    assert_eq!(names(&disk).len(), 1, "only what comes in is left");
+    assert_eq!(names(&disk).len(), 1, "only the incoming file is left");
 }
 
-/// PITFALLS 7: a power cut happens while an old snapshot file is overwritten. At any moment, the
-/// two newest files must stay readable.
+/// PITFALLS 7: the power fails while an old snapshot file is being overwritten. The two newest
+/// files must stay readable at every point.
 #[test]
 fn power_cut_while_an_old_file_is_reused_keeps_two_readable_files() {
     let before = FaultyDisk::new(1);
@@ -235,7 +236,7 @@ fn power_cut_while_an_old_file_is_reused_keeps_two_readable_files() {
             let done = written(&mut files, jobs(Slot(40), 150_000));
             has_written = matches!(done, Done::Written { .. });
             disk.crash(seed);
-            let newest = load_newest(&disk).expect("one is good").newest.expect("it is there");
+            let newest = load_newest(&disk).expect("readable").newest.expect("a snapshot exists");
             assert!(newest.below >= Slot(if has_written { 40 } else { 30 }), "after {changes}");
             assert_eq!(newest.store.len(), 2);
             for below in [10, 20, 30] {
@@ -256,16 +257,15 @@ fn power_cut_while_an_old_file_is_reused_keeps_two_readable_files() {
 fn snapshot_with_the_name_of_another_is_not_loaded() {
     let disk = FaultyDisk::new(1);
     write_snapshot(&disk, 10, 1_000);
-    disk.rename(&super::file::name_of(Slot(10)), &super::file::name_of(Slot(20)))
-        .expect("it works");
-    let found = load_newest(&disk).expect("the folder can be read");
+    disk.rename(&super::file::name_of(Slot(10)), &super::file::name_of(Slot(20))).expect("rename");
+    let found = load_newest(&disk).expect("the directory is readable");
     assert!(found.newest.is_none(), "the log from slot 10 is missing");
     let (_, error) = &found.unreadable[0];
     assert!(error.to_string().contains("below 10, but its name says 20"), "{error}");
 }
 
-/// PITFALLS 46: the journal and the snapshots are on one disk. A large snapshot must be synced in
-/// small pieces, so that a sync of the journal waits for at most one piece.
+/// PITFALLS 46: the journal and the snapshots share a disk. A large snapshot must be fsynced in
+/// small pieces, so that a journal fsync waits for at most one piece.
 #[test]
 fn a_large_snapshot_is_synced_piece_by_piece() {
     let disk = FaultyDisk::new(1);
@@ -276,8 +276,8 @@ fn a_large_snapshot_is_synced_piece_by_piece() {
     assert!(syncs >= 16, "only {syncs} syncs");
 }
 
-/// If a snapshot file is damaged anywhere, reading it must return an error that names the file. It
-/// must not panic, and not use more memory than the size of the file.
+/// If a snapshot file is corrupt at any position, reading it must return an error that names the
+/// file. It must not panic, or use more memory than the file's size.
 #[test]
 fn a_damaged_file_is_an_error() {
     let disk = FaultyDisk::new(1);
@@ -288,7 +288,7 @@ fn a_damaged_file_is_an_error() {
         for mask in [0x01, 0x80] {
             disk.flip(&name, offset, mask);
             let (_, error) =
-                load_newest(&disk).unwrap().unreadable.pop().expect("a flipped bit is noticed");
+                load_newest(&disk).unwrap().unreadable.pop().expect("a flipped bit is detected");
             assert!(error.to_string().contains("byte"), "{error}");
             disk.flip(&name, offset, mask);
         }
@@ -296,7 +296,10 @@ fn a_damaged_file_is_an_error() {
     for cut in 0..length {
         let fork = disk.fork();
         fork.truncate(&name, cut);
-        assert!(load_newest(&fork).unwrap().newest.is_none(), "cut at byte {cut} of {length}");
+        assert!(
+            load_newest(&fork).unwrap().newest.is_none(),
+            "truncated at byte {cut} of {length}"
+        );
     }
     assert!(load_newest(&disk).unwrap().newest.is_some());
 }
@@ -329,7 +332,7 @@ pub(super) fn snapshots(disk: &FaultyDisk, every_bytes: u64) -> (Snapshots, Jobs
     snapshots_found(disk, Vec::new(), every_bytes)
 }
 
-/// Creates the `Snapshots` of a node that has found snapshot files for these slots at its start.
+/// Creates the `Snapshots` of a node that found snapshot files for these slots at startup.
 pub(super) fn snapshots_found(
     disk: &FaultyDisk,
     found: Vec<u64>,
@@ -353,7 +356,7 @@ pub(super) fn learn(engine: &mut Engine, slots: std::ops::Range<u64>, value_byte
     engine.received(NOW, Envelope { from, to, message });
 }
 
-/// A link to peers that drops everything.
+/// A `PartSender` that drops every message.
 pub(super) struct Nowhere;
 
 impl PartSender for Nowhere {
@@ -364,7 +367,7 @@ impl PartSender for Nowhere {
     }
 }
 
-/// Returns what the snapshot thread reports when it has checked and loaded a peer's snapshot.
+/// Returns what the snapshot thread reports after verifying and loading a peer's snapshot.
 pub(super) fn installed(below: u64) -> [Done; 2] {
     let (below, in_effect) = (Slot(below), configuration());
     let file = FileId { below, bytes: 9, sum: 1 };
@@ -373,7 +376,7 @@ pub(super) fn installed(below: u64) -> [Done; 2] {
     [Done::Verified { file, configuration }, Done::RestoredState { file, loaded }]
 }
 
-/// Appends and syncs the waiting records, as the sync thread may do at any moment.
+/// Appends and fsyncs the pending records, as the sync thread may do at any moment.
 fn write(appender: &mut Appender) -> Result<(), journal::Error> {
     appender.append_waiting()?;
     if appender.needs_sync() {
@@ -382,16 +385,18 @@ fn write(appender: &mut Appender) -> Result<(), journal::Error> {
     appender.settle().map(|_| ())
 }
 
-/// Runs one iteration of the node and gives its records to the appender.
+/// Runs one iteration of the node and passes its records to the appender.
 fn turn(engine: &mut Engine, appender: &mut Appender) {
     let mut effects = Effects::default();
     engine.turn(NOW, &mut effects);
-    appender.take(Append::of(&mut effects, &PeerDisks::default()).expect("it has records"));
+    appender.take(
+        Append::of(&mut effects, &PeerDisks::default()).expect("the iteration produced records"),
+    );
 }
 
 /// PITFALLS 6, 61, 100: the journal must record that slots are trimmed before it deletes their
-/// entries. This must hold after a power cut at any moment. Otherwise the node would believe that
-/// it never accepted anything in these slots.
+/// entries. This must hold after a power failure at any moment. Otherwise the node would believe
+/// that it never accepted anything in these slots.
 #[test]
 fn trim_is_recorded_before_journal_entries_are_deleted() {
     let segment_bytes = 16 << 10;
@@ -407,11 +412,11 @@ fn trim_is_recorded_before_journal_entries_are_deleted() {
         for slot in 1..=20 {
             learn(&mut engine, slot..slot + 1, 4 << 10);
             turn(&mut engine, &mut appender);
-            write(&mut appender).expect("the disk is well");
+            write(&mut appender).expect("the disk is healthy");
         }
         let (mut snapshots, jobs) = snapshots(&FaultyDisk::new(2), 1 << 30);
         for done in installed(100) {
-            jobs.results.send(done).expect("it listens");
+            jobs.results.send(done).expect("send");
         }
 
         disk.stop_after(changes);
@@ -441,7 +446,8 @@ fn trim_is_recorded_before_journal_entries_are_deleted() {
         for slot in 1..=20 {
             assert!(
                 kept.contains(&slot) || slot < trimmed_below,
-                "slot {slot} is gone, on record is {trimmed_below}, {changes} changes"
+                "slot {slot} is gone, but the recorded trim is below {trimmed_below}, {changes} \
+                 changes"
             );
         }
         if result.is_ok() {
@@ -449,7 +455,7 @@ fn trim_is_recorded_before_journal_entries_are_deleted() {
         }
         changes += 1;
     }
-    assert!(changes > 3 && trims > 1, "{changes} changes, {trims} times something was gone");
+    assert!(changes > 3 && trims > 1, "{changes} changes, {trims} runs with deleted entries");
 }
 
 /// A peer's snapshot is installed in the same iteration in which the replica learns slots that the

@@ -1,5 +1,5 @@
-//! The work on snapshot files: writing, receiving, checking and loading. [`Files`] does it on a
-//! separate thread, so that the event loop never waits for it. A simulator needs no thread.
+//! Snapshot file I/O: writing, receiving, verifying and loading. [`Files`] runs on a separate
+//! thread, so that the event loop never waits for it. A simulator can call it without a thread.
 
 use std::io;
 use std::sync::Arc;
@@ -19,42 +19,42 @@ use crate::consensus::RestoredState;
 use crate::os::{memory, threads};
 use crate::wire::FileId;
 
-/// A snapshot that has to be written.
+/// A snapshot to be written.
 pub struct NewSnapshot {
-    /// Its store is a copy.
+    /// The state to write. Its store is a copy.
     pub state: RestoredState,
     pub started_us: u64,
-    /// How many bytes are written so far. `usize::MAX` when the copy of the store is dropped.
+    /// Bytes written so far. `usize::MAX` once the copy of the store is dropped.
     pub written_bytes: Arc<AtomicUsize>,
 }
 
 pub enum Job {
-    /// Write a snapshot file. The snapshot thread does later jobs between two snapshot chunks.
+    /// Write a snapshot file. The snapshot thread runs later tasks between snapshot chunks.
     Write(Box<NewSnapshot>),
     /// Free the memory of log entries that a snapshot covers.
     Free(Trimmed),
-    /// Check this snapshot file before it is sent to a peer.
+    /// Verify this snapshot file before it is sent to a peer.
     Check { below: Slot },
-    /// Keep the disk space of this old file for the next snapshot, up to `newest_bytes`.
+    /// Keep this old file's disk space for the next snapshot, up to `newest_bytes`.
     Retire { below: Slot, newest_bytes: u64 },
-    /// Free disk space: remove the spare file (an old snapshot that is kept for its disk space),
-    /// and the snapshot file `below` if it is given.
+    /// Free disk space: remove the spare file (an old snapshot kept for its disk space) and, if
+    /// given, the snapshot file for slot `below`.
     Remove { below: Option<Slot> },
-    /// A part of this file has arrived. Append it to the partial file. With an empty part, only
-    /// report how much of the file this node already has.
+    /// Append a received part to the partial file. If the part is empty, only report how much of
+    /// the file this node already has.
     Receive { file: FileId, offset: u64, bytes: Bytes },
-    /// This file has arrived completely. Check it, and give it its final name if it is good.
+    /// Verify this fully received file, and give it its final name if it is valid.
     Verify(FileId),
-    /// Load this received file into a new store. The old store was freed before.
+    /// Load this received file into a new store. The old store has already been freed.
     Load(FileId),
     /// Remove partially received files that cover only slots below `below`.
     Forget { below: Slot },
-    /// Work on a copy of the state that a received snapshot replaces.
+    /// Operate on a saved copy of the state that a received snapshot replaces.
     LastCopy(LastCopyTask),
 }
 
 impl Job {
-    /// Returns the job that writes a snapshot, for a caller that does not watch its progress.
+    /// Returns a task that writes a snapshot, for callers that do not track its progress.
     pub fn write(state: RestoredState) -> Job {
         let (started_us, written_bytes) = Default::default();
         Job::Write(Box::new(NewSnapshot { state, started_us, written_bytes }))
@@ -66,27 +66,27 @@ pub enum Done {
     Written { below: Slot, bytes: u64, started_us: u64 },
     /// A snapshot could not be written. Its unfinished file was removed.
     WriteFailed { below: Slot, error: String },
-    /// A snapshot file that a peer needs was checked. The result is its identity, or an error.
+    /// A snapshot file that a peer needs was verified. The result is its identity, or an error.
     Checked { below: Slot, result: Result<FileId, String> },
     /// `have` bytes of the received file are now on disk.
     Received { file: FileId, have: u64 },
-    /// `bad` is true if the whole file has arrived, but its content is damaged. The sender's file
-    /// may be damaged too.
+    /// `bad` is true if the whole file arrived but its content is corrupt. The sender's file may be
+    /// corrupt too.
     ReceiveFailed { file: FileId, error: String, bad: bool },
-    /// The received file is good. `configuration` is in effect after the snapshot.
+    /// The received file is valid. `configuration` is in effect after the snapshot.
     Verified { file: FileId, configuration: Box<Configuration> },
     /// The received snapshot was loaded into a new store.
     RestoredState { file: FileId, loaded: Box<RestoredState> },
-    /// A checked file could not be loaded. The old store is already freed, so the node stops. After
-    /// a restart it uses the previous snapshot.
+    /// A verified file could not be loaded. The old store is already freed, so the node stops.
+    /// After a restart it uses the previous snapshot.
     LoadFailed { error: String },
     /// The result of [`Job::LastCopy`].
     LastCopy(LastCopyOutcome),
-    /// A sync failed, so the content of the disk is unknown. The node stops.
+    /// An fsync failed, so the disk's contents are unknown. The node stops.
     SyncFailed { error: String },
 }
 
-/// The snapshot thread's end of the two queues: it receives jobs and sends results.
+/// The snapshot thread's end of the two queues: it receives tasks and sends results.
 pub struct Jobs {
     pub received: Receiver<Job>,
     pub results: Sender<Done>,
@@ -108,11 +108,11 @@ impl Jobs {
     }
 }
 
-/// The work on snapshot files. At most one file is written and one received at the same time.
+/// Executes snapshot tasks. At most one file is being written and one received at a time.
 pub struct Files {
     disk: Arc<dyn Disk>,
     incoming: Option<PartialFile>,
-    /// If set, snapshots are written slowly, so that they do not delay the journal.
+    /// If set, snapshot writes are throttled so that they do not delay the journal.
     pub(super) pace: Option<DiskPacing>,
 }
 
@@ -121,8 +121,8 @@ impl Files {
         Files { disk, incoming: None, pace: None }
     }
 
-    /// Does one job. While it writes a snapshot, it also does the jobs that arrive in `later`.
-    /// [`Job::Load`] ends the writing.
+    /// Runs one task. While writing a snapshot, also runs the tasks that arrive on `later`.
+    /// [`Job::Load`] cancels the write.
     pub(super) fn work_and_serve(
         &mut self,
         job: Job,
@@ -142,12 +142,12 @@ impl Files {
             true
         });
         load.map_or(done, |job| self.work(job)).into_iter().for_each(report);
-        // If this thread has loaded the store, only this thread can return freed memory of the
-        // store to the kernel.
+        // If this thread loaded the store, only this thread can return the store's freed memory to
+        // the kernel.
         memory::take_back_freed();
     }
 
-    /// Writes a snapshot file. Calls `continues` after each snapshot chunk. If this returns false,
+    /// Writes a snapshot file. Calls `continues` after each snapshot chunk. If that returns false,
     /// removes the unfinished file and returns `None`.
     fn write(
         &mut self,
@@ -164,7 +164,11 @@ impl Files {
                 writer.chunk(chunk)?;
                 written_bytes.fetch_add(chunk.len(), Ordering::Relaxed);
                 is_wanted = continues(self);
-                if is_wanted { Ok(()) } else { Err(io::Error::other("it is not needed")) }
+                if is_wanted {
+                    Ok(())
+                } else {
+                    Err(io::Error::other("the snapshot is no longer needed"))
+                }
             })?;
             written_bytes.store(usize::MAX, Ordering::Relaxed);
             writer.finish()
@@ -175,7 +179,7 @@ impl Files {
         })
     }
 
-    /// Does one job completely. Returns `None` if there is nothing to report.
+    /// Runs one task to completion. Returns `None` if there is nothing to report.
     pub fn work(&mut self, job: Job) -> Option<Done> {
         match job {
             Job::Write(snapshot) => self.write(*snapshot, &mut |_| true),
@@ -228,8 +232,8 @@ impl Files {
         tidied("remove a snapshot", removed.and(file::remove_if_there(&*self.disk, file::SPARE)))
     }
 
-    /// Deletes the partially received file. After a write error, its data may look intact when it
-    /// is read again, although it is not on disk (PITFALLS 2).
+    /// Deletes the partially received file. After a write error, its data may look intact when read
+    /// back even though it never reached the disk (PITFALLS 2).
     fn receive_failed(&mut self, file: FileId, error: &io::Error) -> Done {
         self.incoming = None;
         self.forget(None);
@@ -245,7 +249,7 @@ impl Files {
     }
 
     /// Reports that a snapshot could not be written. The disk may be full, so this also removes
-    /// partial files that no transfer uses now.
+    /// partial files that no transfer is using.
     fn write_failed(&mut self, below: Slot, error: io::Error) -> Done {
         if self.incoming.is_none() {
             self.forget(None);
@@ -254,20 +258,19 @@ impl Files {
     }
 
     fn forget(&self, below: Option<Slot>) -> Option<Done> {
-        tidied("remove a partly received snapshot", partial_file::forget(&*self.disk, below))
+        tidied("remove a partially received snapshot", partial_file::forget(&*self.disk, below))
     }
 }
 
-/// Handles the result of removing or renaming an old file. After an error, the node continues,
-/// unless a sync has failed.
+/// Handles the result of removing or renaming an old file. The node continues after an error,
+/// unless it was a failed fsync.
 fn tidied(doing: &str, result: io::Result<()>) -> Option<Done> {
     let error = result.err()?;
     tracing::warn!(%error, "cannot {doing}");
     is_failed_sync(&error).then(|| Done::SyncFailed { error: error.to_string() })
 }
 
-/// Returns the result of a failed job. After a failed sync, the result says that the node must
-/// stop.
+/// Returns the result of a failed task. After a failed fsync, the result tells the node to stop.
 fn told(error: &io::Error, failed: impl FnOnce(String) -> Done) -> Done {
     let text = error.to_string();
     if is_failed_sync(error) { Done::SyncFailed { error: text } } else { failed(text) }

@@ -1,4 +1,4 @@
-//! The files of the job that sends backups. The job writes its report, and the node shows it.
+//! The backup job's files. The job writes a report, which the node exposes in its status.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,10 +9,11 @@ use std::time::{Duration, UNIX_EPOCH};
 use anyhow::{Context, Result};
 use api::backup_job::{Report, Settings};
 
-/// `paxos-host` writes these two files beside the settings of the node.
+/// `paxos-host` writes these two files next to the node's settings.
 const SETTINGS: &str = "backup.json";
 const ENVIRONMENT: &str = "backup-environment.json";
-/// These names are in the data directory. They must not begin with `backup-`, which marks data to load.
+/// These two live in the data directory. Their names must not start with `backup-`, which marks
+/// data to load.
 const REPORT: &str = "last_backup.json";
 const HOME: &str = "backup_home";
 
@@ -36,21 +37,22 @@ impl JobFiles<'_> {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Environment::new()),
             json => json.with_context(|| format!("cannot read {}", path.display()))?,
         };
-        // Leave out the error of the parser, because it may quote a secret.
-        serde_json::from_slice(&json).ok().with_context(|| format!("{} is damaged", path.display()))
+        // Omit the parse error, because it may quote a secret.
+        serde_json::from_slice(&json).ok().with_context(|| format!("{} is corrupt", path.display()))
     }
 
-    /// Returns the home folder of the command. Under systemd, only the data directory is writable.
+    /// Returns the home directory for the backup command. Under systemd, only the data directory is
+    /// writable.
     pub(crate) fn home(&self) -> PathBuf {
         self.data_dir.join(HOME)
     }
 
-    /// A missing or damaged report counts as empty, so that backups continue.
+    /// A missing or corrupt report is treated as empty, so that backups continue.
     pub(crate) fn report(&self, settings: &Settings) -> Report {
         let json = fs::read_to_string(self.report_path()).unwrap_or_default();
         let mut report: Report = serde_json::from_str(&json).unwrap_or_default();
         report.every_ms = settings.every_ms;
-        // A failure with former settings says nothing about the present ones.
+        // A failure under previous settings does not apply to the current ones.
         let changed = fs::metadata(self.deploy_dir.join(SETTINGS)).and_then(|it| it.modified());
         let attempt = UNIX_EPOCH + Duration::from_millis(report.attempt_ms);
         if settings.test_id.is_none() && changed.is_ok_and(|changed| attempt < changed) {
@@ -64,7 +66,7 @@ impl JobFiles<'_> {
     }
 }
 
-/// Returns the report for the pages of the running node. `None` if its host sends no backups.
+/// Returns the report for the running node's status. `None` if this host does not run backups.
 pub(crate) fn installed_report() -> Option<Report> {
     let (deploy_dir, data_dir) = crate::os::program::installed_folders()?;
     let files = JobFiles { deploy_dir, data_dir };

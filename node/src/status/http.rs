@@ -1,11 +1,12 @@
-//! The read-only pages: `/metrics`, `/healthz`, `/readyz`, `/status` (DESIGN §7), and the page `/`
-//! for people, with the data in `/cluster`. They have their own thread and show only the
-//! [`LatestStatus`], so that the event loop never waits for them.
+//! The node's read-only HTTP server: the `/metrics`, `/healthz`, `/readyz` and `/status` endpoints
+//! (DESIGN §7), and the HTML status page at `/`, which loads its data from `/cluster`. The server
+//! runs on its own thread and reads only the [`LatestStatus`], so the event loop never waits for
+//! it.
 //!
-//! `/healthz` tells whether to restart the process. It fails only if the event loop no longer
-//! publishes its status (PITFALLS 87). If it also failed without a leader, a supervisor would
-//! restart all nodes and so prevent the next election (PITFALLS 86). `/readyz` tells whether the
-//! node can serve requests, so it fails without a leader (PITFALLS 50), and while the node stops.
+//! `/healthz` is the liveness check. It fails only if the event loop has stopped publishing its
+//! status (PITFALLS 87). If it also failed when there is no leader, a supervisor would restart all
+//! nodes and prevent the next election (PITFALLS 86). `/readyz` reports whether the node can serve
+//! requests, so it fails when there is no leader (PITFALLS 50) and during shutdown.
 
 mod cluster;
 pub mod latest_status;
@@ -28,35 +29,36 @@ use self::latest_status::LatestStatus;
 use crate::os::sockets::{self, Places};
 use store::commands::split_address;
 
-/// A client must send the head of a request within this time after it has connected.
+/// A client must send its request headers within this time after connecting.
 pub const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of connections from known addresses. A further one replaces an older one.
+/// Maximum number of connections from known addresses. Beyond that, a new one evicts an older one.
 const CONNECTIONS_MAX: usize = 64;
-/// Like `CONNECTIONS_MAX`, for unknown addresses. They cannot take the places of Prometheus.
+/// Like `CONNECTIONS_MAX`, for unknown addresses. The limit is separate so that they cannot evict
+/// Prometheus.
 const UNAUTHENTICATED_MAX: usize = 32;
 
-/// The networks of the setting `scrape_from`. All clones share them, so that a reload of the
-/// settings reaches the thread of the pages.
+/// The networks in the `scrape_from` setting. Clones share the list, so a settings reload reaches
+/// the HTTP thread.
 #[derive(Clone, Default)]
 pub struct ScrapeFrom(Arc<RwLock<Vec<Cidr>>>);
 
 impl ScrapeFrom {
-    /// Replaces the networks. If one of them is invalid, nothing changes.
+    /// Replaces the networks. If any of them is invalid, nothing changes.
     pub fn set(&self, networks: &[String]) -> anyhow::Result<()> {
         let networks = networks.iter().map(|network| network.parse());
         let networks = networks.collect::<Result<_, String>>().map_err(anyhow::Error::msg)?;
-        *self.0.write().expect("no holder of this lock panics") = networks;
+        *self.0.write().expect("lock is not poisoned") = networks;
         Ok(())
     }
 
     fn contains(&self, address: IpAddr) -> bool {
-        let networks = self.0.read().expect("no holder of this lock panics");
+        let networks = self.0.read().expect("lock is not poisoned");
         networks.iter().any(|network| network.contains(address))
     }
 }
 
-/// Opens the port and serves the pages on a separate thread, until the process ends. `own_names`
-/// are the host names of this node's pages until the status with the current members is known.
+/// Opens the port and serves HTTP on a separate thread until the process exits. `own_names` are
+/// this node's host names, which are accepted even before the current members are known.
 pub fn start(
     listen: SocketAddr,
     own_names: Vec<String>,
@@ -71,7 +73,7 @@ pub fn start(
     let pages = Arc::new(Pages::new(latest_status, listen.ip(), own_names, scrape_from));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let serve = async move {
-        let listener = TcpListener::from_std(listener).expect("the listener does not block");
+        let listener = TcpListener::from_std(listener).expect("the listener is non-blocking");
         serve(listener, header_timeout, pages).await;
     };
     crate::os::threads::start("http", move || runtime.block_on(serve))?;
@@ -80,15 +82,16 @@ pub fn start(
 
 struct Pages {
     latest_status: Arc<LatestStatus>,
-    /// `paxos-node get` asks from this address, also while the members are still unknown.
+    /// `paxos-node get` connects from this address, so it is allowed even before the members are
+    /// known.
     own_address: IpAddr,
     own_names: Vec<String>,
     scrape_from: ScrapeFrom,
-    /// The IP addresses of the members, from the last name lookup.
+    /// The members' IP addresses, from the latest name lookup.
     members: RwLock<BTreeSet<IpAddr>>,
     history: Mutex<History>,
     graphs: Mutex<Recorder>,
-    /// When the nodes were last read for the page `/cluster`, and the result as JSON.
+    /// Cache for `/cluster`: when the nodes were last queried, and the result as JSON.
     newest_overview: Arc<tokio::sync::Mutex<Option<(Instant, String)>>>,
 }
 
@@ -97,7 +100,7 @@ async fn serve(listener: TcpListener, header_timeout: Duration, pages: Arc<Pages
     tokio::spawn(Arc::clone(&pages).remember_last_hour());
     let (mut readers, mut unauthenticated) = (Places::default(), Places::default());
     loop {
-        let failure = "cannot accept connections to the HTTP pages";
+        let failure = "cannot accept HTTP connections";
         let (mut stream, from) = sockets::accept(|| listener.accept(), failure).await;
         if sockets::is_bloated(&stream) {
             continue;
@@ -110,7 +113,7 @@ async fn serve(listener: TcpListener, header_timeout: Duration, pages: Arc<Pages
         let pages = Arc::clone(&pages);
         tokio::spawn(place.keep(async move {
             let answer = |request| pages.answer(from.ip(), request);
-            // An error here concerns only this connection, so ignore it.
+            // An error here affects only this connection, so ignore it.
             if server::serve(&mut stream, header_timeout, &pages::PROTECTION, answer).await.is_ok()
             {
                 sockets::say_goodbye(&stream, SEND_WITHIN, HEADER_BYTES_MAX).await;
@@ -119,7 +122,8 @@ async fn serve(listener: TcpListener, header_timeout: Duration, pages: Arc<Pages
     }
 }
 
-/// All loopback addresses count as one sender, because every account of this machine can use them.
+/// All loopback addresses count as one sender, because any user on this machine can use any of
+/// them.
 fn sender(from: IpAddr) -> IpAddr {
     if from.to_canonical().is_loopback() { Ipv4Addr::LOCALHOST.into() } else { from }
 }
@@ -148,20 +152,21 @@ impl Pages {
         let from = from.to_canonical();
         from.is_loopback()
             || from == self.own_address.to_canonical()
-            || self.members.read().expect("no holder of this lock panics").contains(&from)
+            || self.members.read().expect("lock is not poisoned").contains(&from)
             || self.scrape_from.contains(from)
     }
 
-    /// Whether `host` is an IP address, `localhost`, or the name of a member. Any other name may
-    /// belong to a foreign web site, which has let it point to this node (DNS rebinding). The
-    /// browser of an operator would then show the answer to the scripts of this site.
+    /// Whether `host` is an IP address, `localhost`, or a member's name. Any other name may belong
+    /// to a third-party website that has pointed it at this node (DNS rebinding). An operator's
+    /// browser would then expose the response to that site's scripts.
     fn is_known(&self, host: &str) -> bool {
         let is_address = host.parse::<SocketAddr>().is_ok()
             || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
         let name = split_address(host).0;
         let status = self.latest_status.newest();
         let members = status.map(|status| status.configuration.members).unwrap_or_default();
-        // The operator chooses the name of a member freely. With a dot, it may be a foreign domain.
+        // Operators can choose any member name. One that contains a dot may be someone else's
+        // domain.
         let names = members.iter().map(|it| it.name.clone()).filter(|name| !name.contains('.'));
         let mut known = names.chain(member_hosts(&members)).chain(self.own_names.clone());
         is_address || name == "localhost" || known.any(|known| known.eq_ignore_ascii_case(name))
@@ -169,13 +174,14 @@ impl Pages {
 
     async fn answer(self: &Arc<Self>, from: IpAddr, request: Request) -> Answer {
         if !["GET", "HEAD"].contains(&request.method.as_str()) {
-            return Answer::plain(405, "these pages are read-only: use GET or HEAD\n");
+            return Answer::plain(405, "these endpoints are read-only: use GET or HEAD\n");
         }
         let path = request.path.as_str();
         if ["/metrics", "/status", "/cluster", "/history"].contains(&path)
             && let Some(refusal) = self.refusal(from, &request)
         {
-            // Prometheus would take a node that answers with an error for dead. It ignores a comment.
+            // Prometheus would treat a node that responds with an error as down, whereas it ignores
+            // a comment.
             if path == "/metrics" && request.query == "refusal=comment" {
                 return Answer::plain(200, format!("# {refusal}"));
             }
@@ -193,34 +199,36 @@ impl Pages {
             }
             "/status" => self.status(),
             "/history" => {
-                let body = serde_json::to_string(&self.own_points()).expect("numbers are JSON");
+                let body =
+                    serde_json::to_string(&self.own_points()).expect("numbers serialize to JSON");
                 Answer { status: 200, content_type: "application/json", body }
             }
             "/cluster" => match self.overview().await {
                 Err(reason) => Answer::plain(503, reason + "\n"),
                 Ok(body) => Answer { status: 200, content_type: "application/json", body },
             },
-            _ => Answer::plain(404, format!("no such page; use one of:\n{PAGES}")),
+            _ => Answer::plain(404, format!("not found; available endpoints:\n{PAGES}")),
         }
     }
 
-    /// Returns the reason why this request may not read the pages with data.
+    /// Returns why this request is denied access to the endpoints that expose data, if it is.
     fn refusal(&self, from: IpAddr, request: &Request) -> Option<String> {
         if !self.allows(from) {
             let from = from.to_canonical();
             return Some(format!(
-                "{from} may not read this page: only the node's own machine, the members, and the \
-                 networks in `scrape_from` may. To allow this address, write scrape_from = \
-                 [\"{from}\"] under [security] in the inventory, and run `paxosctl up`. No node \
-                 restarts. To look now, use the ssh tunnel that `paxosctl monitor page` prints. \
-                 Every address may read /healthz and /readyz.\n"
+                "{from} may not read this endpoint: access is limited to the node's own machine, \
+                 the members, and the networks in `scrape_from`. To allow this address, add \
+                 scrape_from = [\"{from}\"] under [security] in the inventory and run \
+                 `paxosctl up`; this does not restart any node. For immediate access, use the ssh \
+                 tunnel that `paxosctl monitor page` prints. /healthz and /readyz are open to all \
+                 addresses.\n"
             ));
         }
         let unknown = request.hosts.iter().find(|host| !self.is_known(host))?;
         Some(format!(
-            "this node does not show this page under the name `{unknown}`, because the name may \
-             belong to a foreign web site. Use the IP address of the node, or its `advertise` in the \
-             inventory.\n"
+            "this node does not serve this endpoint under the host name `{unknown}`, because the \
+             name may belong to a third-party website. Use the node's IP address, or its \
+             `advertise` value from the inventory.\n"
         ))
     }
 
@@ -244,23 +252,23 @@ impl Pages {
             Err(loading) => Answer::plain(503, format!("no status yet: {loading}\n")),
             Ok(status) => {
                 let json = serde_json::to_string_pretty(&status);
-                let body = json.expect("a status can be written as JSON") + "\n";
+                let body = json.expect("a status serializes to JSON") + "\n";
                 Answer { status: 200, content_type: "application/json", body }
             }
         }
     }
 }
 
-const PAGES: &str = "/         the whole cluster, for people\n\
+const PAGES: &str = "/         cluster status page\n\
                      /runbook  what to do when an alert fires\n\
                      /metrics  Prometheus text format\n\
-                     /cluster  the whole cluster as JSON\n\
-                     /status   this node as JSON\n\
-                     /history  what this node has recorded for the graphs of /, as JSON\n\
+                     /cluster  cluster status as JSON\n\
+                     /status   this node's status as JSON\n\
+                     /history  this node's samples for the status page graphs, as JSON\n\
                      /healthz  200 while the event loop runs, with or without a leader\n\
                      /readyz   200 while this node serves clients\n";
 
-/// Looks up the addresses of new members within a second, and of all members again every minute.
+/// Resolves the addresses of new members within a second, and refreshes all of them every minute.
 async fn follow_members(pages: Arc<Pages>) {
     let mut known = BTreeSet::new();
     let mut looked_up = Instant::now();
@@ -269,7 +277,7 @@ async fn follow_members(pages: Arc<Pages>) {
             let hosts = member_hosts(&status.configuration.members);
             if hosts != known || looked_up.elapsed() > Duration::from_secs(60) {
                 let members = look_up(&hosts).await;
-                *pages.members.write().expect("no holder of this lock panics") = members;
+                *pages.members.write().expect("lock is not poisoned") = members;
                 known = hosts;
                 looked_up = Instant::now();
             }
@@ -284,7 +292,8 @@ fn member_hosts(members: &[Member]) -> BTreeSet<String> {
     hosts.filter(|host| !host.is_empty()).map(str::to_owned).collect()
 }
 
-/// Looks up the IP addresses of `hosts`, without those whose lookup fails or takes five seconds.
+/// Resolves `hosts` to IP addresses, skipping any lookup that fails or times out after five
+/// seconds.
 async fn look_up(hosts: &BTreeSet<String>) -> BTreeSet<IpAddr> {
     let mut addresses = BTreeSet::new();
     for name in hosts {
@@ -295,7 +304,7 @@ async fn look_up(hosts: &BTreeSet<String>) -> BTreeSet<IpAddr> {
             Err(error) => tracing::warn!(
                 %name,
                 %error,
-                "cannot look up the IP address of a member; trying again in a minute"
+                "cannot resolve a member's IP address; retrying in a minute"
             ),
         }
     }
@@ -340,7 +349,7 @@ mod tests {
         Request { method: method.into(), path: path.into(), query: String::new(), hosts }
     }
 
-    /// Requests a page. Returns the status code and the body of the answer.
+    /// Sends a request and returns the response's status code and body.
     fn ask(pages: &Arc<Pages>, from: &str, method: &str, path: &str) -> (u16, String) {
         let answer = block_on(pages.answer(from.parse().unwrap(), request(method, path, &[])));
         (answer.status, answer.body)
@@ -386,7 +395,7 @@ mod tests {
     #[test]
     fn browsers_that_ask_together_share_one_reading_of_the_nodes() {
         let pages = pages(&[]);
-        // The kernel accepts connections to this peer, but the peer never answers.
+        // The kernel accepts connections to this peer, but the peer never responds.
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let member = Member {
             id: 2,
@@ -399,7 +408,7 @@ mod tests {
         let configuration = Configuration { members: vec![member], ..Configuration::default() };
         pages.latest_status.store(NodeStatus { configuration, ..ready() });
         let (first, second) = block_on(async {
-            // These requests lose their connections while the node waits for its peer.
+            // These requests are canceled while the node is waiting for its peer.
             for _ in 0..5 {
                 let _ = tokio::time::timeout(Duration::from_millis(1), pages.overview()).await;
             }
@@ -410,7 +419,8 @@ mod tests {
         assert_eq!(silent.incoming().take_while(Result::is_ok).count(), 1);
     }
 
-    /// A web site lets its own name point to the node, and opens the page in an operator's browser.
+    /// DNS rebinding: a website points its own name at the node and requests an endpoint from an
+    /// operator's browser.
     #[test]
     fn pages_with_data_are_hidden_from_foreign_web_sites() {
         let pages = pages(&[]);
@@ -493,7 +503,7 @@ mod tests {
         assert_eq!(ask(&pages, OUTSIDER, "GET", "/metrics").0, 200);
     }
 
-    /// PITFALLS 86: a missing quorum is no reason to restart a healthy process.
+    /// PITFALLS 86: loss of quorum is not a reason to restart a healthy process.
     #[test]
     fn without_a_leader_a_node_is_healthy_and_not_ready() {
         let pages = pages(&[]);
@@ -505,8 +515,8 @@ mod tests {
         assert_eq!(text, "not ready: this node reaches no leader\n");
     }
 
-    /// PITFALLS 87: the event loop has stopped, but the process still runs. `/healthz` must report
-    /// this.
+    /// PITFALLS 87: the event loop has stopped, but the process is still running. `/healthz` must
+    /// report this.
     #[tokio::test(start_paused = true)]
     async fn a_core_that_stopped_publishing_is_unhealthy() {
         let pages = pages(&[]);

@@ -1,4 +1,4 @@
-//! The text output of the node, to standard error and to files of limited size.
+//! The node's log output, written to standard error and to size-limited files.
 
 mod rolling;
 
@@ -17,18 +17,18 @@ pub(crate) use monitoring::logging::LogLimiter;
 use rolling::Rolling;
 pub(crate) use rolling::newest_file;
 
-/// Maximum number of lines that wait for the disk. Further lines are lost.
+/// Maximum number of lines queued for writing. Further lines are dropped.
 const LINES_MAX: usize = 16_384;
 
-/// Changes the filter of the log file, which exists once in the process.
+/// Changes the process-wide log filter.
 static SET_FILTER: OnceLock<Box<dyn Fn(Targets) + Send + Sync>> = OnceLock::new();
 static LOST_LINES: OnceLock<ErrorCounter> = OnceLock::new();
 
-/// Starts the text output of the node, into the folder `dir`. Dropping the returned guard waits until
-/// all lines are written, but only about one second.
+/// Starts logging to files in `dir`. Dropping the returned guard waits up to about one second for
+/// the remaining lines to be written.
 pub fn start(config: &NodeConfig, dir: &Path) -> Result<WorkerGuard> {
     let files = Rolling::open(dir, config.trace.files_max, config.trace.file_bytes_max)
-        .with_context(|| format!("cannot write log files into the folder {}", dir.display()))?;
+        .with_context(|| format!("cannot write log files to the directory {}", dir.display()))?;
     let filter = &config.trace.filter;
     let filter = monitoring::logging::filter(filter)
         .map_err(|error| anyhow!("trace.filter = \"{filter}\" is not valid: {error}"))?;
@@ -45,22 +45,23 @@ pub fn start(config: &NodeConfig, dir: &Path) -> Result<WorkerGuard> {
 /// Sets the filter that decides which messages the node writes to its log file.
 pub(crate) fn set_filter(text: &str) -> Result<()> {
     let filter = monitoring::logging::filter(text).map_err(anyhow::Error::msg)?;
-    SET_FILTER.get().context("this process writes no log file")?(filter);
+    SET_FILTER.get().context("this process has no log file")?(filter);
     Ok(())
 }
 
-/// Starts a thread that writes the lines to the disk, so that a slow disk does not block the node.
+/// Starts a thread that writes the lines to disk, so that a slow disk does not block the node.
 fn start_queue(files: impl Write + Send + 'static) -> (NonBlocking, WorkerGuard) {
     let queue = NonBlockingBuilder::default().buffered_lines_limit(LINES_MAX);
     queue.thread_name("trace").finish(files)
 }
 
-/// Call this regularly. If the queue is still full, the warning is lost too, and comes again.
+/// Logs a warning if lines were dropped. Call this periodically. If the queue is still full, the
+/// warning is dropped too and repeated on the next call.
 pub(crate) fn report_lost_lines() {
     static REPORTED: AtomicUsize = AtomicUsize::new(0);
     let lost = LOST_LINES.get().map_or(0, ErrorCounter::dropped_lines);
     if REPORTED.swap(lost, Relaxed) < lost {
-        tracing::warn!(lost, "the disk was too slow, so this log file lacks some lines");
+        tracing::warn!(lost, "the disk was too slow, so this log file is missing some lines");
     }
 }
 
@@ -70,7 +71,7 @@ mod tests {
 
     use super::*;
 
-    /// A disk on which every write waits while the test holds the lock.
+    /// A disk on which every write blocks while the test holds the lock.
     #[derive(Clone, Default)]
     struct Disk(Arc<Mutex<Vec<u8>>>);
 
@@ -108,10 +109,11 @@ mod tests {
             tracing::info!(line);
         }
         drop(hanging);
-        // Without pauses, this thread would keep the lock from the thread that writes.
-        test_support::wait::blocking::until("the report of the lost lines", || {
+        // Poll with pauses, because otherwise this thread would starve the writer thread of the
+        // lock.
+        test_support::wait::blocking::until("the warning about dropped lines", || {
             report_lost_lines();
-            String::from_utf8_lossy(&disk.0.lock().unwrap()).contains("lacks some lines lost=")
+            String::from_utf8_lossy(&disk.0.lock().unwrap()).contains("is missing some lines lost=")
         });
         tracing::info!("the last line");
         drop(guard);

@@ -1,6 +1,6 @@
-//! The values of this node for the metrics in the table `monitoring::metrics`. The gauges come from
-//! the newest `NodeStatus`, so `/metrics` and `/status` agree. A series exists from the start if
-//! its labels are known, so that Prometheus sees the first event as an increase (PITFALLS 51).
+//! This node's values for the metrics defined in `monitoring::metrics`. Gauges are derived from the
+//! latest `NodeStatus`, so `/metrics` and `/status` agree. Every series whose labels are known
+//! exists from startup, so that Prometheus sees the first event as an increase (PITFALLS 51).
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -19,8 +19,8 @@ mod gauges;
 mod recent_latency;
 
 pub struct Metrics {
-    /// All metrics of this node. A metric that is updated often also has its own field, because
-    /// finding it here takes a lock.
+    /// All of this node's metrics. Frequently updated ones also have their own field, because a
+    /// lookup here takes a lock.
     pub exposition: Exposition,
     requests: Vec<IntCounter>,
     request_seconds: Vec<Histogram>,
@@ -38,7 +38,7 @@ pub struct Metrics {
     pub loading_bytes: IntCounter,
 }
 
-/// Collects the metrics of requests on one thread, because shared counters would slow down each request.
+/// Thread-local request metrics. Shared counters would slow down every request.
 pub struct RequestCounts {
     requests: Vec<LocalIntCounter>,
     seconds: Vec<LocalHistogram>,
@@ -51,25 +51,25 @@ impl RequestCounts {
         self.seconds[op as usize].observe(seconds(took_us));
     }
 
-    /// Adds the observed requests to the metrics.
+    /// Adds the locally collected counts to the shared metrics.
     pub fn flush(&self) {
         self.requests.iter().for_each(LocalIntCounter::flush);
         self.seconds.iter().for_each(LocalHistogram::flush);
     }
 }
 
-/// The label `op` of the request metrics.
+/// The `op` label of the request metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Op {
     Read,
     Write,
-    /// Answered without the log and the store, such as `PING` or `HELLO`.
+    /// A command handled without the log or the store, such as `PING` or `HELLO`.
     Local,
     /// An unknown command, or one with invalid arguments.
     Invalid,
 }
 
-/// The kind of reply to a command. It is the label `code` of the request metrics.
+/// The kind of reply to a command, used as the `code` label of the request metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Code {
     Ok,
@@ -80,7 +80,7 @@ pub enum Code {
     NoAuth,
     WrongType,
     Error,
-    /// There was no reply. The connection was closed, because the outcome is unknown.
+    /// No reply was sent: the connection was closed because the outcome is unknown.
     Unknown,
 }
 
@@ -149,14 +149,14 @@ impl Metrics {
         }
     }
 
-    /// Counts a batch of this node, which the store executes `took_us` after it was sent.
+    /// Records one of this node's batches, which the store executed `took_us` after it was sent.
     pub fn observe_batch(&self, took_us: u64, request_count: usize) {
         self.proposals_chosen.inc();
         self.commit_seconds.observe(seconds(took_us));
         self.batch_commands.observe(request_count as f64);
     }
 
-    /// Returns the counter of the requests that this limit has refused.
+    /// Returns the counter of requests rejected because of this limit.
     pub fn refusals(&self, limit: Limit) -> IntCounter {
         let label = match limit {
             Limit::Data => "data",
@@ -209,7 +209,7 @@ impl Metrics {
         }
     }
 
-    /// Returns the page `/metrics`. `status` is `None` until the node has published a status.
+    /// Renders the body of `/metrics`. `status` is `None` until the node has published a status.
     pub fn page(&self, status: Option<&NodeStatus>) -> String {
         let wall = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         self.exposition.gauge(&table::NODE_TIME).set(wall.as_secs_f64());
@@ -221,7 +221,7 @@ impl Metrics {
     }
 }
 
-/// Sets a counter to a total that is counted elsewhere.
+/// Advances a counter to a total that is tracked elsewhere.
 pub(crate) fn raise(counter: &IntCounter, total: u64) {
     counter.inc_by(total.saturating_sub(counter.get()));
 }
@@ -236,14 +236,14 @@ mod tests {
 
     use super::*;
 
-    /// Returns the value of one series from the text of the page.
+    /// Returns the value of one series in the `/metrics` output.
     fn value(page: &str, series: &str) -> f64 {
         monitoring::exposition::metric_value(page, series)
-            .unwrap_or_else(|| panic!("no {series} on the page:\n{page}"))
+            .unwrap_or_else(|| panic!("no {series} in the output:\n{page}"))
     }
 
-    /// PITFALLS 51: a series must exist before its first event. The event loop adds the series of
-    /// the peers.
+    /// PITFALLS 51: a series must exist before its first event. Per-peer series are added by the
+    /// event loop.
     #[test]
     fn every_metric_of_the_table_is_there_from_the_start() {
         let metrics = Metrics::new("1.2.3", "abc");

@@ -1,29 +1,30 @@
-//! What the remaining disks prove about the value of one slot.
+//! What the surviving disks prove about the value of one slot.
 
 use paxos::{Ballot, NodeId, Record, Slot, Value};
 
-/// The variants are ordered from weak to strong. A slot keeps the value with the strongest evidence.
+/// The variants are ordered from weakest to strongest. A slot keeps the value with the strongest
+/// evidence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Evidence {
-    /// A node has accepted the value with this ballot. The value may not be chosen.
+    /// A node accepted the value in this ballot. It may or may not be chosen.
     Accepted(Ballot),
-    /// The value is chosen, but its record comes from a damaged journal. The damaged part may have
+    /// The value is chosen, but its record comes from a corrupt journal. The corrupt part may have
     /// held a new configuration.
     Salvaged(AcceptedIn),
     /// The value is chosen.
     Chosen,
 }
 
-/// The configuration in which a value was accepted. `Unknown` is above all numbers.
+/// The configuration in which a value was accepted. `Unknown` sorts above all numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum AcceptedIn {
     Configuration(u32),
     Unknown,
 }
 
-/// The logs that hosts send to each other have no record for [`Evidence::Salvaged`]. They use
-/// [`Record::Accepted`] with the round and the node of this ballot, which no leader has. The
-/// configuration of this ballot stands for [`AcceptedIn::Unknown`].
+/// The logs that hosts exchange have no record type for [`Evidence::Salvaged`]. It is encoded as a
+/// [`Record::Accepted`] with this ballot's round and node, which no real leader uses. This ballot's
+/// configuration stands for [`AcceptedIn::Unknown`].
 const SALVAGED: Ballot =
     Ballot { configuration: u32::MAX, round: u64::MAX, node: NodeId(u32::MAX) };
 
@@ -52,7 +53,7 @@ impl Evidence {
         Record::Accepted { slot, ballot, value }
     }
 
-    /// Takes an unknown configuration from `other`, which is evidence for the same value.
+    /// Fills in an unknown configuration from `other`, which is evidence for the same value.
     pub(super) fn complete_from(&mut self, other: Evidence) {
         let Evidence::Salvaged(own @ AcceptedIn::Unknown) = self else { return };
         match other {

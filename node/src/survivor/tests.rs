@@ -53,8 +53,8 @@ fn slot_gets_the_chosen_value_or_the_highest_ballot() {
     }
 }
 
-/// The snapshot of a disk is lost, and only a few log entries are left, with billions of
-/// missing slots between them. The result must not need memory for the missing slots.
+/// A disk's snapshot is lost, and only a few log entries remain, with billions of missing slots
+/// between them. The missing slots must not use any memory.
 #[test]
 fn slots_of_a_lost_snapshot_are_skipped_and_counted() {
     let [first, last, trimmed] = [1 << 40, 1 << 41, 1 << 42].map(Slot);
@@ -83,10 +83,9 @@ fn slots(entries: &[(Slot, Value)]) -> Vec<u64> {
     entries.iter().map(|(slot, _)| slot.0).collect()
 }
 
-/// The log has lost the slots 6 to 9. Slot 7 held a new configuration, which may have raised
-/// the store version. The entries in slots 10 and 11 must be applied with this configuration.
-/// If no disk knows the configuration, these entries cannot be applied, and must be reported as
-/// lost.
+/// The log has lost slots 6 to 9. Slot 7 held a new configuration, which may have raised the store
+/// version. The entries in slots 10 and 11 must be applied with this configuration. If no disk
+/// knows the configuration, these entries cannot be applied, and must be reported as lost.
 #[test]
 fn entries_after_a_gap_need_the_configuration_in_effect() {
     let lost = [accepted(5, 0, 1), accepted(10, 1, 2), accepted(11, 1, 2)];
@@ -115,10 +114,10 @@ fn entries_after_a_gap_need_the_configuration_in_effect() {
     }
 }
 
-/// A damaged journal has lost the slots 6 to 9, and slot 7 may have held a new configuration
-/// with another store version. The journal still holds chosen values of later slots, but these
-/// records have no ballot. They must not be applied with the old configuration. But they must
-/// be applied if another disk holds the lost slots.
+/// A corrupt journal has lost slots 6 to 9, and slot 7 may have held a new configuration with a
+/// different store version. The journal still holds chosen values for later slots, but those
+/// records have no ballot. They must not be applied with the old configuration, but must be applied
+/// if another disk holds the lost slots.
 #[test]
 fn chosen_values_after_a_gap_in_a_damaged_journal_are_not_applied() {
     let chosen = |slot| Record::Chosen { slot: Slot(slot), value: set("v") };
@@ -140,9 +139,9 @@ fn chosen_values_after_a_gap_in_a_damaged_journal_are_not_applied() {
     }
 }
 
-/// The slots 6 to 9 are lost. One disk has accepted a value in slot 10, and a damaged journal
-/// shows that this value was chosen. The ballot of the accepted value shows the configuration,
-/// so the value must be applied if this configuration is known.
+/// Slots 6 to 9 are lost. One disk accepted a value in slot 10, and a corrupt journal shows that
+/// this value was chosen. The accepted value's ballot identifies the configuration, so the value
+/// must be applied if that configuration is known.
 #[test]
 fn chosen_value_of_a_damaged_journal_gets_the_configuration_of_the_accepted_value() {
     for (configuration, is_usable) in [(0, true), (1, false)] {
@@ -156,8 +155,8 @@ fn chosen_value_of_a_damaged_journal_gets_the_configuration_of_the_accepted_valu
             }
             log.add(accepted.clone());
             if !is_damaged_first {
-                // `paxosctl recover` combines the logs on one host. If the damaged disk is on
-                // another host, its log arrives as the list that `records` returns.
+                // `paxosctl recover` merges the logs on one host. If the corrupt disk is on another
+                // host, its log arrives as the list that `records` returns.
                 let mut damaged = Log::default();
                 damaged.add_salvaged(chosen.clone());
                 damaged.records(Slot(5)).into_iter().for_each(|record| log.add(record));
@@ -173,9 +172,9 @@ fn chosen_value_of_a_damaged_journal_gets_the_configuration_of_the_accepted_valu
     }
 }
 
-/// A damaged journal holds a chosen value, and another disk holds a value that was accepted in
-/// a newer configuration but never chosen. The chosen value must be used, whichever disk is
-/// read first.
+/// A corrupt journal holds a chosen value, and another disk holds a value that was accepted in a
+/// newer configuration but never chosen. The chosen value must be used, whichever disk is read
+/// first.
 #[test]
 fn chosen_value_of_a_damaged_journal_outranks_a_newer_configuration() {
     let chosen = accepted(10, 0, 1);
@@ -194,8 +193,8 @@ fn chosen_value_of_a_damaged_journal_outranks_a_newer_configuration() {
     }
 }
 
-/// A new configuration is in slot 6. The entry in slot 7 has a lower ballot, so it was never
-/// chosen. It must be dropped, because its client may have got an error.
+/// Slot 6 holds a new configuration. The entry in slot 7 has a lower ballot, so it was never
+/// chosen. It must be dropped, because its client may have received an error.
 #[test]
 fn entries_of_ballots_that_a_configuration_has_ended_are_dropped() {
     let id = BatchId::default();
@@ -208,7 +207,7 @@ fn entries_of_ballots_that_a_configuration_has_ended_are_dropped() {
     assert_eq!(merged, Merged { below: 7, unconfirmed: 2, ..Merged::default() });
 }
 
-/// The batches with the numbers 2 to 6 were in the lost slots. A copy of a batch is still void.
+/// Batches 2 to 6 were in the lost slots. A duplicate batch is still void.
 #[test]
 fn entries_after_a_gap_continue_the_state_before_it() {
     let mut log = Log::default();

@@ -1,4 +1,4 @@
-//! The frames with which a node identifies itself: the handshake and the pulse.
+//! The frames that a node uses to identify itself: the handshake and the pulse.
 
 use std::fmt;
 use std::io::{self, Read};
@@ -11,14 +11,14 @@ use super::Versions;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub enum Lane {
-    /// Heartbeats, votes and all other short messages.
+    /// Heartbeats, votes and all other small messages.
     Control,
-    /// Large values, batches that followers forward, entries for followers that lag, and snapshots.
+    /// Large values, batches forwarded by followers, entries for lagging followers, and snapshots.
     Bulk,
 }
 
 impl Lane {
-    /// The connections between two nodes.
+    /// All lanes. A node opens one connection per lane to each peer.
     pub const ALL: [Lane; 2] = [Lane::Control, Lane::Bulk];
 }
 
@@ -34,7 +34,7 @@ pub struct Led {
     pub ago_us: u64,
 }
 
-/// Describes the sender of a handshake frame, and says which node it wants to reach.
+/// A handshake message. It describes the sender and names the node it wants to reach.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub struct Hello {
@@ -42,31 +42,31 @@ pub struct Hello {
     pub cluster: [u8; 16],
     pub id: NodeId,
     pub incarnation: u64,
-    /// The node that the sender wants to reach. Any other node refuses the connection, because the
+    /// The node that the sender wants to reach. Any other node rejects the connection, because the
     /// sender may have used an outdated address (PITFALLS 76).
     pub to: NodeId,
     pub lane: Lane,
-    /// Number of processes that were started on the sender's data directory. An old copy of the
-    /// directory has a lower number (PITFALLS 10).
+    /// How many processes have been started on the sender's data directory. A stale copy of the
+    /// directory has a lower count (PITFALLS 10).
     pub starts: u64,
-    /// Random number of the sender's process. Two processes on copies of one data directory have
-    /// different numbers (PITFALLS 9).
+    /// The random nonce of the sender's process. Two processes on copies of the same data directory
+    /// have different nonces (PITFALLS 9).
     pub process: u64,
-    /// The random numbers of the previous processes on this data directory, newest first. Unused
-    /// elements are 0.
+    /// The nonces of the previous processes on this data directory, newest first. Unused elements
+    /// are 0.
     pub former: [u64; 8],
-    /// The sender's highest promise when its process was started.
+    /// The sender's highest promise at process startup.
     pub promised: Ballot,
-    /// The last slot for which the sender had an entry when its process was started.
+    /// The last slot for which the sender had an entry at process startup.
     pub last_slot: Slot,
     /// The newest store version that the sender supports.
     pub store_version_newest: Option<u32>,
-    /// The last log time that the sender knows. A node that has just started sets its log clock
-    /// from it.
+    /// The latest log time known to the sender. A newly started node sets its log clock from it.
     pub led: Option<Led>,
 }
 
-/// A sign of life of one process, which it sends with its heartbeats.
+/// A liveness token that identifies one process and is sent with its heartbeats
+/// (`peers/duplicates.rs`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub struct Pulse {
@@ -74,9 +74,9 @@ pub struct Pulse {
     /// These two fields are the same as in the process's [`Hello`].
     pub starts: u64,
     pub process: u64,
-    /// Rises with the monotonic clock of the machine.
+    /// Increases with the machine's monotonic clock.
     pub number: u64,
-    /// A random number. It differs even between clones of a virtual machine.
+    /// A random number that differs even between clones of a virtual machine.
     pub mark: u64,
 }
 
@@ -90,10 +90,10 @@ pub enum RefusalCode {
     Misdirected,
     NoCommonVersion,
     SecondProcess,
-    /// The sender seems to run on an old copy of the data directory.
+    /// The rejected node appears to be running on a stale copy of its data directory.
     OlderCopy,
-    /// A reason that this release does not know, because a newer release sent it. It is never sent,
-    /// so new reasons go before it.
+    /// An unknown reason, received from a newer release. It is never sent, so add new reasons
+    /// before it.
     Other,
 }
 
@@ -106,7 +106,8 @@ pub struct Refusal {
     pub text: String,
 }
 
-/// Maximum length of a refusal's text in bytes. The whole refusal must fit into a handshake frame.
+/// Maximum length of a rejection's text in bytes. The whole rejection must fit in a handshake
+/// frame.
 const TEXT_LEN_MAX: usize = 600;
 
 impl Refusal {
@@ -116,8 +117,8 @@ impl Refusal {
         refusal
     }
 
-    /// Shortens the text and replaces its control characters, because it may come from another
-    /// machine and is shown on terminals.
+    /// Truncates the text and replaces control characters, because it may come from another machine
+    /// and is printed to terminals.
     fn clean(&mut self) {
         self.text = self.text.replace(char::is_control, " ");
         while self.text.len() > TEXT_LEN_MAX {

@@ -1,5 +1,5 @@
-//! The records of the journal. Each has a version, and then a [`JournalRecord`]. The
-//! journal adds the length and a checksum.
+//! Journal record encoding. Each record is a version followed by a [`JournalRecord`]. The journal
+//! adds the length and a checksum.
 
 use std::io::Read;
 
@@ -11,29 +11,29 @@ use super::{Versions, WireError};
 
 pub const RECORD_VERSION: u8 = 8;
 
-/// What this node knows about the disk of a peer: see `peers/disk_history.rs`.
+/// What this node knows about a peer's disk: see `peers/disk_history.rs`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub struct PeerDisk {
     pub node: NodeId,
-    /// Random number of the peer's data directory.
+    /// The random number that identifies the peer's data directory.
     pub incarnation: u64,
-    /// The last process on this disk that this node has accepted: the number of starts until then,
-    /// and its random number. Both are 0 if there was none.
+    /// The start count and nonce of the last process on this disk that this node accepted. Both are
+    /// 0 if there was none.
     pub starts: u64,
     pub process: u64,
-    /// The highest promise and the highest slot that the peer has reported as synced.
+    /// The highest promise and slot that the peer has reported as durable.
     pub promised: Ballot,
     pub last_slot: Slot,
 }
 
-/// Reports of the peers about their disks, which this node writes to its journal.
+/// The peers' reports about their disks, which this node writes to its journal.
 #[derive(Debug, Default)]
 pub struct PeerDisks {
     /// Reports that are not in the journal yet.
     pub news: Vec<PeerDisk>,
-    /// The newest report of each peer. Each new segment of the journal begins with all of these
-    /// reports, because older segments are deleted later.
+    /// The latest report from each peer. Every new journal segment starts with all of them, because
+    /// older segments are eventually deleted.
     pub all: Vec<PeerDisk>,
 }
 
@@ -42,7 +42,7 @@ pub struct PeerDisks {
 pub enum JournalRecord {
     Log(Record),
     PeerDisk(PeerDisk),
-    /// The state hash of a majority after this slot: see `consensus/replay_check.rs`.
+    /// The state hash after this slot, as confirmed by a majority: see `consensus/replay_check.rs`.
     Confirmed {
         slot: Slot,
         hash: u128,
@@ -67,7 +67,7 @@ impl JournalRecord {
     }
 }
 
-/// Encodes records one after another, for example those that a new segment begins with.
+/// Encodes a sequence of records, such as those at the start of a new segment.
 pub fn encode_records(records: &[Record], disks: &[PeerDisk]) -> Bytes {
     let mut out = Vec::new();
     records.iter().for_each(|record| JournalRecord::Log(record.clone()).encode(&mut out));

@@ -1,5 +1,5 @@
-//! Statistics about the whole cluster, which the nodes tell each other for monitoring. One node cannot
-//! find them alone, because it may have been down or cut off. The protocol does not use them.
+//! Cluster-wide statistics that nodes exchange for monitoring. A single node cannot compute them
+//! alone, because it may have been down or partitioned. The protocol does not use them.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use paxos::Ballot;
@@ -8,23 +8,23 @@ use paxos::Ballot;
 #[derive(BorshSerialize, BorshDeserialize)]
 pub struct Stats {
     pub leader_changes: LeaderChanges,
-    /// The largest lag of a follower, if the sender leads and knows the lag of all followers.
+    /// The largest follower lag, if the sender is the leader and knows the lag of every follower.
     pub lag_slots: Option<u64>,
 }
 
-/// How often another node has become the leader, from the first leader up to the one of `ballot`.
-/// A new ballot of the same node is no change.
+/// The number of leader changes from the first leader up to the leader of `ballot`. A new ballot
+/// from the same node does not count.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub struct LeaderChanges {
-    /// The highest ballot that is known to have led. [`Ballot::ZERO`] before the first leader.
+    /// The highest ballot known to have won an election. [`Ballot::ZERO`] before the first leader.
     pub ballot: Ballot,
     pub count: u64,
 }
 
 impl LeaderChanges {
-    /// Combines what two nodes know. The result counts no change twice, in whichever order the
-    /// reports arrive, because ballots give all leaders one order.
+    /// Merges the counts from two nodes. Because ballots totally order all leaders, no change is
+    /// counted twice, regardless of the order in which reports arrive.
     pub fn merge(self, other: LeaderChanges) -> LeaderChanges {
         let (older, newer) =
             if self.ballot <= other.ballot { (self, other) } else { (other, self) };
@@ -33,7 +33,7 @@ impl LeaderChanges {
         LeaderChanges { ballot: newer.ballot, count }
     }
 
-    /// Adds that the node of `ballot` leads.
+    /// Records that the node of `ballot` is the leader.
     pub fn with_leader(self, ballot: Ballot) -> LeaderChanges {
         self.merge(LeaderChanges { ballot, count: 0 })
     }
@@ -48,8 +48,8 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// Each leader is seen by two of three nodes, which then exchange their statistics. The third
-        /// node gets only a late report of some earlier time.
+        /// Each leader is seen by two of the three nodes, which then exchange their statistics. The
+        /// third node receives only a delayed, older report.
         #[test]
         fn nodes_that_miss_leaders_count_like_an_observer(
             terms in vec((1..4_u32, 0..3_usize, any::<prop::sample::Index>()), 1..30),

@@ -1,5 +1,5 @@
-//! Tests that encoded frames can be decoded, that malicious bytes do no harm, and that limits are
-//! kept. `tests/formats` checks the exact bytes.
+//! Tests that frames round-trip, that malicious input is handled safely, and that limits are
+//! enforced. `tests/formats` checks the exact bytes.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use paxos::{
@@ -10,7 +10,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-#[allow(dead_code, reason = "not all of it is wanted here")]
+#[allow(dead_code, reason = "only some of the samples are used here")]
 #[path = "../../tests/formats/samples.rs"]
 mod samples;
 
@@ -213,7 +213,7 @@ fn encode(frame: &Frame) -> Vec<u8> {
     bytes
 }
 
-/// Gives `bytes` to the decoder in pieces of `piece` bytes, as they could arrive at a socket.
+/// Feeds `bytes` to the decoder in pieces of `piece` bytes, as they might arrive from a socket.
 fn decode_in_pieces(bytes: &[u8], piece: usize) -> Result<Vec<Frame>, WireError> {
     let mut decoder = FrameDecoder::new(FRAME_BYTES_MAX);
     let mut frames = Vec::new();
@@ -228,7 +228,7 @@ fn decode_in_pieces(bytes: &[u8], piece: usize) -> Result<Vec<Frame>, WireError>
 
 const PAXOS: u8 = 0;
 
-/// Appends a frame with a valid header and any fields.
+/// Appends a frame with a valid header and arbitrary fields.
 fn put_frame(out: &mut BytesMut, version: u8, kind: u8, fields: impl FnOnce(&mut BytesMut)) {
     let mut body = BytesMut::from(&[version, kind][..]);
     fields(&mut body);
@@ -263,8 +263,7 @@ proptest! {
         let _ = decode_records(&bytes);
     }
 
-    /// The header and the checksum of the frame are valid, but its fields are random bytes.
-    /// Decoding it must not panic.
+    /// Decoding a frame with a valid header and checksum but random fields must not panic.
     #[test]
     fn arbitrary_bodies_never_panic(kind in 0..20_u8, message_kind in 0..16_u8, fields in prop::collection::vec(any::<u8>(), 0..600)) {
         let mut bytes = BytesMut::new();
@@ -276,8 +275,7 @@ proptest! {
         let _ = decode_records(&record);
     }
 
-    /// If the end of a message is missing, decoding it returns an error, and never another valid
-    /// message.
+    /// A truncated message fails to decode; it never decodes as a different valid message.
     #[test]
     fn a_cut_message_is_refused(message in messages(), cut in any::<prop::sample::Index>()) {
         let fields = encode(&Frame::Paxos(message)).split_off(FRAME_HEAD_LEN + 2);
@@ -292,16 +290,16 @@ proptest! {
         let mut bytes = encode(&Frame::Paxos(message));
         let bit = bit.index(bytes.len() * 8);
         bytes[bit / 8] ^= 1 << (bit % 8);
-        // Usually the decoder returns an error. If the flipped bit makes the length of the frame
-        // larger, the decoder instead waits for more bytes, and returns no frame.
+        // The decoder usually returns an error. If the flipped bit increases the frame length, it
+        // waits for more bytes instead and returns no frame.
         if let Ok(frames) = decode_in_pieces(&bytes, 1 << 20) {
             prop_assert_eq!(frames, []);
         }
     }
 }
 
-/// The numbers of the message kinds must not change, because counters and the files in
-/// `tests/formats` depend on them.
+/// Message kind numbers must not change, because counters and the files in `tests/formats` depend
+/// on them.
 #[test]
 fn kinds_are_numbered_in_the_order_of_message_kinds() {
     for (index, message) in one_of_each(a_configuration()).iter().enumerate() {
@@ -310,8 +308,7 @@ fn kinds_are_numbered_in_the_order_of_message_kinds() {
     }
 }
 
-/// PITFALLS 3: the header of a frame contains a wrong length. The decoder must not reserve memory
-/// for this length.
+/// PITFALLS 3: the decoder must not allocate memory based on a bogus length in a frame header.
 #[test]
 fn a_stated_length_reserves_nothing() {
     let mut decoder = FrameDecoder::new(FRAME_BYTES_MAX);
@@ -327,8 +324,8 @@ fn a_stated_length_reserves_nothing() {
     assert!(matches!(decoder.next_frame(), Err(WireError::TooLong { .. })));
 }
 
-/// A frame says that a list has very many elements. The decoder must refuse the frame before it
-/// reserves memory for them.
+/// If a frame claims that a list has a huge number of elements, the decoder must reject it before
+/// allocating memory for them.
 #[test]
 fn a_stated_count_reserves_nothing() {
     let chosen = |count: u32, values: usize| {
@@ -348,8 +345,8 @@ fn a_stated_count_reserves_nothing() {
     assert!(refused.contains("a list has 65537 entries"), "{refused}");
 }
 
-/// PITFALLS 66: a value with the maximum size fits into every message. If a value is larger, the
-/// sender refuses the message and continues with the next ones.
+/// PITFALLS 66: a value of the maximum size fits in every message. If a value is larger, the sender
+/// drops that message and continues with the next ones.
 #[test]
 fn values_at_the_limit_travel_and_above_it_are_refused() {
     let batch = |len: usize| Value::Batch { id: BatchId::default(), payload: vec![7; len].into() };
@@ -373,8 +370,8 @@ fn values_at_the_limit_travel_and_above_it_are_refused() {
     assert!(matches!(too_long.encode(), Err(WireError::TooLong { .. })));
 }
 
-/// PITFALLS 96: a newer release has written a frame or a record. The error says that its version is
-/// too new.
+/// PITFALLS 96: for a frame or record written by a newer release, the error states that the version
+/// is too new.
 #[test]
 fn newer_versions_are_named() {
     let mut bytes = BytesMut::new();
@@ -396,8 +393,7 @@ fn newer_versions_are_named() {
     assert!(matches!(error, WireError::OlderVersion { .. }));
 }
 
-/// A later release has added fields to its `Hello`. An older release still reads the fields that it
-/// knows.
+/// If a later release adds fields to its `Hello`, an older release still reads the fields it knows.
 #[test]
 fn a_longer_hello_is_read() {
     let mut bytes = BytesMut::new();
@@ -408,7 +404,8 @@ fn a_longer_hello_is_read() {
     assert_eq!(decode_in_pieces(&bytes, 99), Ok(vec![Frame::Hello(hello())]));
 }
 
-/// A later release refuses this node for a new reason. Its text is shown, without control characters.
+/// If a later release rejects this node for an unknown reason, the text is still shown, without
+/// control characters.
 #[test]
 fn unknown_refusal_is_read() {
     let mut bytes = BytesMut::new();
@@ -442,9 +439,11 @@ fn only_large_payloads_are_slices_of_the_receive_buffer() {
         let mut decoder = FrameDecoder::new(FRAME_BYTES_MAX);
         decoder.spare().extend_from_slice(&encode(&Frame::Paxos(message)));
         let buffer = decoder.buffer.as_ptr_range();
-        let frame = decoder.next_frame().expect("decode").expect("whole");
-        let Frame::Paxos(Message::Chosen { values, .. }) = frame else { panic!("another frame") };
-        let Value::Batch { payload, .. } = &values[0] else { panic!("another value") };
+        let frame = decoder.next_frame().expect("decode").expect("a complete frame");
+        let Frame::Paxos(Message::Chosen { values, .. }) = frame else {
+            panic!("unexpected frame")
+        };
+        let Value::Batch { payload, .. } = &values[0] else { panic!("unexpected value") };
         assert_eq!(buffer.contains(&payload.as_ptr()), is_slice, "payload of {len} bytes");
     }
 }

@@ -1,12 +1,12 @@
-//! The messages of a snapshot transfer. The receiver asks for one part of a file after another, so
-//! any node that has the file can answer.
+//! Snapshot transfer messages. The receiver requests the file one part at a time, so any node that
+//! has the file can serve it.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use paxos::Slot;
 
-/// The identity of a snapshot file. If two nodes have identical files, one node can continue a
-/// transfer that the other has begun.
+/// Identifies a snapshot file. If two nodes have identical files, one can resume a transfer that
+/// the other started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub struct FileId {
@@ -19,13 +19,14 @@ pub struct FileId {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub enum TransferMessage {
-    /// This node has `file`, and has trimmed its log below `first_kept`.
+    /// The sender has `file` and has trimmed its log below `first_kept`.
     Offer { file: FileId, first_kept: Slot },
-    /// This node has the first `offset` bytes of `file`, and asks for `length` more. With length 0,
-    /// it only reports its progress. Each node that has the file answers a report with an offer.
+    /// The sender has the first `offset` bytes of `file` and requests `length` more. A length of 0
+    /// only reports progress, to which every node that has the file replies with an offer.
     Fetch { file: FileId, offset: u64, length: u64 },
-    /// The answer to a `Fetch`.
+    /// The reply to a `Fetch`.
     Part { file: FileId, offset: u64, bytes: Bytes },
-    /// From the sender: it no longer has the file. From the receiver: the file arrived damaged.
+    /// From the node serving the file: it no longer has the file. From the node fetching it: the
+    /// file arrived corrupt.
     Unusable(FileId),
 }

@@ -1,5 +1,5 @@
-//! Mutation tests: breaks one rule of the code after the other, and checks that the test listed for
-//! this rule then fails. The tests of the journal and of the node share this file.
+//! Mutation test harness: breaks one rule at a time, and checks that the test listed for that rule
+//! fails. Shared by the journal and node tests.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -9,8 +9,8 @@ use std::panic::catch_unwind;
 /// A rule, and the test (its name and its function) that must fail when this rule is broken.
 pub(crate) type Case<R> = (R, &'static str, fn());
 
-/// Makes a list of [`Case`]s from lines of the form `Rule: module::test`. `$rules` is the enum of
-/// the rules.
+/// Builds a list of [`Case`]s from lines of the form `Rule: module::test`. `$rules` is the rule
+/// enum.
 macro_rules! caught_by {
     ($rules:ident { $($rule:ident: $module:ident::$test:ident,)* }) => {
         &[$(($rules::$rule, concat!(stringify!($module), "::", stringify!($test)), $module::$test)),*]
@@ -22,9 +22,9 @@ thread_local! {
     static SAID: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-/// Breaks each rule in turn, and checks that the test of this rule then fails. The test must pass
-/// when no rule is broken, because otherwise its failure would prove nothing. Prints one line for
-/// each rule, with the message of the failed test.
+/// Breaks each rule in turn, and checks that its test fails. The test must also pass when no rule
+/// is broken, or its failure would prove nothing. Prints one line per rule, with the test's failure
+/// message.
 #[expect(clippy::print_stderr, reason = "`cargo xtask mutants` shows these lines as a table")]
 pub(crate) fn assert_all_caught<R>(all: &[R], cases: &[Case<R>], break_rules: fn(&[R]))
 where
@@ -34,8 +34,8 @@ where
         let is_listed = cases.iter().any(|(listed, ..)| listed == rule);
         assert!(is_listed, "no test is listed for the rule {rule:?}");
     }
-    // The panics of this thread are expected, so they are not printed. Panics of other threads are
-    // still printed.
+    // Panics on this thread are expected, so they are not printed. Panics on other threads still
+    // are.
     let (hook, own) = (std::panic::take_hook(), std::thread::current().id());
     std::panic::set_hook(Box::new(move |stop| match std::thread::current().id() == own {
         true => SAID.set(stop.to_string()),
@@ -63,6 +63,6 @@ where
         }
     }
     drop(std::panic::take_hook());
-    assert!(alive.is_empty(), "no test notices that these rules are broken: {alive:?}");
+    assert!(alive.is_empty(), "no test detects that these rules are broken: {alive:?}");
     assert!(blamed.is_empty(), "these tests fail although no rule is broken: {blamed:?}");
 }

@@ -1,4 +1,5 @@
-//! Answers the commands that need no store, as the data thread does.
+//! Dispatches client commands the way the data thread does, replying directly to those that do not
+//! need the store.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use store::commands::{
 };
 use store::resp::Command;
 
-/// A server of which commands see only the connections and the users.
+/// A minimal server view that exposes only the connections and the users to commands.
 struct Server<'a>(&'a Data);
 
 impl ServerView for Server<'_> {
@@ -45,7 +46,7 @@ pub(super) fn send(data: &mut Data, now: Now, id: ClientId, command: Command<'_>
     }
 }
 
-/// Returns whether there was a deferred command.
+/// Resumes all deferred commands. Returns whether there were any.
 pub(super) fn resume_deferred(data: &mut Data, now: Now) -> bool {
     let mut has_resumed = false;
     for deferred in data.take_deferred() {
@@ -58,7 +59,8 @@ pub(super) fn resume_deferred(data: &mut Data, now: Now) -> bool {
 }
 
 fn answer(data: &mut Data, now: Now, id: ClientId, spec: &'static Spec, command: Command<'_>) {
-    let mut connection = data.clients.table.get(id).expect("it is open").connection.clone();
+    let mut connection =
+        data.clients.table.get(id).expect("the client is connected").connection.clone();
     let mut activity = std::mem::take(&mut data.clients.statistics.activity);
     let server = Server(data);
     let reply = commands::answer(
@@ -67,6 +69,6 @@ fn answer(data: &mut Data, now: Now, id: ClientId, spec: &'static Spec, command:
         command,
     );
     data.clients.statistics.activity = activity;
-    data.clients.table.get_mut(id).expect("it is open").replace_connection(connection);
+    data.clients.table.get_mut(id).expect("the client is connected").replace_connection(connection);
     data.answered(now, id, spec, reply);
 }

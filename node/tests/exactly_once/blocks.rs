@@ -1,4 +1,4 @@
-//! Transactions and `SELECT` in a chunk.
+//! Tests of transactions and `SELECT` inside a chunk.
 
 use store::resp::gateway::{Frame, LinkKind, Request};
 
@@ -54,7 +54,8 @@ fn pipeline_of_200_blocks_takes_few_entries_and_gets_the_replies_of_a_direct_cli
 fn blocks_are_executed_once_whenever_the_leader_is_lost() {
     let lines = "MULTI; INCR n; EXEC; SELECT 1; MULTI; INCRBY n 5; EXEC; INCR n";
     let expected = "+OK +QUEUED *1 :1 +OK +OK +QUEUED *1 :5 :6";
-    // The link also breaks: before the chunk is answered, behind the `SELECT`, or inside a block.
+    // The upstream connection also breaks: before the first reply, after the `SELECT`, or inside a
+    // block.
     for after_bytes in [0, 24, 47, 57, 71] {
         for step_count in 0..8 {
             let mut rig = Rig::new();

@@ -1,4 +1,5 @@
-//! The numbered chunks of gateways: each is executed at most once, and any node can tell its outcome.
+//! Tests of the numbered chunks that gateways send. Each chunk is executed at most once, and any
+//! node can report its outcome.
 
 pub(super) mod link;
 
@@ -11,7 +12,7 @@ use super::cluster::{Cluster, id_of};
 use super::links::Link;
 use super::waiting::{blocked, tell};
 
-/// Returns a cluster, its leader, and a link to a follower.
+/// Returns a cluster, its leader, and an upstream connection to a follower.
 pub(super) fn linked() -> (Cluster, usize, Link) {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let link = Link::with_session(&mut cluster, follower);
@@ -29,7 +30,7 @@ fn every_node_repeats_the_replies_even_after_a_restart_of_all() {
     let replies = Vec::from_iter(frames.split(']'));
     let start = "[:1] [_] [+OK] [-ERR value is not an integer or out of range] [v] [:3] [*40";
     assert!(frames.starts_with(start), "{frames}");
-    assert_ne!(replies[6], replies[7], "two reads have the same seed");
+    assert_ne!(replies[6], replies[7], "two reads used the same seed");
     for _ in 0..2 {
         for place in 0..3 {
             assert_eq!(settle(&mut cluster, place, 1), frames);
@@ -142,7 +143,11 @@ fn command_without_a_log_entry_gets_a_plain_reply_and_ends_its_chunk() {
         let frames = link.ask_chunk(&mut cluster, number, &format!("{first}; INCR n"));
         assert_eq!(frames.trim(), tell(&mut cluster, link.place, first));
     }
-    assert_eq!(link.ask_plain(&mut cluster, "INCR n"), "", "a later command has got the number");
+    assert_eq!(
+        link.ask_plain(&mut cluster, "INCR n"),
+        "",
+        "a later command reused the chunk's number"
+    );
 }
 
 #[test]
@@ -177,7 +182,7 @@ fn damaged_further_commands_are_not_executed() {
     cluster.assert_equal();
 }
 
-/// The client's node cannot foresee these costs, because the chunk itself causes them.
+/// The client's node cannot predict these costs, because the chunk itself causes them.
 #[test]
 fn all_nodes_end_a_chunk_at_the_same_costly_command() {
     let (mut cluster, leader, link) = linked();
@@ -187,7 +192,7 @@ fn all_nodes_end_a_chunk_at_the_same_costly_command() {
         ("SET k v; GETDEL a", 2),
         ("SET k v; EVAL for\ti=1,3000000\tdo\tend 0", 2),
     ];
-    // A chunk would end before a script that its node does not know.
+    // Cache the script first: a chunk ends before a script that its node has not seen.
     tell(&mut cluster, link.place, "EVAL for\ti=1,3000000\tdo\tend 0");
     for ((lines, count), number) in cases.into_iter().zip(1..) {
         let frames = link.ask_chunk(&mut cluster, number, &format!("{lines}; INCR n"));
@@ -251,7 +256,7 @@ fn client_reply_and_client_caching_apply_to_the_right_commands() {
 fn sessions_and_deletions_work_while_all_disks_are_full() {
     let (mut cluster, leader, link) = linked();
     link.ask_chunk(&mut cluster, 1, "MSET a 1 b 1 c 1");
-    // Only the leader refuses this chunk.
+    // Only the leader rejects this chunk.
     cluster.lose_forwards();
     link.send_chunk(&mut cluster, 2, "DEL a; SET k v");
     cluster.step();
@@ -281,7 +286,7 @@ fn sessions_and_deletions_work_while_the_memory_is_full() {
     assert_eq!(settle(&mut cluster, leader, 2), "[:0] [$-1] end");
 }
 
-/// Any client can open a link, and ignore the protocol.
+/// Any client can open an upstream connection and then violate the gateway protocol.
 #[test]
 fn requests_in_any_order_keep_the_invariants() {
     let (mut cluster, _, mut link) = linked();
@@ -315,7 +320,7 @@ fn requests_in_any_order_keep_the_invariants() {
 #[test]
 pub(crate) fn pop_that_finds_nothing_in_the_log_keeps_its_number() {
     let (mut cluster, leader, link) = linked();
-    // Only a node with waiters keeps track of turns.
+    // A node tracks fairness between nodes only while it has blocked clients.
     blocked(&mut cluster, leader, "BLPOP other 0");
     assert_eq!(link.ask_chunk(&mut cluster, 1, "BLPOP q 0; INCR n"), "blocked BLPOP q 0");
     cluster.lose_forwards();
@@ -326,7 +331,7 @@ pub(crate) fn pop_that_finds_nothing_in_the_log_keeps_its_number() {
     cluster.lose(|_| false);
     assert_eq!(link.answer(&mut cluster), "");
 
-    // The follower has lost, so it is its turn.
+    // The follower lost the previous element, so it has priority for this one.
     let rival = blocked(&mut cluster, leader, "BLPOP q 0");
     tell(&mut cluster, leader, "RPUSH q b");
     cluster.wait(50);

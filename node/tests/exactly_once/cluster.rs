@@ -1,6 +1,6 @@
-//! A few nodes without sockets and disks, in virtual time. Messages arrive without delay, and
-//! records need no sync. A test can lose messages, isolate or restart a node, give it a snapshot,
-//! or tell it that its disk is full.
+//! An in-process test cluster that runs in virtual time, without sockets or disks. Messages arrive
+//! instantly and records need no fsync. A test can drop messages, isolate or restart a node, send
+//! it a snapshot, or report its disk as full.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -36,26 +36,28 @@ pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Engine>,
     /// The records on the disk of each node.
     pub(crate) records: Vec<Vec<Record>>,
-    /// For each node: the state of its disk, and the code that decides what the node may still
-    /// write on a full disk.
+    /// Each node's disk state, and the policy that decides what it may still write when the disk is
+    /// full.
     disks: Vec<(SyncState, DiskFullPolicy)>,
     /// Total size of the values that each node has written, in bytes.
     written_bytes: Vec<u64>,
-    /// The value of `written_bytes` when the disk of the node became full.
+    /// The value of `written_bytes` when the node's disk became full.
     full_at_bytes: Vec<u64>,
     cut_off: BTreeSet<usize>,
-    /// The nodes whose data half does not run.
+    /// The nodes whose data side is stalled.
     pub(crate) held: BTreeSet<usize>,
-    /// Whether long reads and dry runs wait, so that the test can run them.
+    /// If set, long reads and dry runs are not run automatically, so the test controls when they
+    /// run.
     pub(crate) holds_jobs: bool,
-    /// Decides which messages between connected nodes are lost.
+    /// Decides which messages between connected nodes are dropped.
     is_lost: Box<dyn Fn(&Envelope) -> bool>,
-    /// The messages that `is_lost` has taken. A test can deliver them later.
+    /// The messages dropped by `is_lost`. A test can deliver them later.
     pub(crate) lost: Vec<Envelope>,
-    /// Whether a node has written records or has had more work since this field was cleared.
+    /// Whether any node has written records or reported more work since this field was last
+    /// cleared.
     is_busy: bool,
     behaviours: Vec<Behaviour>,
-    /// Error of the wall clock of each node, in milliseconds.
+    /// Each node's wall clock skew, in milliseconds.
     wall_off_ms: Vec<i64>,
     mono_us: u64,
     starts: u64,
@@ -77,9 +79,9 @@ pub(crate) fn configuration(count: usize) -> Configuration {
     }
 }
 
-/// Returns replies without the lengths of bulk strings: `+OK :1 $value`.
+/// Formats replies as text, omitting the lengths of bulk strings: `+OK :1 $value`.
 pub(crate) fn as_text(bytes: Vec<u8>) -> String {
-    let text = String::from_utf8(bytes).expect("the tests use text");
+    let text = String::from_utf8(bytes).expect("test replies are valid UTF-8");
     let mut words = Vec::new();
     let mut lines = text.split("\r\n");
     while let Some(line) = lines.next() {
@@ -105,14 +107,14 @@ impl Cluster {
         (cluster, leader, client)
     }
 
-    /// Returns three nodes that all know their leader, and the indexes of the leader and a
-    /// follower.
+    /// Returns a three-node cluster in which every node knows the leader, plus the indexes of the
+    /// leader and a follower.
     pub(crate) fn with_follower() -> (Cluster, usize, usize) {
         let (cluster, leader) = Cluster::with_behaviour(Behaviour::default());
         (cluster, leader, (leader + 1) % 3)
     }
 
-    /// Returns three nodes that all know their leader, and the index of the leader.
+    /// Returns a three-node cluster in which every node knows the leader, plus the leader's index.
     pub(crate) fn with_behaviour(behaviour: Behaviour) -> (Cluster, usize) {
         let mut cluster = Cluster::start(&[0; 3], vec![behaviour; 3]);
         let leader = cluster.leader();
@@ -120,12 +122,12 @@ impl Cluster {
         (cluster, leader)
     }
 
-    /// Creates a cluster. `wall_off_ms` has the error of each node's wall clock, in milliseconds.
+    /// Creates a cluster. `wall_off_ms` holds each node's wall clock skew, in milliseconds.
     pub(crate) fn with_clocks(wall_off_ms: &[i64]) -> Cluster {
         Cluster::start(wall_off_ms, vec![Behaviour::default(); wall_off_ms.len()])
     }
 
-    /// Creates a cluster from the wall clock error (in milliseconds) and the settings of each node.
+    /// Creates a cluster from each node's wall clock skew (in milliseconds) and settings.
     pub(crate) fn start(wall_off_ms: &[i64], behaviours: Vec<Behaviour>) -> Cluster {
         let mut cluster = Cluster {
             nodes: Vec::new(),
@@ -193,7 +195,7 @@ impl Cluster {
         }
     }
 
-    /// Sets the error of a node's wall clock, in milliseconds.
+    /// Sets a node's wall clock skew, in milliseconds.
     pub(crate) fn set_wall_clock(&mut self, place: usize, off_ms: i64) {
         self.wall_off_ms[place] = off_ms;
     }
@@ -203,18 +205,18 @@ impl Cluster {
         self.connect_all();
     }
 
-    /// Isolates a node, as after a power failure. No socket is closed, so the other nodes notice
-    /// only after a while that the node is silent.
+    /// Isolates a node as if it had lost power. No sockets are closed, so it takes the other nodes
+    /// a while to notice that it has gone silent.
     pub(crate) fn lose_power(&mut self, place: usize) {
         self.cut_off.insert(place);
     }
 
-    /// From now on, the messages for which `is_lost` returns true are lost.
+    /// From now on, drops the messages for which `is_lost` returns true.
     pub(crate) fn lose(&mut self, is_lost: impl Fn(&Envelope) -> bool + 'static) {
         self.is_lost = Box::new(is_lost);
     }
 
-    /// From now on, the batches that followers send to the leader are lost.
+    /// From now on, drops the batches that followers forward to the leader.
     pub(crate) fn lose_forwards(&mut self) {
         self.lose(|envelope| matches!(envelope.message, Message::Forward { .. }));
     }
@@ -225,7 +227,7 @@ impl Cluster {
         self.nodes[to].received(now, envelope);
     }
 
-    /// Makes the disk of a node full, or gives it space again.
+    /// Marks a node's disk as full, or as having free space again.
     pub(crate) fn set_full(&mut self, place: usize, full: bool) {
         self.full_at_bytes[place] = self.written_bytes[place];
         self.tell_leeway(place);
@@ -252,7 +254,7 @@ impl Cluster {
         );
     }
 
-    /// Lets time pass while no node runs.
+    /// Advances the clock without running any node.
     pub(crate) fn stand_still(&mut self, ms: u64) {
         self.mono_us += ms * 1_000;
     }
@@ -262,7 +264,7 @@ impl Cluster {
         self.connect_all();
     }
 
-    /// Restarts the process of a node on the same disk. Its client connections are closed.
+    /// Restarts a node's process on the same disk. Its client connections are closed.
     pub(crate) fn restart(&mut self, place: usize) {
         self.restart_from(place, RestoredState::nothing(configuration(self.nodes.len())));
     }
@@ -273,8 +275,8 @@ impl Cluster {
         self.connect_all();
     }
 
-    /// Gives the state of one node to another node as a snapshot. A real node needs a snapshot if
-    /// its peers have already deleted the log entries that it lacks.
+    /// Transfers one node's state to another as a snapshot. A real node needs a snapshot once its
+    /// peers have trimmed the log entries that it is missing.
     pub(crate) fn hand_snapshot(&mut self, from: usize, to: usize) {
         let loaded = self.snapshot(from);
         self.make_room(to, &loaded);
@@ -283,11 +285,11 @@ impl Cluster {
         self.nodes[to].turn_data(now, &mut Default::default());
     }
 
-    /// Removes the store of a node from memory, to make space for the store of a snapshot.
+    /// Drops a node's store from memory to make room for the store in a snapshot.
     pub(crate) fn make_room(&mut self, place: usize, loaded: &RestoredState) {
         let now = self.now(place);
         let is_behind = self.nodes[place].give_up_store(now, loaded.below, &loaded.configuration);
-        assert!(is_behind, "it is not behind");
+        assert!(is_behind, "the node is not behind the snapshot");
     }
 
     pub(crate) fn snapshot(&mut self, from: usize) -> RestoredState {
@@ -295,8 +297,8 @@ impl Cluster {
         let order = state.head().1;
         let RestoredState { below, store: copy, configuration, .. } = state;
         let mut loader = Loader::new(copy.snapshot_head(), configuration.store_version);
-        copy.snapshot_chunks(|chunk| loader.add(chunk)).expect("whole pieces");
-        let store = loader.finish().expect("what its head promises");
+        copy.snapshot_chunks(|chunk| loader.add(chunk)).expect("the snapshot chunks are intact");
+        let store = loader.finish().expect("the snapshot matches its header");
         RestoredState { below, configuration, order, store }
     }
 
@@ -310,8 +312,8 @@ impl Cluster {
             node.set_can_accept(can_accept, disk.is_full());
             node.tick(now);
         }
-        // Each round delivers the messages that the nodes have sent since the last round. Nodes
-        // answer with new messages, so one round is not enough.
+        // Each round delivers the messages sent since the previous round. These trigger further
+        // messages, so one round is not enough.
         for _ in 0..20 {
             let sent: Vec<Envelope> =
                 (0..self.nodes.len()).flat_map(|place| self.turn(place)).collect();
@@ -333,9 +335,9 @@ impl Cluster {
         }
     }
 
-    /// Delivers messages one by one until none is left. After each message, its receiver runs an
-    /// event loop iteration. `Accepted` messages arrive last, because in a real cluster the sender
-    /// first syncs its disk. `before` is called before each delivery.
+    /// Delivers messages one at a time until none are left, running one event-loop iteration on the
+    /// receiver after each. `Accepted` messages arrive last, because a real sender has to fsync
+    /// first. `before` is called before each delivery.
     pub(crate) fn one_by_one(&mut self, mut before: impl FnMut(&mut Cluster, &Envelope)) {
         let mut sent: VecDeque<Envelope> =
             (0..self.nodes.len()).flat_map(|place| self.turn(place)).collect();
@@ -343,7 +345,7 @@ impl Cluster {
             |envelope: &Envelope| matches!(envelope.message, Message::Accepted { .. });
         while !sent.is_empty() {
             let first = sent.iter().position(|envelope| !waits_for_disk(envelope));
-            let envelope = sent.remove(first.unwrap_or(0)).expect("it was found there");
+            let envelope = sent.remove(first.unwrap_or(0)).expect("the index is in range");
             before(self, &envelope);
             let to = envelope.to.0 as usize - 1;
             self.deliver(envelope);
@@ -374,8 +376,8 @@ impl Cluster {
         effects.sends
     }
 
-    /// Writes records to the disk of a node. Returns false if there is no space, and the records
-    /// must wait. Promises are always written, because space is reserved for them.
+    /// Writes records to a node's disk. Returns false if there is no space, in which case the
+    /// records must wait. Promises are always written, because space is reserved for them.
     fn write(&mut self, place: usize, records: &[Record]) -> bool {
         let values = records.iter().filter_map(|record| match record {
             Record::Accepted { value, .. } | Record::Chosen { value, .. } => Some(value),
@@ -400,7 +402,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until a node that is not isolated leads. Returns its index.
+    /// Waits until a node that is not isolated is the leader. Returns its index.
     #[track_caller]
     pub(crate) fn leader(&mut self) -> usize {
         for _ in 0..STEPS_MAX {
@@ -417,13 +419,13 @@ impl Cluster {
         places.find(|place| self.nodes[*place].log_time_ms(self.now(*place)).is_some())
     }
 
-    /// Returns the peers that can accept new entries now, as far as this node knows.
+    /// Returns the peers that, in this node's view, can currently accept new entries.
     pub(crate) fn able_peers(&self, place: usize) -> impl Iterator<Item = usize> {
         let views = self.nodes[place].replica.peer_views(self.now(place)).into_iter();
         views.filter(|peer| peer.connected && peer.can_accept).map(|peer| peer.node.0 as usize - 1)
     }
 
-    /// Transfers the leadership to this node.
+    /// Transfers leadership to this node.
     #[track_caller]
     pub(crate) fn make_lead(&mut self, place: usize) {
         for _ in 0..20 {
@@ -435,7 +437,7 @@ impl Cluster {
             let _ = self.nodes[leader].hand_over(now, Some(id_of(place)));
             self.wait(300);
         }
-        panic!("node {} does not take over", place + 1);
+        panic!("node {} did not become leader", place + 1);
     }
 
     pub(crate) fn client(&mut self, place: usize) -> ClientId {
@@ -449,10 +451,16 @@ impl Cluster {
     }
 
     pub(crate) fn is_closing(&self, place: usize, client: ClientId) -> bool {
-        self.nodes[place].data.clients.table.get(client).expect("it is open").is_closing()
+        self.nodes[place]
+            .data
+            .clients
+            .table
+            .get(client)
+            .expect("the client is connected")
+            .is_closing()
     }
 
-    /// Sends commands as one pipeline. A semicolon and a space separate them.
+    /// Sends commands, separated by "; ", as one pipeline.
     pub(crate) fn send(&mut self, place: usize, client: ClientId, lines: &str) {
         let now = self.now(place);
         let mut lines = lines.split("; ").peekable();
@@ -463,9 +471,10 @@ impl Cluster {
         }
     }
 
-    /// Returns all replies so far ([`as_text`]).
+    /// Returns all replies received so far, formatted by [`as_text`].
     pub(crate) fn replies(&mut self, place: usize, client: ClientId) -> String {
-        let session = self.nodes[place].data.clients.table.get_mut(client).expect("it is open");
+        let session =
+            self.nodes[place].data.clients.table.get_mut(client).expect("the client is connected");
         as_text(session.take_replies())
     }
 
@@ -474,7 +483,8 @@ impl Cluster {
     pub(crate) fn ask(&mut self, place: usize, client: ClientId, lines: &str) -> String {
         self.send(place, client, lines);
         for _ in 0..STEPS_MAX {
-            let session = self.nodes[place].data.clients.table.get(client).expect("it is open");
+            let session =
+                self.nodes[place].data.clients.table.get(client).expect("the client is connected");
             if !session.has_pending() {
                 return self.replies(place, client);
             }
@@ -483,8 +493,8 @@ impl Cluster {
         panic!("no reply to {lines}");
     }
 
-    /// Lets each node send its new state hashes to all other nodes. In a real node, the event loop
-    /// does this from time to time.
+    /// Makes each node send its new state hashes to all the others. A real node's event loop does
+    /// this periodically.
     pub(crate) fn exchange_states(&mut self) {
         for from in 0..self.nodes.len() {
             self.nodes[from].ask_for_confirmation();

@@ -1,5 +1,5 @@
-//! Key expiry after all nodes were down. Only the wall clocks can then tell the duration of the
-//! outage, and they may be wrong.
+//! Tests of key expiry after all nodes were down. The wall clocks are then the only measure of how
+//! long the outage lasted, and they may be wrong.
 
 use node::log::time::UncountedOutage;
 
@@ -10,7 +10,8 @@ const DAY_MS: i64 = 24 * HOUR_MS;
 const YEAR_MS: i64 = 365 * DAY_MS;
 const MONTH_S: i64 = 30 * 24 * 3_600;
 
-/// Returns a cluster with a key and a hash field that live for a month, and a key for an hour.
+/// Returns a cluster that holds a key and a hash field with a TTL of one month, and a key with a
+/// TTL of one hour.
 fn with_keys() -> Cluster {
     let (mut cluster, leader, client) = Cluster::with_client(3);
     let writes = format!(
@@ -21,7 +22,7 @@ fn with_keys() -> Cluster {
     cluster
 }
 
-/// Stops all nodes for `down_ms`, and starts them with these errors of their wall clocks.
+/// Stops all nodes for `down_ms`, then restarts them with the given wall clock skews.
 fn cold_start(cluster: &mut Cluster, down_ms: i64, clocks: [i64; 3]) {
     (0..3).for_each(|place| cluster.cut_off(place));
     cluster.stand_still(down_ms as u64);
@@ -43,7 +44,7 @@ fn uncounted(cluster: &mut Cluster) -> Option<UncountedOutage> {
     cluster.nodes[leader].consensus.take_uncounted_outage()
 }
 
-/// Asserts that the TTLs of [`with_keys`] have lost less than a minute.
+/// Asserts that the TTLs set by [`with_keys`] have decreased by at most a minute.
 #[track_caller]
 fn assert_ttls_are_kept(cluster: &mut Cluster) {
     for (request, ttl_s) in
@@ -55,7 +56,7 @@ fn assert_ttls_are_kept(cluster: &mut Cluster) {
     }
 }
 
-/// Asserts that `PXAT` follows the clock of the first node.
+/// Asserts that `PXAT` follows the first node's clock.
 #[track_caller]
 fn assert_pxat_is_exact(cluster: &mut Cluster) {
     cluster.leader();
@@ -73,13 +74,13 @@ fn keys_survive_cold_starts_ten_years_behind_and_then_with_correct_clocks() {
     assert_ttls_are_kept(&mut cluster);
     cold_start(&mut cluster, 0, [0; 3]);
     assert!(matches!(uncounted(&mut cluster), Some(UncountedOutage::TooLong { .. })));
-    assert_eq!(uncounted(&mut cluster), None, "it is reported once");
+    assert_eq!(uncounted(&mut cluster), None, "the outage is reported only once");
     assert_ttls_are_kept(&mut cluster);
     assert_pxat_is_exact(&mut cluster);
     cluster.assert_equal();
 }
 
-/// NTP steps the clocks after the boot. No trace of the wrong clocks may remain.
+/// NTP steps the clocks after boot. The wrong clocks must have no lasting effect.
 #[test]
 fn real_outage_counts_again_after_wrong_clocks_were_stepped() {
     for off_ms in [YEAR_MS, -10 * YEAR_MS] {
@@ -97,8 +98,8 @@ fn real_outage_counts_again_after_wrong_clocks_were_stepped() {
     }
 }
 
-/// The log has a wall time that is a year ahead. The next leader must correct it before its first
-/// command, also if its process was just paused, as on a busy host after a boot.
+/// The wall time in the log is a year ahead. The next leader must correct it before its first
+/// command, even if its process was just paused, as happens on a busy host after boot.
 #[test]
 fn pxat_is_exact_at_once_after_a_restart_with_corrected_clocks() {
     let mut cluster = with_keys();
@@ -115,7 +116,7 @@ fn pxat_is_exact_at_once_after_a_restart_with_corrected_clocks() {
     assert_ttls_are_kept(&mut cluster);
 }
 
-/// Each node leads in turn, so each one also gets the time samples of its peers.
+/// Each node becomes leader in turn, so each one also receives time samples from its peers.
 #[test]
 #[ignore = "slow"]
 fn keys_survive_any_wrong_clocks_at_a_cold_start_and_later_elections() {
@@ -143,8 +144,8 @@ fn keys_survive_any_wrong_clocks_at_a_cold_start_and_later_elections() {
     }
 }
 
-/// A restored backup has the same effect: its newest entry is a month old. The log time also
-/// measures how long the sessions of gateways are idle.
+/// Restoring a month-old backup has the same effect. Log time also measures how long gateway
+/// sessions have been idle.
 #[test]
 fn outage_of_a_month_postpones_ttls_but_not_absolute_deadlines() {
     let mut cluster = with_keys();
@@ -160,8 +161,8 @@ fn outage_of_a_month_postpones_ttls_but_not_absolute_deadlines() {
     assert_eq!(ask(&mut cluster, "EXISTS lock"), ":0");
 }
 
-/// One node runs through an outage of eight days, and tells the restarted nodes when it began. The
-/// result must be the same as without this node, whichever node leads.
+/// One node stays up through an eight-day outage and tells the restarted nodes when it began. The
+/// result must be the same as without that node, whichever node becomes leader.
 #[test]
 fn time_sample_of_a_running_peer_does_not_make_a_long_outage_count() {
     let mut cluster = with_keys();
@@ -177,7 +178,7 @@ fn time_sample_of_a_running_peer_does_not_make_a_long_outage_count() {
     assert_ttls_are_kept(&mut cluster);
 }
 
-/// The kernel takes the duration of a suspend from the hardware clock, which may be wrong.
+/// The kernel derives the duration of a suspend from the hardware clock, which may be wrong.
 #[test]
 fn keys_survive_a_suspend_that_seems_to_last_a_year() {
     let mut cluster = with_keys();

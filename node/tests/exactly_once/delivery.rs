@@ -1,14 +1,15 @@
-//! Rare moments in which a waiter could lose its element, or a subscriber a message.
+//! Tests of rare races in which a blocked client could lose its element or a subscriber could miss
+//! a message.
 
 use config::Behaviour;
 
 use super::cluster::Cluster;
 use super::waiting::{blocked, subscribed, tell};
 
-/// Longer than the lease of the numbers of subscribers.
+/// Longer than the lease on a node's subscriber counts.
 const LONG_PAUSE_MS: u64 = 31_000;
 
-/// Like [`Cluster::with_follower`], with other settings.
+/// Like [`Cluster::with_follower`], but with custom settings.
 fn with_follower(behaviour: Behaviour) -> (Cluster, usize, usize) {
     let mut cluster = Cluster::start(&[0; 3], vec![behaviour; 3]);
     let leader = cluster.leader();
@@ -26,7 +27,7 @@ pub(crate) fn pop_in_a_batch_gets_its_element_after_its_timeout() {
     cluster.lose(|_| false);
     cluster.wait(3_000);
     assert_eq!(tell(&mut cluster, leader, "LLEN jobs"), ":0");
-    assert_eq!(cluster.replies(follower, worker), "*2 $jobs $a", "the element is lost");
+    assert_eq!(cluster.replies(follower, worker), "*2 $jobs $a", "the element was lost");
 }
 
 #[test]
@@ -78,7 +79,11 @@ pub(crate) fn subscription_is_confirmed_when_publish_counts_it() {
     cluster.send(follower, subscriber, "SUBSCRIBE news");
     cluster.wait(100);
     assert_eq!(tell(&mut cluster, leader, "PUBLISH news missed"), ":0");
-    assert_eq!(cluster.replies(follower, subscriber), "", "a subscriber has missed a message");
+    assert_eq!(
+        cluster.replies(follower, subscriber),
+        "",
+        "a confirmed subscriber missed a message"
+    );
     cluster.lose(|_| false);
     cluster.wait(3_000);
     assert_eq!(tell(&mut cluster, leader, "PUBLISH news 1"), ":1");
@@ -96,14 +101,19 @@ pub(crate) fn numbers_of_subscribers_are_true_after_a_lost_update() {
     cluster.lose_power(follower);
     cluster.nodes[follower].data.close(leaving);
     cluster.wait(10);
-    // The follower gives up its batch. Its data half would close the subscribers if it saw the outage.
+    // The follower abandons its batch. Its data side is stalled because it would disconnect the
+    // subscribers if it noticed the outage.
     cluster.held.insert(follower);
     cluster.wait(11_000);
     cluster.heal();
     cluster.wait(1_000);
     cluster.held.clear();
     cluster.wait(500);
-    assert_eq!(tell(&mut cluster, leader, "PUBLISH news 1"), ":0", "it counts a closed subscriber");
+    assert_eq!(
+        tell(&mut cluster, leader, "PUBLISH news 1"),
+        ":0",
+        "a disconnected subscriber was counted"
+    );
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! What happens while a postponed write has its dry run. These tests decide when each job runs.
+//! Tests of what happens during the dry run of a postponed write. Each test controls when the
+//! background tasks run.
 
 use config::Behaviour;
 use node::data::clients::ClientId;
@@ -10,7 +11,7 @@ use super::links::Link;
 use super::moves::rig::Rig;
 use super::waiting::tell;
 
-/// Lua code with more steps than the first attempt of a write has.
+/// Lua code that needs more steps than a write gets on its first attempt.
 const LONG: &str = "for i=1,4e6 do end";
 const ENDLESS: &str = "while 1 do end";
 
@@ -71,7 +72,7 @@ impl Scene {
     #[track_caller]
     fn job(&mut self) -> Job {
         self.cluster.wait(50);
-        self.data().begin_job().expect("a job waits")
+        self.data().begin_job().expect("a task is pending")
     }
 
     fn finish(&mut self, job: Job) {
@@ -96,7 +97,8 @@ pub(crate) fn each_limit_refuses_a_postponed_write_without_a_log_entry() {
             assert_eq!(rig.tell(&format!("FUNCTION LOAD {}", as_word(&library))), "$l");
             let of_log = rig.tell(&format!("{request}; PING"));
             assert!(of_log.contains(error), "{of_log}");
-            // The stores first decline the whole transaction of a gateway.
+            // A transaction from a gateway takes an extra entry, because the stores first decline
+            // it as a whole.
             let entry_counts = [1, if request.starts_with("MULTI") { 2 } else { 1 }];
             for (ask, entry_count) in [Rig::tell, Rig::ask].into_iter().zip(entry_counts) {
                 let slot = rig.cluster.nodes[rig.leader].first_unapplied();
@@ -190,7 +192,7 @@ pub(crate) fn script_of_a_client_that_has_left_never_overwrites_a_newer_write() 
         (increments(1), end_input, "$2"),
         (increments(3_000), reset, "$3001"),
         ("QUIT".into(), quit, "$1"),
-        // The node does not read behind these requests.
+        // The node stops reading after these requests, so it does not see the disconnect.
         (increments(17_000), unseen, "$17001"),
         ("BLPOP q 0".into(), unseen, "$1"),
     ] {

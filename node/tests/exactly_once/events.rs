@@ -1,11 +1,11 @@
-//! Keyspace events, across nodes and changes of the leader.
+//! Tests of keyspace notifications across nodes and leader changes.
 
 use node::data::clients::ClientId;
 
 use super::cluster::Cluster;
 use super::waiting::{blocked, subscribed, tell};
 
-/// Returns the events that a subscriber of `__keyspace@0__:*` has got, such as `k:set k:del`.
+/// Returns the events that a subscriber of `__keyspace@0__:*` has received, such as `k:set k:del`.
 fn events(cluster: &mut Cluster, place: usize, subscriber: ClientId) -> String {
     cluster.wait(200);
     let messages = cluster.replies(place, subscriber);
@@ -27,7 +27,7 @@ fn subscribers_of_all_nodes_get_each_event_once_through_a_change_of_leader() {
     cluster.cut_off(leader);
     assert_ne!(cluster.leader(), leader);
     cluster.heal();
-    // No client sends anything, so the leader alone must let the lock expire.
+    // No client is sending anything, so the leader must expire the lock on its own.
     cluster.wait(3_100);
     assert_eq!(cluster.replies(follower, writer), "+OK");
     for (place, subscriber) in subscribers.into_iter().enumerate() {
@@ -67,7 +67,11 @@ fn write_with_too_many_events_succeeds_and_subscribers_are_closed() {
     let subscriber = subscribed(&mut cluster, follower, "PSUBSCRIBE *");
     write_with_too_many_events(&mut cluster, leader);
     assert!(cluster.is_closing(follower, subscriber));
-    assert_eq!(cluster.replies(follower, subscriber).len(), 0, "no part of the events arrives");
+    assert_eq!(
+        cluster.replies(follower, subscriber).len(),
+        0,
+        "none of the events may be delivered"
+    );
     cluster.assert_equal();
 }
 

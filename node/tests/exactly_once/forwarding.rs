@@ -1,12 +1,13 @@
-//! A node sends the writes of its clients to the leader until they are executed. Messages are lost,
-//! repeated and reordered, and the leader changes.
+//! Tests of write forwarding: a node resends its clients' writes to the leader until they are
+//! executed. The tests drop, duplicate and reorder messages, and change the leader.
 
 use paxos::{Change, Message};
 
 use super::cluster::{Cluster, id_of};
 
-/// PITFALLS 36, 110: the leader fails while three batches of one connection are in flight. The next
-/// leader keeps the second and third batch, but not the first one. The client may be at each node.
+/// PITFALLS 36, 110: the leader fails while three batches from one connection are in flight. The
+/// next leader keeps the second and third batches, but not the first. The test runs with the client
+/// on each node.
 #[test]
 pub(crate) fn writes_stay_in_order_if_only_the_second_batch_is_chosen() {
     for (distance, has_written) in [(0, true), (1, true), (2, true), (1, false)] {
@@ -19,7 +20,7 @@ pub(crate) fn writes_stay_in_order_if_only_the_second_batch_is_chosen() {
         let lost = cluster.nodes[old].first_unapplied();
         cluster
             .lose(move |sent| matches!(sent.message, Message::Accept { slot, .. } if slot == lost));
-        // A batch leaves when it has as many requests as those before it.
+        // A batch is sent once it has as many requests as the batches ahead of it.
         for lines in ["APPEND k a", "GET k; APPEND k b", "GET k; GET k; GET k"] {
             cluster.send(place, client, lines);
             cluster.step();
@@ -37,7 +38,7 @@ pub(crate) fn writes_stay_in_order_if_only_the_second_batch_is_chosen() {
     }
 }
 
-/// The write is chosen, but the leader fails before any other node knows this.
+/// The write is chosen, but the leader fails before any other node learns of it.
 #[test]
 fn write_that_the_failed_leader_has_executed_gets_its_answer() {
     let (mut cluster, old, follower) = Cluster::with_follower();
@@ -91,8 +92,8 @@ pub(crate) fn lost_batch_is_sent_again_after_a_timeout_or_a_new_connection() {
     }
 }
 
-/// The leader gets no batch of a follower for ten seconds. The follower closes the connections that
-/// wait, and their writes are not executed later. The next write has a waiting time of its own.
+/// The leader receives no batch from a follower for ten seconds. The follower closes the waiting
+/// connections, and their writes are never executed. The next write gets a fresh timeout.
 #[test]
 pub(crate) fn end_of_the_waiting_time_closes_clients_and_drops_writes() {
     let (mut cluster, _, follower) = Cluster::with_follower();
@@ -120,8 +121,9 @@ pub(crate) fn end_of_the_waiting_time_closes_clients_and_drops_writes() {
     cluster.assert_equal();
 }
 
-/// The leader no longer hears a follower, which still hears the leader. A write that arrives later
-/// must not share the doubt of an earlier one.
+/// The leader no longer receives a follower's messages, although the follower still receives the
+/// leader's. An earlier write has an unknown outcome, but one that arrives later must be rejected
+/// outright.
 #[test]
 pub(crate) fn write_is_refused_if_it_arrives_when_the_leader_no_longer_hears_its_node() {
     let (mut cluster, _, follower) = Cluster::with_follower();
@@ -135,8 +137,8 @@ pub(crate) fn write_is_refused_if_it_arrives_when_the_leader_no_longer_hears_its
     assert!(cluster.replies(follower, late).starts_with("-CLUSTERDOWN"));
 }
 
-/// A follower loses only its link to the leader, for good. It still reaches a majority, so its client
-/// must get the answers.
+/// A follower permanently loses its connection to the leader, but no other connection. It can still
+/// reach a majority, so its client must get its replies.
 #[test]
 fn write_gets_its_answer_if_its_node_reaches_a_majority_but_not_the_leader() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
@@ -148,8 +150,8 @@ fn write_gets_its_answer_if_its_node_reaches_a_majority_but_not_the_leader() {
     assert_eq!(cluster.ask(follower, client, "INCR n"), ":1 $1 :2");
 }
 
-/// A throttled leader may let a batch wait for a long time. The cluster works, so the client must
-/// get its answer.
+/// A throttled leader may keep a batch waiting for a long time. The cluster is healthy, so the
+/// client must get its reply.
 #[test]
 fn slow_leader_leaves_no_client_in_doubt() {
     let (mut cluster, _, follower) = Cluster::with_follower();
@@ -157,13 +159,13 @@ fn slow_leader_leaves_no_client_in_doubt() {
     cluster.lose_forwards();
     cluster.send(follower, client, "INCR n");
     cluster.wait(12_000);
-    assert!(cluster.lost.len() < 15, "{} copies would fill a slow link", cluster.lost.len());
+    assert!(cluster.lost.len() < 15, "{} copies would saturate a slow link", cluster.lost.len());
     cluster.lose(|_| false);
     cluster.wait(2_000);
     assert_eq!(cluster.replies(follower, client), ":1");
 }
 
-/// The client has given up long ago, so its write must not overwrite a newer one.
+/// The client timed out long ago, so its write must not overwrite a newer one.
 #[test]
 fn node_does_not_send_a_write_again_after_a_long_pause() {
     let (mut cluster, _, follower) = Cluster::with_follower();
@@ -178,8 +180,8 @@ fn node_does_not_send_a_write_again_after_a_long_pause() {
     assert_eq!(cluster.ask(follower, later, "SETNX k new"), ":1");
 }
 
-/// A snapshot covers the first of two batches of a follower. The reply to this batch is lost, so
-/// its client must not get the reply to a later write either.
+/// A snapshot covers the first of a follower's two batches. The reply to that batch is lost, so its
+/// client must not get the reply to a later write either.
 #[test]
 fn snapshot_closes_only_the_connections_of_the_batches_that_it_covers() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
@@ -207,7 +209,7 @@ fn removed_node_refuses_its_open_writes_and_all_later_requests() {
     cluster.send(follower, client, "INCR n; GET n");
     cluster.step();
     let now = cluster.now(leader);
-    cluster.nodes[leader].change(now, &Change::Remove(id_of(follower))).expect("two voters stay");
+    cluster.nodes[leader].change(now, &Change::Remove(id_of(follower))).expect("two voters remain");
     cluster.wait(500);
     let refused = |replies: String| replies.matches("-CLUSTERDOWN This node was removed").count();
     assert_eq!(refused(cluster.replies(follower, client)), 2);
@@ -224,7 +226,7 @@ fn writes_continue_through_a_configuration_change() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let (at_leader, at_follower) = (cluster.client(leader), cluster.client(follower));
     let (now, third) = (cluster.now(leader), id_of(3 - leader - follower));
-    cluster.nodes[leader].change(now, &Change::Remove(third)).expect("two voters stay");
+    cluster.nodes[leader].change(now, &Change::Remove(third)).expect("two voters remain");
     cluster.send(leader, at_leader, "INCR a");
     assert_eq!(cluster.ask(follower, at_follower, "INCR b; GET b"), ":1 $1");
     assert_eq!(cluster.ask(leader, at_leader, "GET a"), ":1 $1");

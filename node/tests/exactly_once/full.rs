@@ -1,15 +1,15 @@
-//! Disks become full while writes are in flight. Writes that add data are refused. Commands that
-//! free space succeed.
+//! Tests in which disks fill up while writes are in flight. Writes that add data are rejected, and
+//! commands that free space succeed.
 
 use paxos::Message;
 
 use super::cluster::Cluster;
 
-/// PITFALLS 59: the disks of all nodes become full at the same time, under load.
+/// PITFALLS 59: all disks fill up at the same time, under load.
 ///
-/// At first only the leader has accepted a write that adds data. The next leader adopts this write,
-/// so two of three nodes hold it. Every later leader must get it chosen before any other write. So
-/// the other nodes must accept it although their disks are full.
+/// At first, only the leader has accepted a write that adds data. The next leader adopts the write,
+/// so two of the three nodes hold it. Every later leader must get it chosen before any other write,
+/// which means the other nodes must accept it even though their disks are full.
 #[test]
 fn write_in_flight_does_not_block_the_log_when_all_disks_become_full() {
     let (mut cluster, old, client) = Cluster::with_client(3);
@@ -55,9 +55,9 @@ fn cluster_keeps_a_leader_while_all_disks_are_full() {
     assert!(leaderless < STEPS_A_SECOND / 4, "no leader for {leaderless} steps of 5 ms");
 }
 
-/// PITFALLS 59: most disks are full, and a node with space leads. The leader refuses writes that
-/// add data until other nodes have space. Otherwise a full node might be unable to accept such a
-/// write, and the write would block the log.
+/// PITFALLS 59: most disks are full, but the leader has space. It rejects writes that add data
+/// until other nodes have space too. Otherwise a node with a full disk might be unable to accept
+/// such a write, which would block the log.
 #[test]
 fn leader_with_space_refuses_growth_while_most_disks_are_full() {
     let mut cluster = Cluster::new(3);
@@ -76,8 +76,8 @@ fn leader_with_space_refuses_growth_while_most_disks_are_full() {
     cluster.set_full(one, false);
     cluster.wait(500);
     assert_eq!(cluster.ask(leader, client, "SET more 1"), "+OK");
-    // The leader and `one` have space and are a quorum. So the third node, whose disk is still
-    // full, is not needed, and reports that it cannot accept entries.
+    // The leader and `one` have space and form a quorum. The third node, whose disk is still full,
+    // is not needed and reports that it cannot accept entries.
     let able: Vec<_> = cluster.able_peers(leader).collect();
     assert_eq!(able, [one]);
 }
@@ -113,8 +113,8 @@ fn consumers_continue_and_producers_are_refused_while_all_disks_are_full() {
     cluster.assert_equal();
 }
 
-/// PITFALLS 59: a single node still leads when its disk is full, because no other node can replace
-/// it.
+/// PITFALLS 59: a single node remains leader when its disk is full, because no other node can
+/// replace it.
 #[test]
 fn single_node_with_full_disk_still_leads() {
     let (mut cluster, _, client) = Cluster::with_client(1);
@@ -129,17 +129,17 @@ fn single_node_with_full_disk_still_leads() {
     assert!(refused.starts_with("-OOM"), "{refused}");
 }
 
-/// PITFALLS 59, 103: one node has a full disk, and lacks the newest writes. Then another node
-/// fails, so the full node is needed. Its journal has no space for all missing entries. It must
-/// write only as many as fit, no matter whether they arrive in `Chosen` messages or in a promise.
+/// PITFALLS 59, 103: one node has a full disk and is missing the latest writes. Another node then
+/// fails, so the first is needed for a quorum. Its journal has no room for all the missing entries.
+/// It must write only as many as fit, whether they arrive in `Chosen` messages or in a promise.
 #[test]
 fn needed_node_with_full_disk_writes_only_what_fits() {
     full_node_is_needed_after([40, 0]);
 }
 
-/// One node has a full disk. The leader executes the given numbers of large writes and large
-/// deletions, and then fails. The full node must still have space, and the cluster must execute a
-/// deletion.
+/// One node has a full disk. The leader executes the given number of large writes and large
+/// deletions, then fails. The node with the full disk must stay within its remaining space, and the
+/// cluster must still execute a deletion.
 fn full_node_is_needed_after([writes, deletions]: [usize; 2]) {
     let (mut cluster, old, client) = Cluster::with_client(3);
     assert_eq!(cluster.ask(old, client, "SET gone 1"), "+OK");
@@ -163,16 +163,16 @@ fn full_node_is_needed_after([writes, deletions]: [usize; 2]) {
     cluster.assert_has_room(full);
 }
 
-/// PITFALLS 59, 103: a node with a full disk lacks some large writes and the deletions after them.
-/// The deletions free no space before the writes are applied. So the node must keep its remaining
-/// space until the cluster needs this node for a quorum.
+/// PITFALLS 59, 103: a node with a full disk is missing some large writes and the deletions that
+/// follow them. The deletions free no space until the writes are applied, so the node must save its
+/// remaining space until it is needed for a quorum.
 #[test]
 fn node_with_full_disk_keeps_its_remaining_space_until_needed() {
     full_node_is_needed_after([10, 40]);
 }
 
-/// The disks become full while a follower's batch is on its way. The leader refuses only the
-/// commands that add data, so that the deletion and all later batches are executed.
+/// The disks fill up while a follower's batch is in flight. The leader rejects only the commands
+/// that add data, so the deletion and all later batches are still executed.
 #[test]
 pub(crate) fn full_leader_refuses_only_the_growing_commands_of_a_forwarded_batch() {
     let (mut cluster, _, follower) = Cluster::with_follower();
@@ -194,8 +194,8 @@ pub(crate) fn full_leader_refuses_only_the_growing_commands_of_a_forwarded_batch
     cluster.assert_equal();
 }
 
-/// The other nodes continue without a follower whose disk is full. This follower could not answer a
-/// write, so it refuses the write, and says why.
+/// The other nodes continue without a follower whose disk is full. That follower would be unable to
+/// reply to a write, so it rejects the write and reports the reason.
 #[test]
 fn follower_that_is_stuck_on_a_full_disk_refuses_requests() {
     let (mut cluster, _, follower) = Cluster::with_follower();
@@ -229,6 +229,10 @@ pub(crate) fn no_write_is_refused_while_a_full_leader_hands_over() {
     cluster.set_full(old, false);
     cluster.wait(2_000);
     for (place, client) in clients {
-        assert_eq!(cluster.replies(place, client), "+OK", "at {place}, after the leader {old}");
+        assert_eq!(
+            cluster.replies(place, client),
+            "+OK",
+            "on node {place}, with {old} as the old leader"
+        );
     }
 }

@@ -1,11 +1,11 @@
-//! Tests nodes whose data half stands still for a while, as behind a long command.
+//! Tests of nodes whose data side stalls for a while, as it does during a long command.
 
 use config::Behaviour;
 use node::data::Hold;
 
 use super::cluster::{Cluster, id_of};
 
-/// Clients at all nodes write while the data half of one node is held for two seconds.
+/// Clients keep writing while each node's data side in turn is stalled for two seconds.
 #[test]
 fn held_data_half_causes_no_election_and_delays_only_its_own_clients() {
     let (mut cluster, leader, _) = Cluster::with_follower();
@@ -25,8 +25,8 @@ fn held_data_half_causes_no_election_and_delays_only_its_own_clients() {
     assert_eq!(cluster.nodes[leader].replica.leading(), ballot);
 }
 
-/// The store of the leader, or those of both followers, stand still. Then the leader soon proposes
-/// nothing, because unapplied slots would fill the memory. One slow follower stops nobody.
+/// The leader's store stalls, or both followers' stores do. The leader soon stops proposing,
+/// because unapplied slots would fill up memory. A single slow follower does not block writes.
 #[test]
 pub(crate) fn leader_waits_for_lagging_stores() {
     const WRITES: usize = 100;
@@ -35,7 +35,8 @@ pub(crate) fn leader_waits_for_lagging_stores() {
         let behaviour = Behaviour { window_bytes: 1 << 20, ..Behaviour::default() };
         let mut cluster = Cluster::start(&[0; 3], vec![behaviour; 3]);
         cluster.make_lead(0);
-        let writer = (0..3).find(|place| !held.contains(place)).expect("one node runs");
+        let writer =
+            (0..3).find(|place| !held.contains(place)).expect("at least one node is not stalled");
         let (client, ballot) = (cluster.client(writer), cluster.nodes[0].replica.leading());
         cluster.held.extend(held);
         let is_answered = |_: &usize| {
@@ -53,8 +54,8 @@ pub(crate) fn leader_waits_for_lagging_stores() {
     }
 }
 
-/// The waiting time ends while a new batch is on its way from the data half. The data half tells its
-/// client "not executed", so the consensus half must drop the batch.
+/// The write timeout expires while a new batch is on its way from the data side. The data side
+/// tells its client "not executed", so the consensus side must drop the batch.
 #[test]
 pub(crate) fn batch_that_crosses_the_end_of_the_waiting_time_is_not_executed() {
     let (mut cluster, _, follower) = Cluster::with_follower();
@@ -75,8 +76,8 @@ pub(crate) fn batch_that_crosses_the_end_of_the_waiting_time_is_not_executed() {
     assert_eq!(cluster.ask(follower, second, "GET b"), "$-1");
 }
 
-/// The whole leader is paused, and another node leads meanwhile. The data thread continues first, and
-/// still finds the old lease in its mailbox.
+/// The leader's whole process is paused, and another node takes over in the meantime. The data
+/// thread resumes first and still finds the old lease in its mailbox.
 #[test]
 pub(crate) fn lease_in_the_mailbox_ends_by_the_clock() {
     let (mut cluster, leader, client) = Cluster::with_client(3);
@@ -96,7 +97,8 @@ pub(crate) fn lease_in_the_mailbox_ends_by_the_clock() {
     assert_eq!(cluster.replies(leader, client), "");
 }
 
-/// Only the store of the leader knows when a key is due. A follower must get its time stamp anyway.
+/// Only the leader's store knows when a key is due to expire. A follower must get a current
+/// timestamp even while that store is stalled.
 #[test]
 fn follower_reads_an_expired_key_while_the_leaders_store_stands_still() {
     let (mut cluster, leader, follower) = Cluster::with_follower();

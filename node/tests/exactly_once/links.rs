@@ -1,4 +1,5 @@
-//! The node's side of the links of a gateway. The tests send its requests, and read the frames.
+//! Tests of the node's side of a gateway's upstream connections. The tests act as the gateway: they
+//! send its requests and read the frames.
 
 use config::Behaviour;
 use node::data::clients::ClientId;
@@ -11,7 +12,7 @@ use super::cluster::Cluster;
 use super::users::{ALL, change, password, unauthenticated_client, with_user};
 use super::waiting::tell;
 
-/// A connection of a gateway.
+/// An upstream connection from a gateway to a node.
 #[derive(Clone, Copy)]
 pub(super) struct Link {
     pub(super) place: usize,
@@ -56,7 +57,7 @@ impl Link {
         self.frames(cluster)
     }
 
-    /// Waits a moment, and returns the new frames as text: `Reply(+OK) End`.
+    /// Waits briefly and returns the new frames as text: `Reply(+OK) End`.
     pub(super) fn frames(self, cluster: &mut Cluster) -> String {
         Vec::from_iter(parse(&self.bytes(cluster)).iter().map(show)).join(" ")
     }
@@ -74,12 +75,12 @@ impl Link {
 pub(super) fn parse(mut bytes: &[u8]) -> Vec<Frame<'_>> {
     let mut frames = Vec::new();
     while !bytes.is_empty() {
-        frames.push(Frame::take(&mut bytes).expect("a frame").expect("a whole frame"));
+        frames.push(Frame::take(&mut bytes).expect("a valid frame").expect("a complete frame"));
     }
     frames
 }
 
-/// Leaves out the lengths of bulk strings.
+/// Formats a frame, omitting the lengths of bulk strings.
 pub(super) fn show(frame: &Frame<'_>) -> String {
     let (kind, bytes) = match frame {
         Frame::Reply(bytes) => ("Reply", bytes),
@@ -91,7 +92,7 @@ pub(super) fn show(frame: &Frame<'_>) -> String {
         Frame::Status(_) => return "Status".into(),
         other => return format!("{other:?}"),
     };
-    let lines = str::from_utf8(bytes).expect("the tests use text").lines();
+    let lines = str::from_utf8(bytes).expect("test frames are valid UTF-8").lines();
     let words = Vec::from_iter(lines.filter(|line| !line.starts_with('$') || *line == "$-1"));
     format!("{kind}({})", words.join(" "))
 }
@@ -136,7 +137,7 @@ pub(crate) fn link_of_another_cluster_or_version_is_refused() {
         );
         assert!(
             !cluster.nodes[place].data.clients.table.has_room(link.id),
-            "its commands are executed"
+            "the node still executes commands from the rejected connection"
         );
         assert!(link.frames(&mut cluster).starts_with("Refusal(-ERR this node"));
     }
@@ -151,7 +152,7 @@ fn each_reply_and_each_push_is_one_frame() {
     let frames = link.ask(&mut cluster, "GET long; PING; GET k");
     assert!(frames == format!("Reply({long}) Reply(+PONG) Reply(1)"));
     assert_eq!(link.ask(&mut cluster, "CLIENT REPLY SKIP; GET long"), "Reply() Reply()");
-    // A wrong password waits behind a barrier, which has no frame.
+    // The reply to a wrong password waits for a barrier, which produces no frame of its own.
     let frames = link.ask(&mut cluster, &format!("AUTH app {}", password(1)));
     assert!(frames.starts_with("Reply(-WRONGPASS"), "{frames}");
     link.ask(&mut cluster, "HELLO 3; CLIENT TRACKING ON; GET k");

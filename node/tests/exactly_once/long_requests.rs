@@ -1,4 +1,5 @@
-//! A request that turns long or endless does not stop the stores, and is executed at most once.
+//! Tests that a request that turns out to be long or endless does not stall the stores and is
+//! executed at most once.
 
 use config::Behaviour;
 
@@ -6,23 +7,24 @@ use super::cluster::Cluster;
 use super::moves::rig::{Rig, Way};
 use super::waiting::tell;
 
-/// Counts its calls, and then loops as often as its argument says.
+/// A script that counts its calls and then loops for the number of iterations in its argument.
 const SCRIPT: &str = "EVAL local\tn=redis.call('INCR','n')for\ti=1,ARGV[1]+0\tdo\tend\treturn\tn 0";
-/// More loops than an untried write may have.
+/// More iterations than a write may run without a dry run.
 const LONG: u32 = 1_000_000;
 
 fn behaviour() -> Behaviour {
     Behaviour { steps_max: 1_000_000, ..Behaviour::default() }
 }
 
-/// Returns a rig whose stores have the script.
+/// Returns a rig whose stores have cached the script.
 fn rig() -> Rig {
     let mut rig = Rig::with(behaviour());
     assert_eq!(rig.ask(&format!("{SCRIPT} 1; DEL n")), ":1 :1");
     rig
 }
 
-/// Returns how often a request has used all its steps in the log. A follower counts only these failures.
+/// Returns how many times a request exhausted its step budget in the log. These are the only
+/// failures that a follower counts.
 fn stop_count(cluster: &mut Cluster, leader: usize) -> u64 {
     cluster.wait(200);
     let info = tell(cluster, (leader + 1) % 3, "INFO commandstats");
@@ -96,7 +98,7 @@ pub(crate) fn write_behind_a_postponed_one_gets_fewer_steps_in_their_entry() {
         let mut rig = rig();
         rig.ask_both("DEL k; DEL k", "DEL k; DEL k");
         let slot = rig.cluster.nodes[rig.leader].first_unapplied();
-        // The rig delivers the bytes of the neighbour last.
+        // The rig delivers the neighbor's bytes last.
         let [second, _] =
             rig.ask_both(&format!("{SCRIPT} {loops}"), &format!("{SCRIPT} {loops_before}"));
         assert!(second.starts_with(':'), "{second}");

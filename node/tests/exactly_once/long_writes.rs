@@ -1,5 +1,6 @@
-//! Writes that are longer than a batch, and go through the log in parts. A small window makes the batches
-//! short, so that a write of 512 KiB has as many parts as one of 64 MiB by default.
+//! Tests of writes that are larger than a batch and go through the log in parts. A small window
+//! keeps the batches small, so a 512 KiB write has as many parts as a 64 MiB write has with the
+//! default settings.
 
 use config::Behaviour;
 use paxos::{Message, Record, Slot};
@@ -8,7 +9,7 @@ use super::cluster::Cluster;
 
 const BATCH_BYTES: usize = 8 << 10;
 
-/// Returns three nodes. The first one leads.
+/// Returns a three-node cluster whose first node is the leader.
 fn cluster() -> Cluster {
     let behaviour = Behaviour { window_bytes: 8 * BATCH_BYTES as u64, ..Behaviour::default() };
     let mut cluster = Cluster::start(&[0; 3], vec![behaviour; 3]);
@@ -17,7 +18,7 @@ fn cluster() -> Cluster {
     cluster
 }
 
-/// Returns a value of 64 different parts.
+/// Returns a value made of 64 distinct parts.
 fn value() -> String {
     (0..64).map(|part| format!("{part:02}").repeat(BATCH_BYTES / 2)).collect()
 }
@@ -30,7 +31,7 @@ fn choose_only(cluster: &mut Cluster, count: u64) {
     cluster.lose(|_| false);
 }
 
-/// The consensus thread copies, checks and encrypts whole entries. So their length bounds its pauses.
+/// The consensus thread copies, checks and encrypts whole entries, so entry size bounds its pauses.
 #[test]
 fn long_writes_of_all_nodes_keep_their_order_in_short_entries() {
     let (mut cluster, value) = (cluster(), value());
@@ -80,7 +81,7 @@ fn long_write_is_whole_or_absent_after_the_death_of_the_leader() {
         let expected = if is_whole { format!("${}", value()) } else { "$-1".to_owned() };
         assert!(
             cluster.ask(2, reader, "GET k") == expected,
-            "at {place}, after {chosen_count} slots"
+            "on node {place}, after {chosen_count} slots"
         );
         if place != 0 {
             assert_eq!(cluster.replies(place, writer), ":524288");

@@ -1,13 +1,13 @@
-//! An isolated leader whose clients continue to send requests. The tests check what happens to
-//! commands that only this leader has accepted, and that their number is limited.
+//! Tests of an isolated leader whose clients keep sending requests. They check what happens to
+//! commands that only this leader accepted, and that the number of such commands is bounded.
 
 use config::Behaviour;
 
 use super::cluster::Cluster;
 
-/// PITFALLS 62: a leader is isolated, and only this node has accepted a write. The next leader
-/// needs a quorum of two nodes. If the old leader belongs to this quorum, every later read must see
-/// the write. Otherwise no later read may see it. The test also sends `SET … IFEQ` with a false
+/// PITFALLS 62: a leader is isolated, and it alone has accepted a write. The next leader needs a
+/// quorum of two nodes. If the old leader is part of that quorum, every later read must see the
+/// write. Otherwise no later read may see it. The test also sends `SET … IFEQ` with a false
 /// condition, which must not change the value.
 #[test]
 #[ignore = "slow"]
@@ -19,7 +19,7 @@ fn half_accepted_write_is_seen_by_all_later_quorums_or_by_none() {
         cluster.cut_off(old);
         cluster.send(old, client, "SET k after");
         cluster.wait(50);
-        // Otherwise the old leader would send the write again to the next leader.
+        // Otherwise the old leader would resend the write to the next leader.
         cluster.restart(old);
         let (one, other) = ((old + 1) % 3, (old + 2) % 3);
         let (away, value) = match is_seen {
@@ -27,7 +27,7 @@ fn half_accepted_write_is_seen_by_all_later_quorums_or_by_none() {
             false => ([old, one, other], "$before"),
         };
         for away in away.into_iter().cycle().take(6) {
-            // End one isolation and begin the next one at the same moment. No messages are sent in
+            // Heal one partition and start the next at the same instant. No messages are sent in
             // between, so the nodes cannot catch up.
             cluster.heal();
             cluster.cut_off(away);
@@ -41,14 +41,14 @@ fn half_accepted_write_is_seen_by_all_later_quorums_or_by_none() {
     }
 }
 
-/// PITFALLS 65: a leader is isolated for minutes, and its clients continue to send requests. A
-/// client without a reply connects again after 2 s, and a refused client retries immediately. The
-/// leader's log may hold only `window_slots` entries that are not chosen. When the links are back,
-/// the node must catch up soon.
+/// PITFALLS 65: a leader is isolated for minutes while its clients keep sending requests. A client
+/// that gets no reply reconnects after 2 s, and a rejected client retries immediately. The leader's
+/// log may hold at most `window_slots` unchosen entries. Once the partition heals, the node must
+/// catch up quickly.
 #[test]
 #[ignore = "slow"]
 fn log_of_an_isolated_leader_stays_within_the_window() {
-    // The window is smaller than the limit of four batches in flight for each node.
+    // The window is smaller than the limit of four in-flight batches per node.
     const WINDOW: u64 = 3;
     const MINUTES: usize = 2;
     const STEPS_A_SECOND: usize = 200;
@@ -69,7 +69,13 @@ fn log_of_an_isolated_leader_stays_within_the_window() {
         }
         for (client, since) in &mut clients {
             let is_late = step - *since > 2 * STEPS_A_SECOND;
-            if cluster.nodes[old].data.clients.table.get(*client).expect("it is open").has_pending()
+            if cluster.nodes[old]
+                .data
+                .clients
+                .table
+                .get(*client)
+                .expect("the client is connected")
+                .has_pending()
             {
                 if !is_late {
                     continue;
@@ -87,19 +93,24 @@ fn log_of_an_isolated_leader_stays_within_the_window() {
         }
         cluster.step();
         let (replica, _) = cluster.nodes[old].replica_mut();
-        let last = replica.last_slot().expect("it has a log");
+        let last = replica.last_slot().expect("the log is not empty");
         longest = longest.max(last.0 + 1 - replica.first_unchosen().0);
     }
     let written = cluster.records[old].len() - written;
-    println!("{given_up} given up, {refused} refused, {longest} open slots, {written} records");
+    println!(
+        "{given_up} timed out, {refused} rejected, {longest} unchosen slots, {written} records"
+    );
     assert_eq!(longest, WINDOW, "the log must fill the window, but not exceed it");
-    assert!(refused > 1_000, "only {refused} requests were refused: the clients did not continue");
+    assert!(
+        refused > 1_000,
+        "only {refused} requests were rejected: the clients did not keep retrying"
+    );
     assert!(written < 2 * WINDOW as usize, "{written} records");
 
     let (new, client) = cluster.client_of_leader();
     assert_eq!(cluster.ask(new, client, "GET k; SET k after"), "$before +OK");
-    // The newest requests still wait for a leader, and would be executed now. The waiting time of
-    // the batches is over, so the old leader sends them without their writes.
+    // The latest requests are still waiting for a leader and would be executed now. The batches
+    // have timed out, so the old leader sends them without their writes.
     clients.iter().for_each(|(client, _)| cluster.nodes[old].data.close(*client));
     cluster.heal();
     cluster.wait(500);

@@ -1,4 +1,4 @@
-//! A client of a real gateway moves from node to node, and notices nothing.
+//! Tests in which a real gateway reroutes a client from node to node without the client noticing.
 
 pub(super) mod rig;
 
@@ -9,15 +9,15 @@ const NUMBER_FRAME_BYTES: usize = 9;
 
 #[derive(Clone, Copy, Debug)]
 enum Line {
-    /// A pipeline of the client.
+    /// A pipeline from the client under test.
     Own(&'static str),
-    /// A pipeline of another client.
+    /// A pipeline from another client.
     Other(&'static str),
 }
 
 use Line::{Other, Own};
 
-/// Each conversation leaves its connection as it was at the start.
+/// Each conversation leaves its connection in its initial state.
 const WRITES: &[Line] = &[
     Own("SELECT 2; CLIENT SETNAME app; GET n; INCR n"),
     Own("INCR n; GET n; LPOP n; APPEND n 0; GET n"),
@@ -59,7 +59,7 @@ const MESSAGES: &[Line] = &[
     Own("INCR n"),
 ];
 
-/// Returns what a client without a gateway gets after each line.
+/// Returns the replies that a direct client, without a gateway, receives after each line.
 fn direct_replies(rig: &mut Rig, conversation: &[Line]) -> Vec<Vec<u8>> {
     let (leader, client) = rig.cluster.client_of_leader();
     let (mut replies, mut unsent) = (Vec::new(), Vec::new());
@@ -79,8 +79,9 @@ fn direct_replies(rig: &mut Rig, conversation: &[Line]) -> Vec<Vec<u8>> {
     replies
 }
 
-/// Repeats a conversation. In round N, the link breaks after N bytes of each line. The next link breaks
-/// after N bytes too, so that each step of a move is interrupted.
+/// Runs a conversation repeatedly. In round N, the upstream connection breaks after N bytes of each
+/// line. Its replacement also breaks after N bytes, so that every step of a reroute gets
+/// interrupted.
 fn break_after_every_byte(conversation: &[Line]) {
     let mut rig = Rig::new();
     let expected = direct_replies(&mut rig, conversation);
@@ -105,7 +106,10 @@ fn break_after_every_byte(conversation: &[Line]) {
                 has_broken |= std::mem::take(&mut rig.breaks).len() < 2;
             }
             if !has_broken {
-                assert!(after_bytes > 50, "the links carry only {after_bytes} bytes {way:?}");
+                assert!(
+                    after_bytes > 50,
+                    "the upstream connections carried only {after_bytes} bytes {way:?}"
+                );
                 break;
             }
         }
@@ -213,7 +217,7 @@ pub(crate) fn cache_keeps_no_old_value_if_its_invalidation_is_lost() {
     rig.ask("HELLO 3; CLIENT TRACKING ON; GET n");
     rig.break_after(Way::FromNode, 0);
     rig.tell("INCR n");
-    assert!(rig.replies().ends_with(">2 $invalidate _"), "the cache keeps the old value");
+    assert!(rig.replies().ends_with(">2 $invalidate _"), "the cache kept the old value");
     assert_eq!(rig.ask("GET n"), "$1");
     rig.tell("INCR n");
     assert_eq!(rig.replies(), ">2 $invalidate *1 $n");
@@ -280,7 +284,7 @@ fn move_does_not_prolong_the_timeout_of_a_pop() {
     assert_eq!(rig.replies(), "*-1");
 }
 
-/// Returns a rig whose two clients have shared links for writes and for reads.
+/// Returns a rig whose two clients have shared upstream connections for writes and for reads.
 fn sharing() -> Rig {
     let mut rig = Rig::new();
     for command in ["DEL nothing", "DEL nothing", "GET nothing", "DEL nothing"] {
@@ -350,7 +354,7 @@ pub(crate) fn write_is_not_executed_if_its_client_gives_up_while_all_stores_are_
     assert_eq!(rig.tell("GET n"), "$-1");
 }
 
-/// The sizes are a sixteenth of jobs of 2 MB at nodes of 256 MiB.
+/// Models 2 MB jobs on nodes with 256 MiB, scaled down by a factor of 16.
 #[test]
 #[ignore = "slow"]
 pub(crate) fn no_large_job_is_lost_if_workers_pop_a_full_store_at_once() {

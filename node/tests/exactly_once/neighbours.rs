@@ -1,18 +1,19 @@
-//! A long request or reply behind a gateway harms neither other clients nor the later writes of its program.
+//! Tests that a long request or reply through a gateway affects neither other clients nor the same
+//! application's later writes.
 
 use config::Behaviour;
 use store::commands::shareable_names;
 
 use super::moves::rig::{Rig, Way};
 
-/// It needs more steps than its first attempt in the log gets.
+/// A script that needs more steps than it gets on its first attempt in the log.
 pub(super) const LONG: &str = "EVAL for\ti=1,1e6\tdo\tend\treturn(redis.call('INCR','n')) 0";
 
 pub(super) fn few_steps() -> Behaviour {
     Behaviour { steps_max: 1_000_000, ..Behaviour::default() }
 }
 
-/// Returns a rig whose two clients have a shared link for writes.
+/// Returns a rig whose two clients have a shared upstream connection for writes.
 pub(super) fn sharing(behaviour: Behaviour) -> Rig {
     let mut rig = Rig::with(behaviour);
     for _ in 0..3 {
@@ -32,7 +33,8 @@ pub(crate) fn neighbour_of_a_postponed_write_is_executed_once_and_settles_nothin
         assert_eq!(rig.settled_count, 0);
     }
 
-    // The neighbour makes this script short. So the store would not end its second chunk behind it.
+    // The neighbor's write makes this script short, so the store would not end the second chunk
+    // after it.
     let mut rig = sharing(few_steps());
     rig.cluster.holds_jobs = true;
     rig.send("EVAL repeat\tuntil(redis.call('GET','m'))return(7) 0");
@@ -63,7 +65,7 @@ pub(crate) fn reply_that_no_node_keeps_costs_its_neighbour_nothing() {
     const HUGE: &str =
         "EVAL redis.call('INCR','n')local\tv=redis.call('GET','v')return{v,v,v,v,v,v,v,v} 0";
     for (first, second, expected) in [(HUGE, "LPOP q", ["", "$a"]), ("LPOP q", HUGE, ["$a", ""])] {
-        // An empty store counts as 1 MiB. So about 1.4 MB are left for a reply of 2.4 MB.
+        // An empty store counts as 1 MiB, which leaves about 1.4 MB for a 2.4 MB reply.
         let mut rig = sharing(Behaviour {
             store_bytes_max: 2 << 20,
             clients_bytes_max: 2 << 20,

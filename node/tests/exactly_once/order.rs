@@ -1,6 +1,6 @@
-//! Tests which entries and batches of the log are void, and that snapshots keep this order. Some
-//! tests write the log themselves, because real leaders create such a log only after several
-//! failures.
+//! Tests which log entries and batches are void (have no effect), and that snapshots preserve the
+//! ordering state that decides this. Some tests construct the log by hand, because real leaders
+//! produce such a log only after several failures.
 
 use std::sync::Arc;
 
@@ -15,12 +15,12 @@ use paxos::{Ballot, BatchId, Configuration, Envelope, Message, NodeId, Slot, Val
 
 use super::cluster::{Cluster, configuration};
 
-/// Returns the name of a batch. As in `Cluster`, the nonce of a process is its start count.
+/// Returns the name of a batch. As in `Cluster`, a process's nonce is its start count.
 pub(crate) fn name(node: u32, start: u64, number: u64) -> BatchName {
     BatchName { node: NodeId(node), process: ProcessId { start, nonce: start }, number }
 }
 
-/// Returns a log entry with one batch. A semicolon and a space separate the commands in `lines`.
+/// Returns a log entry with one batch. The commands in `lines` are separated by "; ".
 pub(crate) fn entry(head: Head, name: BatchName, lines: &str) -> Value {
     let mut batch = BatchBuilder::default();
     lines.split("; ").for_each(|line| batch.push(&line.split(' ').collect::<Vec<_>>(), true));
@@ -47,8 +47,8 @@ fn with_log(values: Vec<Value>) -> Cluster {
     cluster
 }
 
-/// Applies batches of node 3. Each has a start count, a number, and a letter that it appends to one
-/// value. Returns this value.
+/// Applies batches from node 3, each given as a start count, a batch number and a letter to append
+/// to the same key. Returns the key's final value.
 fn appended(batches: &[(u64, u64, char)]) -> String {
     let append = |&(start, number, letter): &(u64, u64, char)| {
         entry(head(1, 1), name(3, start, number), &format!("APPEND k {letter}"))
@@ -57,8 +57,8 @@ fn appended(batches: &[(u64, u64, char)]) -> String {
     String::from_utf8_lossy(cluster.nodes[0].data.store.peek(b"k")).into_owned()
 }
 
-/// An entry of an old leader is chosen after the first entry of a new leader, or after a new
-/// configuration. Its time stamp would expire the lock.
+/// An old leader's entry is chosen after a new leader's first entry, or after a new configuration.
+/// Its timestamp would expire the lock.
 #[test]
 pub(crate) fn entry_of_an_older_ballot_is_void_with_its_time_stamp() {
     let id = BatchId::default();
@@ -69,7 +69,7 @@ pub(crate) fn entry_of_an_older_ballot_is_void_with_its_time_stamp() {
         let late = entry(head(1, 9_000), name(3, 1, 1), "SET late v");
         let RestoredState { store, order, .. } = with_log(vec![lock, fence, late]).snapshot(0);
         assert_eq!((store.peek(b"lock"), store.len(), store.time_ms()), (&b"me"[..], 1, 1_000));
-        assert_eq!(order.next_of(NodeId(3)), Some(name(3, 1, 1)), "it can be sent again");
+        assert_eq!(order.next_of(NodeId(3)), Some(name(3, 1, 1)), "the batch can be resent");
     }
 }
 
@@ -78,7 +78,8 @@ pub(crate) fn copy_of_a_batch_in_the_log_is_void() {
     assert_eq!(appended(&[(1, 0, 'a'), (1, 0, 'x'), (1, 1, 'b'), (1, 0, 'x'), (1, 1, 'x')]), "ab");
 }
 
-/// The batches of the earlier process are executed only until the first batch of the new one.
+/// Batches from a node's previous process are executed only until the first batch from its new
+/// process.
 #[test]
 pub(crate) fn batches_of_an_earlier_process_are_void_after_a_new_one() {
     let before = [(1, 0, 'a'), (2, 1, 'x'), (1, 1, 'b'), (2, 0, 'c')];
@@ -86,8 +87,8 @@ pub(crate) fn batches_of_an_earlier_process_are_void_after_a_new_one() {
     assert_eq!(appended(&[&before[..], &after].concat()), "abcd");
 }
 
-/// The first batch of a process reaches the leader after a restart. It has the same number as the
-/// batch of the new process, but the new client must not get its reply.
+/// A process's first batch reaches the leader only after the node has restarted. It has the same
+/// number as the new process's batch, but the new client must not receive its reply.
 #[test]
 fn restarted_node_does_not_answer_with_a_batch_of_its_earlier_process() {
     let (mut cluster, _, follower) = Cluster::with_follower();
@@ -108,7 +109,7 @@ fn restarted_node_does_not_answer_with_a_batch_of_its_earlier_process() {
     panic!("each process must send one batch: {:?}", cluster.lost);
 }
 
-/// The process of the first node has the start count 1 and the nonce 1.
+/// The first node's process has start count 1 and nonce 1.
 #[test]
 fn node_notices_a_batch_of_its_clone_or_of_a_newer_disk() {
     for (start, nonce, runs_twice) in [(0, 7, false), (1, 1, false), (1, 7, true), (2, 7, true)] {
@@ -118,7 +119,8 @@ fn node_notices_a_batch_of_its_clone_or_of_a_newer_disk() {
     }
 }
 
-/// Without the order, the restarted node would take the next batch of the other follower for void.
+/// Without the ordering state, the restarted node would treat the other follower's next batch as
+/// void.
 #[test]
 pub(crate) fn order_survives_a_restart_from_a_snapshot() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
@@ -142,8 +144,9 @@ pub(crate) fn restored_cluster_can_write() {
     let client = old.client(follower);
     assert_eq!(old.ask(follower, client, "INCR n"), ":1");
 
-    let folder = tempfile::tempdir().expect("a folder");
-    let source: Arc<dyn Disk> = Arc::new(RealDisk::open(folder.path()).expect("a folder"));
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let source: Arc<dyn Disk> =
+        Arc::new(RealDisk::open(folder.path()).expect("the directory can be opened"));
     let below = backup::write(&mut old.nodes[follower], &source).expect("a snapshot");
     let written = folder.path().join(format!("snapshot-{:020}", below.0));
     std::fs::rename(written, folder.path().join("backup-1")).expect("rename");

@@ -1,5 +1,5 @@
-//! Clients write while a peer catches up from a snapshot. The link to this peer carries much less
-//! than the clients write.
+//! Tests write throttling while a peer catches up from a snapshot. The network link to that peer
+//! has far less bandwidth than the clients' write rate.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ const VALUE_BYTES: u64 = 1_000;
 const STEP_BYTES: usize = 100;
 const STEPS_MAX: usize = 4_000;
 
-/// Sends and receives snapshots for the node with the index `place`.
+/// Sends and receives snapshots for one node.
 struct Desk {
     place: usize,
     driver: SnapshotDriver,
@@ -39,17 +39,17 @@ impl Desk {
     }
 }
 
-/// Trims the log of `other` to the same first slot as the log of `leader`. Otherwise the peer that
-/// is behind could get the older entries from `other`, and would not need a snapshot.
+/// Trims the log of `other` to the same first slot as the log of `leader`. Otherwise the lagging
+/// peer could fetch the older entries from `other` and would not need a snapshot.
 fn trim_as(cluster: &mut Cluster, leader: usize, other: usize) {
     let first_kept = cluster.nodes[leader].replica.first_kept();
     let (replica, output) = cluster.nodes[other].replica_mut();
     replica.trim(first_kept.min(replica.first_unchosen()), output);
 }
 
-/// PITFALLS 68: while a snapshot is sent, the log is kept for its receiver, up to a limit. At the
-/// limit, writers are throttled. Otherwise the receiver would always need another snapshot as soon
-/// as it has this one.
+/// PITFALLS 68: while a snapshot is being sent, the log is retained for the receiver, up to a
+/// limit. At that limit, writers are throttled. Otherwise the receiver would need another snapshot
+/// every time it finished installing one.
 #[test]
 pub(crate) fn throttled_writers_let_a_peer_catch_up_with_one_snapshot() {
     let mut cluster = Cluster::new(3);
@@ -78,8 +78,13 @@ pub(crate) fn throttled_writers_let_a_peer_catch_up_with_one_snapshot() {
     let (mut carried, mut slowed) = (0, false);
     for _ in 0..STEPS_MAX {
         for writer in &writers {
-            let is_free =
-                !cluster.nodes[leader].data.clients.table.get(*writer).expect("open").has_pending();
+            let is_free = !cluster.nodes[leader]
+                .data
+                .clients
+                .table
+                .get(*writer)
+                .expect("the client is connected")
+                .has_pending();
             if is_free {
                 let replies = cluster.replies(leader, *writer);
                 written += VALUE_BYTES * replies.matches("+OK").count() as u64;
@@ -90,12 +95,12 @@ pub(crate) fn throttled_writers_let_a_peer_catch_up_with_one_snapshot() {
         trim_as(&mut cluster, leader, third);
         let [at_leader, at_peer] = [leader, behind].map(|at| cluster.nodes[at].first_unapplied());
         if at_peer.0 + 20 > at_leader.0 {
-            assert!(slowed, "the peer caught up without throttled writers");
+            assert!(slowed, "the peer caught up without the writers being throttled");
             return;
         }
         if at_peer < cluster.nodes[leader].replica.first_kept() {
             assert_eq!(at_peer, lacks, "the peer needs a second snapshot");
-            // The peer still lacks entries, so ask for a snapshot again. In a real node, the
+            // The peer is still missing entries, so request a snapshot again. In a real node, the
             // replica repeats this request until the peer has caught up.
             let (now, node) = (cluster.now(leader), &cluster.nodes[leader]);
             sender.driver.wanted(now, NodeId(behind as u32 + 1), node);
@@ -118,5 +123,5 @@ pub(crate) fn throttled_writers_let_a_peer_catch_up_with_one_snapshot() {
             sender.receive(&cluster, behind, part);
         }
     }
-    panic!("the peer does not catch up");
+    panic!("the peer did not catch up");
 }

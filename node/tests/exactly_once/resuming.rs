@@ -1,4 +1,5 @@
-//! A subscriber behind a gateway moves to another node. It gets each message once, or learns that it cannot.
+//! Tests of a subscriber that a gateway reroutes to another node. It either receives each message
+//! exactly once, or is told that it cannot resume.
 
 use config::Behaviour;
 use store::UserChange;
@@ -10,14 +11,14 @@ use super::links::{Link, parse, show};
 use super::users::{ALL, change_unseen, with_user};
 use super::waiting::tell;
 
-/// Keeps its position as a gateway does.
+/// A subscriber that tracks its position the way a gateway does.
 struct Subscriber {
     link: Link,
     resumption: Resumption,
 }
 
 impl Subscriber {
-    /// `names` has the channels, the patterns and the shard channels.
+    /// `names` lists the channels, the patterns and the shard channels.
     fn new(cluster: &mut Cluster, place: usize, names: [&str; 3]) -> Subscriber {
         let lists = names.map(|names| names.split_whitespace().map(Vec::from).collect());
         let resumption = Resumption { position: Position::default(), seen_count: 0, names: lists };
@@ -35,7 +36,7 @@ impl Subscriber {
         Subscriber::new(cluster, place, ["news", "", ""])
     }
 
-    /// Returns the frames other than positions. Those behind the first `count` ones are lost.
+    /// Returns the first `count` frames, not counting position frames. The rest are discarded.
     fn read_at_most(&mut self, cluster: &mut Cluster, count: usize) -> String {
         let mut shown = Vec::new();
         for frame in parse(&self.link.bytes(cluster)) {
@@ -44,7 +45,7 @@ impl Subscriber {
             }
             let Resumption { position: known, seen_count, .. } = &mut self.resumption;
             if let Frame::Message(position, _) | Frame::Position(position) = frame {
-                assert!(position >= *known, "the position goes back");
+                assert!(position >= *known, "the position moved backward");
                 if std::mem::replace(known, position) != position {
                     *seen_count = 0;
                 }
@@ -61,7 +62,7 @@ impl Subscriber {
         self.read_at_most(cluster, usize::MAX)
     }
 
-    /// Closes the link, and waits until the log no longer counts this subscriber.
+    /// Closes the upstream connection and waits until the log no longer counts this subscriber.
     fn leave(&self, cluster: &mut Cluster) {
         cluster.nodes[self.link.place].data.close(self.link.id);
         cluster.wait(200);
@@ -81,7 +82,7 @@ impl Subscriber {
 
 const FIRST_NEWS: &str = "Message(*3 message news 1) End";
 
-/// Returns three nodes with rings of 128 KiB.
+/// Returns a three-node cluster whose Pub/Sub ring buffers hold 128 KiB.
 fn with_small_rings() -> Cluster {
     let behaviour = Behaviour { clients_bytes_max: 1 << 20, ..Behaviour::default() };
     let mut cluster = Cluster::start(&[0; 3], vec![behaviour; 3]);
@@ -179,7 +180,8 @@ pub(crate) fn journal_fills_the_ring_but_a_snapshot_does_not() {
     assert_eq!(subscriber.resume(&mut cluster, behind), "Unknown");
     assert_eq!(subscriber.resume(&mut cluster, restarted), FIRST_NEWS);
 
-    // A snapshot does no harm if it covers only slots that the subscriber has passed.
+    // A snapshot does not prevent resuming if it covers only slots that the subscriber has already
+    // passed.
     tell(&mut cluster, leader, "SET k v");
     cluster.wait(200);
     let snapshot = cluster.snapshot(behind);

@@ -1,4 +1,4 @@
-//! One user cannot take the sessions of others.
+//! Tests that one user cannot use up the sessions that other users need.
 
 use store::LoginId;
 use store::resp::gateway::{Request, SessionId};
@@ -8,7 +8,8 @@ use super::cluster::Cluster;
 use super::links::Link;
 use super::users::with_user;
 
-/// Lets the user `app` fill the table of each store. It would take long to send all this through the log.
+/// Fills each store's session table with sessions of the user `app`. Sending them all through the
+/// log would take too long.
 fn take_all_sessions(cluster: &mut Cluster) {
     cluster.wait(200);
     let mut store = cluster.nodes[0].data.store.clone();

@@ -1,11 +1,13 @@
-//! A client of a gateway is the same on each link: its settings, its rights and its address.
+//! Tests that a gateway's client keeps its settings, permissions and address across upstream
+//! connections.
 
 use store::UserChange;
 
 use super::moves::rig::{ADDRESS, Rig, Way};
 use super::users::{ALL, addition, change, password, with_user};
 
-/// Commands, a field of `CLIENT INFO` after them, and whether a new link needs a right for this.
+/// Each case has commands, the `CLIENT INFO` field they produce, and whether restoring it on a new
+/// upstream connection requires a permission.
 const SETTINGS: [(&str, &str, bool); 13] = [
     ("SELECT 1", " db=1 ", true),
     ("MULTI; SELECT 1; EXEC", " db=1 ", true),
@@ -38,7 +40,7 @@ fn assert_shown_before_and_after_a_move(rig: &mut Rig, field: &str) {
     let before = rig.ask("CLIENT INFO");
     rig.break_after(Way::ToNode, 0);
     for info in [before, rig.ask("CLIENT INFO")] {
-        assert!(info.contains(field), "{info:?} lacks {field:?}");
+        assert!(info.contains(field), "{info:?} does not contain {field:?}");
     }
 }
 
@@ -96,7 +98,7 @@ pub(crate) fn read_before_hello_3_is_tracked_beside_a_neighbour() {
     {
         let mut rig = Rig::new();
         rig.ask_both("PING", &format!("CLIENT TRACKING {options}"));
-        // The first reads would open a shared link.
+        // The first reads would open a shared upstream connection.
         rig.ask_both("GET nothing", "GET a");
         if let Some(command) = caching {
             rig.send(command);
@@ -131,7 +133,7 @@ pub(crate) fn failed_shared_link_does_not_pause_other_databases() {
     rig.add_worker("SELECT 1");
     rig.add_worker("SELECT 1");
     rig.ask_both("PING", "PING");
-    // The first reads of each pair only open its shared link.
+    // The first reads of each pair only open its shared upstream connection.
     rig.send_as_workers("GET k");
     rig.replies();
     rig.break_after(Way::ToNode, 0);

@@ -1,4 +1,5 @@
-//! Transactions, short pipelines and blocking pops of several clients in one chunk.
+//! Tests of chunks that combine transactions, short pipelines and blocking pops from several
+//! clients.
 
 use config::Behaviour;
 
@@ -9,7 +10,7 @@ use super::users::{ALL, addition, change, password};
 
 const POP: &str = "BLPOP q 0";
 
-/// Returns a break before the chunk, and one behind each frame of an answer with this length.
+/// Returns a break before the chunk, and one after each frame of a reply of this length.
 fn breaks(answer_bytes: usize) -> impl Iterator<Item = (Way, usize)> {
     const FRAME_BYTES_MIN: usize = 9;
     let places = (0..answer_bytes + FRAME_BYTES_MIN).step_by(FRAME_BYTES_MIN);
@@ -33,7 +34,7 @@ pub(crate) fn shared_pipelines_are_executed_once_wherever_their_link_breaks() {
     }
 }
 
-/// The state of a cluster in which a transaction cannot take one trip.
+/// A cluster state in which a transaction cannot complete in one round trip.
 #[derive(Clone, Copy, Debug)]
 enum Setting {
     Usual,
@@ -114,14 +115,15 @@ fn unusual_transaction_and_its_neighbour_get_the_replies_of_direct_clients() {
                 let [of_neighbour, own] = rig.ask_both(NEIGHBOUR, lines);
                 [own, of_neighbour]
             };
-            // The error about an unknown command ends with a space.
+            // The unknown-command error ends with a space.
             let replies = [own.replace("  ", " "), of_neighbour, rig.ask(LOOK)];
             assert_eq!(replies, direct, "{setting:?}, {lines}, is_first: {is_first}");
         }
     }
 }
 
-/// Returns a rig whose two clients have a shared link for pops, and need not open a session.
+/// Returns a rig whose two clients have a shared upstream connection for pops and do not need to
+/// open a session.
 fn popping() -> Rig {
     let mut rig = Rig::new();
     for _ in 0..4 {

@@ -1,8 +1,9 @@
-//! The path from a gateway to a node loses packets, or the gateway itself stalls.
+//! Tests in which the network path from a gateway to a node drops packets, or the gateway itself
+//! stalls.
 
 use super::moves::rig::Rig;
 
-/// Each of these paths loses one heartbeat per second.
+/// Makes the paths to the given nodes lose one heartbeat per second.
 fn lose_heartbeats(rig: &mut Rig, places: &[usize], seconds: usize) {
     for _ in 0..seconds {
         for place in places {
@@ -25,7 +26,10 @@ pub(crate) fn all_kinds_of_clients_leave_a_lossy_path_to_the_leader() {
         assert_eq!(rig.ask_both("INCR a", "INCR b"), [count; 2]);
     }
     assert!(rig.shared_count() > 0);
-    assert!(!rig.link_places().contains(&leader), "a link uses the lossy path");
+    assert!(
+        !rig.link_places().contains(&leader),
+        "an upstream connection still uses the lossy path"
+    );
     rig.ask("RPUSH jobs last; PUBLISH news last");
     assert!(rig.workers.values().all(|received| received.ends_with(b"last\r\n")));
 }

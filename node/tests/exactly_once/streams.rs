@@ -1,4 +1,4 @@
-//! Clients that wait for a stream: `XREAD … +`, announcements of consumers, and `CLAIM`.
+//! Tests of clients that block on a stream: `XREAD … +`, consumer announcements, and `CLAIM`.
 
 use super::cluster::Cluster;
 use super::waiting::{blocked, tell};
@@ -7,7 +7,7 @@ const PENDING_ENTRY: &str =
     "XADD s 1 f v; XGROUP CREATE s g 0; XREADGROUP GROUP g dead STREAMS s >";
 const CLAIM: &str = "XREADGROUP GROUP g c BLOCK 0 CLAIM 10000 STREAMS s >";
 
-/// Returns the idle time in a reply that has only the entry of [`PENDING_ENTRY`].
+/// Returns the idle time from a reply that contains only the entry added by [`PENDING_ENTRY`].
 fn claimed_after_ms(reply: &str) -> u64 {
     let numbers = reply.strip_prefix("*1 *2 $s *1 *4 $1-0 *2 $f $v :").expect(reply);
     numbers.split(' ').next().unwrap().parse().unwrap()

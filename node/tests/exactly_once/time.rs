@@ -1,5 +1,5 @@
-//! Tests of the log time (the time in the log entries), key expiry, sessions and leases. The clocks
-//! of the nodes are wrong, change, or differ a lot.
+//! Tests of log time (the time recorded in log entries), key expiry, sessions and leases. The
+//! nodes' clocks are wrong, jump, or are far apart.
 
 use paxos::{Message, Now};
 
@@ -7,11 +7,11 @@ use super::HOUR_MS;
 use super::cluster::{Cluster, id_of};
 
 const YEAR_MS: i64 = 365 * 24 * HOUR_MS;
-/// An error of a year would be ignored anyway, as an implausible outage. An error of a day would not.
+/// A skew of a year would be ignored anyway, as an implausible outage. A skew of a day would not.
 const YEAR_AND_DAY_MS: [i64; 2] = [YEAR_MS, 24 * HOUR_MS];
 
-/// PITFALLS 107: the clocks of some nodes are wrong by a year, and the leader changes again and
-/// again. Each key must still live exactly as long as asked.
+/// PITFALLS 107: some nodes' clocks are off by a year, and the leader changes repeatedly. Each key
+/// must still live for exactly its TTL.
 #[test]
 #[ignore = "slow"]
 fn keys_live_as_long_as_asked_with_clocks_a_year_apart() {
@@ -22,7 +22,7 @@ fn keys_live_as_long_as_asked_with_clocks_a_year_apart() {
             cluster.ask(leader, client, &format!("SET k{round} v PX 10000"));
             cluster.wait(2_000);
             let left = cluster.ask(leader, client, &format!("PTTL k{round}"));
-            let left_ms: u64 = left.trim_start_matches(':').parse().expect("it lives");
+            let left_ms: u64 = left.trim_start_matches(':').parse().expect("the key still exists");
             assert!((7_950..=8_000).contains(&left_ms), "{left_ms} ms, clocks {clocks:?}");
             cluster.cut_off(leader);
             let next = cluster.leader();
@@ -38,8 +38,8 @@ fn keys_live_as_long_as_asked_with_clocks_a_year_apart() {
     }
 }
 
-/// PITFALLS 107: all clocks are set back by an hour, and then another node leads. The log time
-/// continues at its own speed, so the change of the clocks has no effect on the expiry of locks.
+/// PITFALLS 107: all clocks are set back by an hour, and then the leader changes. Log time keeps
+/// advancing at its own rate, so the clock change does not affect lock expiry.
 #[test]
 pub(crate) fn log_time_continues_after_all_clocks_were_set_back() {
     let (mut cluster, old, client) = Cluster::with_client(3);
@@ -52,15 +52,15 @@ pub(crate) fn log_time_continues_after_all_clocks_were_set_back() {
     cluster.cut_off(old);
     let (new, client) = cluster.client_of_leader();
     assert_eq!(cluster.ask(new, client, "SET k v; GET lock"), "+OK $me");
-    assert!(cluster.nodes[new].data.store.time_ms() >= before_ms, "the log's time went back");
+    assert!(cluster.nodes[new].data.store.time_ms() >= before_ms, "log time moved backward");
     cluster.wait(12_000);
     assert_eq!(cluster.ask(new, client, "GET lock"), "$-1", "the lock did not expire in time");
     cluster.heal();
     cluster.assert_equal();
 }
 
-/// PITFALLS 40: a node's own clock has no effect on keys. The clock of one node
-/// is two hours ahead, but no key expires too early, not even on this node.
+/// PITFALLS 40: a node's own clock has no effect on keys. One node's clock is two hours ahead, but
+/// no key expires early, not even on that node.
 #[test]
 pub(crate) fn keys_expire_only_by_log_time() {
     let (mut cluster, leader, client) = Cluster::with_client(3);
@@ -75,8 +75,8 @@ pub(crate) fn keys_expire_only_by_log_time() {
     cluster.assert_equal();
 }
 
-/// PITFALLS 105: a leader takes the timestamp of a heartbeat before it sends the heartbeat. The
-/// lease counts from this timestamp, so it ends before the other nodes may elect a new leader.
+/// PITFALLS 105: a leader timestamps a heartbeat before sending it. The lease runs from that
+/// timestamp, so it expires before the other nodes may elect a new leader.
 #[test]
 pub(crate) fn heartbeat_gets_its_timestamp_before_it_is_sent() {
     let mut cluster = Cluster::new(3);
@@ -84,7 +84,7 @@ pub(crate) fn heartbeat_gets_its_timestamp_before_it_is_sent() {
     cluster.wait(500);
     let (now, replica) = (cluster.now(leader), &cluster.nodes[leader].replica);
     let terms = replica.lease_terms();
-    let ballot = replica.reads_under().expect("leases are on");
+    let ballot = replica.reads_under().expect("leases are enabled");
     let holds = |after_us| {
         let then = Now { mono_us: now.mono_us + after_us, ..now };
         replica.holds_lease(then, ballot)
@@ -94,10 +94,10 @@ pub(crate) fn heartbeat_gets_its_timestamp_before_it_is_sent() {
     assert!(!holds(counted_us), "the lease lasts longer than the grants");
 }
 
-/// PITFALLS 107: the wall clock of the first leader is a year behind. The log time starts from the
-/// earlier one of two clocks (a quorum), so it starts a year in the past. Then this leader fails,
-/// and the clocks of the two remaining nodes are right. Locks must survive, because
-/// the cluster was not without a leader for a year.
+/// PITFALLS 107: the first leader's wall clock is a year behind. Log time starts from the earlier
+/// of two clocks (a quorum), so it starts a year in the past. That leader then fails, and the two
+/// remaining nodes have correct clocks. Locks must survive, because the cluster was not actually
+/// leaderless for a year.
 #[test]
 fn locks_survive_a_first_leader_a_year_behind() {
     let first = Cluster::new(3).leader();
@@ -105,30 +105,27 @@ fn locks_survive_a_first_leader_a_year_behind() {
     clocks[first] = -YEAR_MS;
     let mut cluster = Cluster::with_clocks(&clocks);
     let leader = cluster.leader();
-    assert_eq!(leader, first, "clocks must not change who is elected");
+    assert_eq!(leader, first, "clocks must not change which node is elected");
     let client = cluster.client(leader);
     assert_eq!(cluster.ask(leader, client, "SET lock me PX 10000"), "+OK");
     let log_ms = cluster.nodes[leader].data.store.time_ms() as i64;
-    assert!(
-        log_ms < 1_700_000_000_000 - YEAR_MS / 2,
-        "the log time does not follow the clock that is behind"
-    );
+    assert!(log_ms < 1_700_000_000_000 - YEAR_MS / 2, "log time did not start from the slow clock");
     cluster.wait(1_000);
     cluster.cut_off(leader);
     let (next, client) = cluster.client_of_leader();
     let replies = cluster.ask(next, client, "GET lock; PTTL lock");
-    let left = replies.strip_prefix("$me :").expect("they live");
+    let left = replies.strip_prefix("$me :").expect("the lock still exists");
     let left_ms: u64 = left.parse().expect("a TTL");
     assert!((8_000..=10_000).contains(&left_ms), "{left_ms} ms");
-    // The lock must still expire when its time is over.
+    // The lock must still expire when its TTL runs out.
     cluster.wait(left_ms);
     assert_eq!(cluster.ask(next, client, "GET lock"), "$-1");
     cluster.heal();
     cluster.assert_equal();
 }
 
-/// PITFALLS 107: the clocks of a quorum jump ahead by a year while there is no leader. The nodes have
-/// measured that this time was short, so the lock must survive.
+/// PITFALLS 107: the clocks of a quorum jump ahead by a year while there is no leader. The nodes
+/// measured the leaderless period as short, so the lock must survive.
 #[test]
 pub(crate) fn lock_survives_a_jump_of_the_clocks_during_an_election() {
     for off_ms in YEAR_AND_DAY_MS {
@@ -144,10 +141,11 @@ pub(crate) fn lock_survives_a_jump_of_the_clocks_during_an_election() {
     }
 }
 
-/// PITFALLS 107: the log time is a year behind, because the first leader had a wrong clock. There
-/// are no more writes. One or two nodes restart, and one of them leads with a right clock.
+/// PITFALLS 107: log time is a year behind because the first leader had a wrong clock, and there
+/// are no further writes. One or two nodes restart, and one of them becomes leader with a correct
+/// clock.
 ///
-/// A restarted node must not conclude from its clock that the cluster had no write for a year.
+/// A restarted node must not conclude from its clock that the cluster has had no writes for a year.
 /// Otherwise the lock would expire.
 #[test]
 #[ignore = "slow"]
@@ -160,7 +158,7 @@ pub(crate) fn lock_survives_restarts_while_log_time_is_a_year_behind() {
         let mut clocks = [0; 3];
         clocks[first] = -off_ms;
         let mut cluster = Cluster::with_clocks(&clocks);
-        assert_eq!(cluster.leader(), first, "clocks must not change who is elected");
+        assert_eq!(cluster.leader(), first, "clocks must not change which node is elected");
         let client = cluster.client(first);
         assert_eq!(cluster.ask(first, client, "SET lock me PX 3600000"), "+OK");
         cluster.wait(10_000);
@@ -178,9 +176,9 @@ pub(crate) fn lock_survives_restarts_while_log_time_is_a_year_behind() {
     }
 }
 
-/// PITFALLS 107: the log time is a year ahead of all clocks. So the clocks do not show how much
-/// time has passed since the last write. The next leader must still subtract this time from a
-/// lock's TTL, even if this node was isolated until shortly before.
+/// PITFALLS 107: log time is a year ahead of all clocks, so the clocks cannot show how much time
+/// has passed since the last write. The next leader must still subtract that time from a lock's
+/// TTL, even if it was isolated until shortly before.
 #[test]
 #[ignore = "slow"]
 fn time_without_writes_counts_for_a_lock_if_log_time_is_ahead() {
@@ -203,12 +201,12 @@ fn time_without_writes_counts_for_a_lock_if_log_time_is_ahead() {
         let client = cluster.client(new);
         let left = cluster.ask(new, client, "PTTL lock");
         let left_ms: u64 = left.trim_start_matches(':').parse().expect("a TTL");
-        assert!((140_000..=152_000).contains(&left_ms), "{left_ms} ms, was away: {was_away}");
+        assert!((140_000..=152_000).contains(&left_ms), "{left_ms} ms, was isolated: {was_away}");
     }
 }
 
-/// All nodes restart after a long time without writes. This time must count for the lifetime of keys,
-/// because there was a leader.
+/// All nodes restart after a long period without writes. That period must count toward TTLs,
+/// because the cluster had a leader.
 #[test]
 #[ignore = "slow"]
 fn idle_time_counts_after_a_restart_of_all_nodes() {
@@ -243,8 +241,8 @@ pub(crate) fn lock_survives_a_time_without_a_leader() {
     assert_eq!(cluster.ask(leader, client, "GET lock"), "$-1", "the lock did not expire");
 }
 
-/// PITFALLS 108: all nodes are paused for a while. Afterwards the leader continues, or it has
-/// failed. A lock must survive the pause, because no client could renew it.
+/// PITFALLS 108: all nodes are paused for a while. Afterward, the leader either resumes or has
+/// failed. A lock must survive the pause, because no client was able to renew it.
 #[test]
 pub(crate) fn lock_survives_a_pause_of_all_nodes() {
     for leader_is_gone in [false, true] {
@@ -260,7 +258,7 @@ pub(crate) fn lock_survives_a_pause_of_all_nodes() {
         assert_eq!(
             leader != old,
             leader_is_gone,
-            "after a common pause, no node may suspect the leader"
+            "after a cluster-wide pause, no node may suspect the leader"
         );
         let client = cluster.client(leader);
         assert_eq!(cluster.ask(leader, client, "GET lock"), "$me", "{leader_is_gone}");
@@ -269,8 +267,9 @@ pub(crate) fn lock_survives_a_pause_of_all_nodes() {
     }
 }
 
-/// After a pause, a leader still believes that it leads, but no node hears it. It loses the leadership,
-/// and is elected again. The time without a working leader must not count for a lock.
+/// After a pause, a leader still believes that it is the leader, but its messages reach no other
+/// node. It loses leadership and is later re-elected. The time without a working leader must not
+/// count toward a lock's TTL.
 #[test]
 pub(crate) fn lock_keeps_its_time_if_a_paused_leader_is_deposed_and_elected_again() {
     let (mut cluster, old, client) = Cluster::with_client(3);
@@ -314,9 +313,9 @@ pub(crate) fn an_idle_cluster_expires_its_keys() {
     cluster.assert_equal();
 }
 
-/// `EXPIREAT` is as exact as `node/clients/locks.md` says. A key expires when the clocks of a quorum have
-/// reached its time, not when the first clock has. A period without a leader does not delay the
-/// expiry.
+/// `EXPIREAT` is as precise as `node/clients/locks.md` documents. A key expires when the clocks of
+/// a quorum have reached its deadline, not when the first clock has. A leaderless period does not
+/// delay the expiry.
 #[test]
 #[ignore = "slow"]
 fn expireat_follows_the_clocks_of_a_quorum() {
@@ -340,9 +339,9 @@ fn expireat_follows_the_clocks_of_a_quorum() {
     assert!(leaderless_ms < 900, "{leaderless_ms} ms: too long to see the key");
     let answers = cluster.ask(new, client, "PEXPIRETIME k; EXPIRE k 100 GT; PEXPIRETIME k");
     let later_ms = cluster.now(0).wall_ms + 100_000;
-    let (first, last) = answers.rsplit_once(' ').expect("three answers");
-    assert_eq!(first, format!(":{at_ms} :1"), "as it was set");
-    let last_ms: u64 = last.trim_start_matches(':').parse().expect("a moment");
+    let (first, last) = answers.rsplit_once(' ').expect("three replies");
+    assert_eq!(first, format!(":{at_ms} :1"), "the deadline is the one that was set");
+    let last_ms: u64 = last.trim_start_matches(':').parse().expect("a timestamp");
     assert!(last_ms.abs_diff(later_ms) <= SOON_MS, "{last_ms} instead of {later_ms}");
     cluster.ask(new, client, &format!("PEXPIREAT k {at_ms} LT; SET k w KEEPTTL"));
     cluster.wait(at_ms - cluster.now(0).wall_ms - SOON_MS);
@@ -351,7 +350,8 @@ fn expireat_follows_the_clocks_of_a_quorum() {
     assert_eq!(cluster.ask(new, client, "GET k"), "$-1");
 }
 
-/// On a busy machine, a promise waits long for its sync. Its clock is late by this time.
+/// On a busy machine, a promise waits a long time for its fsync, so the clock reading it carries is
+/// stale by that much.
 #[test]
 fn expireat_is_exact_after_an_election_with_slow_promises() {
     let mut cluster = Cluster::new(3);
@@ -373,8 +373,8 @@ fn expireat_is_exact_after_an_election_with_slow_promises() {
     assert_eq!(cluster.ask(new, client, &requests), "+OK $v");
 }
 
-/// After a time without a leader, a new key must live as long as asked, and `PTTL` must show the
-/// right time.
+/// After a leaderless period, a new key must live for exactly its TTL, and `PTTL` must report the
+/// correct time.
 #[test]
 #[ignore = "slow"]
 pub(crate) fn key_set_after_a_time_without_a_leader_lives_as_long_as_asked() {
@@ -394,7 +394,7 @@ pub(crate) fn key_set_after_a_time_without_a_leader_lives_as_long_as_asked() {
             cluster.wait(100);
             assert_eq!(cluster.ask(leader, client, "GET short"), "$-1", "gap {gap_ms} ms");
             let left = cluster.ask(leader, client, "PTTL lock");
-            let left_ms: u64 = left.trim_start_matches(':').parse().expect("it lives");
+            let left_ms: u64 = left.trim_start_matches(':').parse().expect("the lock still exists");
             assert!((27_850..=27_960).contains(&left_ms), "{left_ms} ms, gap {gap_ms} ms");
             cluster.wait(27_800);
             assert_eq!(cluster.ask(leader, client, "GET lock"), "$me", "gap {gap_ms} ms");
@@ -405,8 +405,8 @@ pub(crate) fn key_set_after_a_time_without_a_leader_lives_as_long_as_asked() {
     }
 }
 
-/// A leader is elected while all clocks are wrong by a year. Then the clocks are corrected, without
-/// an election. `EXPIREAT` must follow them, and a time to live must not notice.
+/// A leader is elected while all clocks are off by a year. The clocks are then corrected, without
+/// an election. `EXPIREAT` must follow the correction, and relative TTLs must be unaffected.
 #[test]
 pub(crate) fn expireat_follows_a_correction_of_all_clocks() {
     for off_ms in [YEAR_MS, -YEAR_MS] {
@@ -425,7 +425,8 @@ pub(crate) fn expireat_follows_a_correction_of_all_clocks() {
     }
 }
 
-/// More keys have expired than one entry removes from memory. Then the wall time is set back.
+/// More keys have expired than a single entry removes from memory, and then the wall time is set
+/// back.
 #[test]
 pub(crate) fn expired_keys_do_not_return_if_the_clocks_are_set_back() {
     use store::{Applying, Reading, Store};
@@ -440,13 +441,13 @@ pub(crate) fn expired_keys_do_not_return_if_the_clocks_are_set_back() {
         let keys = store.read(Reading { clock_ms: 6_000, seed: 1 }, &[b"KEYS", b"*"]);
         let keys =
             keys.expect("no key is past its deadline").to_bytes(store::resp::Protocol::Resp2);
-        assert!(keys == b"*0\r\n", "keys exist again");
+        assert!(keys == b"*0\r\n", "expired keys reappeared");
     }
     assert_eq!(store.behind_ms(), -4_000);
 }
 
-/// A paused leader may have been replaced. A node that has just started would take the time of its
-/// clock, and keys would expire too early if this node were elected.
+/// A paused leader may have been replaced. If it reported the time of its pause, a node that has
+/// just started would adopt that time, and keys would expire too early if that node were elected.
 #[test]
 pub(crate) fn leader_does_not_report_the_time_of_its_pause() {
     let (mut cluster, leader, client) = Cluster::with_client(3);

@@ -1,4 +1,4 @@
-//! Client-side caching (`CLIENT TRACKING`), across nodes and changes of the leader.
+//! Tests of client-side caching (`CLIENT TRACKING`) across nodes and leader changes.
 
 pub(crate) mod caches;
 
@@ -10,10 +10,11 @@ use store::commands::AuthenticatedUser;
 
 use super::cluster::Cluster;
 
-/// A script that reads the key in its first argument. It is too long for the data thread.
+/// A script that reads the key in its first argument. It runs too long to execute on the data
+/// thread.
 const LONG_GET: &str = "EVAL_RO for\ti=1,2e4\tdo\tend\treturn(redis.call('get',ARGV[1])) 0";
 
-/// Sends commands, lets their effects reach all nodes, and returns what the client has got.
+/// Sends commands, lets their effects reach all nodes, and returns what the client has received.
 fn ask(cluster: &mut Cluster, place: usize, id: ClientId, lines: &str) -> String {
     cluster.send(place, id, lines);
     cluster.wait(50);
@@ -26,7 +27,7 @@ fn tell(cluster: &mut Cluster, place: usize, lines: &str) {
     assert!(!replies.is_empty() && !replies.contains('-'), "{replies}");
 }
 
-/// Connects a client in RESP3. `commands` turn its tracking on.
+/// Connects a RESP3 client. `commands` enable tracking for it.
 fn tracker(cluster: &mut Cluster, place: usize, commands: &str) -> ClientId {
     let id = cluster.client(place);
     let replies = ask(cluster, place, id, &format!("HELLO 3; {commands}"));
@@ -34,10 +35,10 @@ fn tracker(cluster: &mut Cluster, place: usize, commands: &str) -> ClientId {
     id
 }
 
-/// Runs the data half of a node. Unlike [`Cluster::step`], it leaves a long read to the caller.
+/// Runs a node's data side. Unlike [`Cluster::step`], it returns a long read for the caller to run.
 fn begin_long_read(cluster: &mut Cluster, place: usize) -> Option<Job> {
     let (now, mut effects) = (cluster.now(place), Effects::default());
-    // The first iteration only finds out that the read is long.
+    // The first iteration only detects that the read is long.
     for _ in 0..2 {
         cluster.nodes[place].turn_data(now, &mut effects);
     }
@@ -109,7 +110,8 @@ pub(crate) fn noloop_hides_only_own_writes_and_keeps_the_key() {
     tell(&mut cluster, leader, &format!("EVAL {script} 0"));
     let client = tracker(&mut cluster, leader, "CLIENT TRACKING ON NOLOOP");
     ask(&mut cluster, leader, client, &format!("MGET {}", keys.join(" ")));
-    let deadline_ms = cluster.nodes[leader].data.store.next_deadline_ms().expect("keys expire");
+    let deadline_ms =
+        cluster.nodes[leader].data.store.next_deadline_ms().expect("the keys have a TTL");
     while cluster.nodes[leader].log_time_ms(cluster.now(leader)).unwrap() + 5 < deadline_ms {
         cluster.step();
     }
@@ -246,5 +248,5 @@ pub(crate) fn tracker_keeps_no_old_value_if_a_snapshot_covers_the_write() {
     cluster.heal();
     cluster.wait(500);
     let is_invalidated = cluster.replies(follower, client).contains("invalidate");
-    assert!(is_invalidated || cluster.is_closing(follower, client), "its cache is stale");
+    assert!(is_invalidated || cluster.is_closing(follower, client), "the client's cache is stale");
 }

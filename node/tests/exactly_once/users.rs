@@ -1,4 +1,4 @@
-//! Changes of users at nodes that lag, were down, or get a snapshot.
+//! Tests of changes to users on nodes that are lagging, were down, or are installing a snapshot.
 
 use std::sync::mpsc;
 
@@ -24,7 +24,7 @@ pub(super) fn addition(number: u8, rules: &str) -> UserChange {
     UserChange::Add { digest: digest(&password(number)), rules: rules.to_owned() }
 }
 
-/// Returns as soon as the operator has the answer.
+/// Requests a change to a user, and returns as soon as the operator has the reply.
 fn try_change(
     cluster: &mut Cluster,
     place: usize,
@@ -41,7 +41,7 @@ fn try_change(
             Err(_) => cluster.step(),
         }
     }
-    panic!("the operator gets no answer");
+    panic!("the operator got no reply");
 }
 
 pub(super) fn change(cluster: &mut Cluster, place: usize, change: UserChange) {
@@ -67,7 +67,7 @@ fn log_in(cluster: &mut Cluster, place: usize, number: u8) -> ClientId {
     client
 }
 
-/// Makes a change of which `follower` knows nothing yet, although it still serves.
+/// Makes a change that `follower` has not seen yet, although it is still serving.
 pub(super) fn change_unseen(
     cluster: &mut Cluster,
     leader: usize,
@@ -82,7 +82,7 @@ pub(super) fn change_unseen(
     assert!(data.users().revision() < cluster.nodes[leader].data.users().revision());
 }
 
-/// Logs in with the first password, and sends each kind of request on its own connection.
+/// Authenticates with the first password, and sends each kind of request on its own connection.
 fn attack(cluster: &mut Cluster, place: usize) -> Vec<ClientId> {
     let long_write = format!("SET k {}", "v".repeat(1_100_000));
     let mut clients = Vec::new();
@@ -108,7 +108,13 @@ fn assert_attack_has_failed(cluster: &mut Cluster, place: usize, clients: Vec<Cl
     for client in clients {
         assert!(cluster.is_closing(place, client));
         assert!(
-            !cluster.nodes[place].data.clients.table.get(client).expect("it is open").has_unsent()
+            !cluster.nodes[place]
+                .data
+                .clients
+                .table
+                .get(client)
+                .expect("the client is connected")
+                .has_unsent()
         );
     }
 }

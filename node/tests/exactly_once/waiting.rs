@@ -1,4 +1,4 @@
-//! Blocked clients and subscribers, across nodes and changes of the leader.
+//! Tests of blocked clients and subscribers across nodes and leader changes.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -10,7 +10,7 @@ use rand::{Rng, SeedableRng};
 
 use super::cluster::Cluster;
 
-/// Connects a client that sends a blocking command, and waits until it sleeps.
+/// Connects a client that sends a blocking command, and waits until it is blocked.
 pub(super) fn blocked(cluster: &mut Cluster, place: usize, command: &str) -> ClientId {
     let client = cluster.client(place);
     cluster.send(place, client, command);
@@ -25,7 +25,7 @@ pub(super) fn subscribed(cluster: &mut Cluster, place: usize, command: &str) -> 
     client
 }
 
-/// Sends commands with a new client, and lets their effects reach all nodes.
+/// Sends commands from a new client, and lets their effects reach all nodes.
 pub(super) fn tell(cluster: &mut Cluster, place: usize, commands: &str) -> String {
     let client = cluster.client(place);
     let replies = cluster.ask(place, client, commands);
@@ -47,7 +47,11 @@ fn waiting_costs_no_log_entry_and_a_push_wakes_only_the_oldest_client() {
     let replies = workers.map(|worker| cluster.replies(follower, worker));
     assert_eq!(replies, ["*2 $jobs $a", "*2 $jobs $b", "", "", ""]);
     cluster.wait(100);
-    assert_eq!(cluster.nodes[leader].first_unapplied().0, slot + 2, "the push, and both pops");
+    assert_eq!(
+        cluster.nodes[leader].first_unapplied().0,
+        slot + 2,
+        "one entry for the push and one for both pops"
+    );
 }
 
 #[test]
@@ -95,7 +99,7 @@ fn client_that_loses_an_element_to_another_node_keeps_its_place_and_its_deadline
     assert_eq!(cluster.replies(follower, second), "*-1");
 }
 
-/// A job queue with workers at each node. Times are in steps of the cluster.
+/// A job queue workload with workers on each node. Times are in cluster steps.
 #[derive(Clone, Copy, Debug)]
 struct Load {
     /// The number of workers at the leader, then at each follower.
@@ -122,8 +126,8 @@ const STEADY_STREAM: Load =
     Load { workers: &[4, 4, 4], jobs_per_push: 2, steps_per_push: 1, ..RARE_JOBS };
 const PUSH_COUNT: usize = 30;
 
-/// Returns how many jobs each node has got, in the order of [`Load::workers`]. The count ends shortly after
-/// the last push, so delayed jobs are missing.
+/// Returns how many jobs each node received, in the order of [`Load::workers`]. Counting stops
+/// shortly after the last push, so delayed jobs are not included.
 fn job_counts(load: Load) -> Vec<usize> {
     let node_count = load.workers.len();
     let (mut cluster, leader, pusher) = Cluster::with_client(node_count);
@@ -319,7 +323,11 @@ fn isolated_node_sends_its_waiters_and_subscribers_away() {
     let worker = blocked(&mut cluster, follower, "BLPOP jobs 0");
     let subscriber = subscribed(&mut cluster, follower, "PSUBSCRIBE n*");
     cluster.wait(60_000);
-    assert_eq!(tell(&mut cluster, leader, "PUBSUB NUMPAT"), ":1", "the lease was renewed");
+    assert_eq!(
+        tell(&mut cluster, leader, "PUBSUB NUMPAT"),
+        ":1",
+        "the lease should have been renewed"
+    );
     cluster.cut_off(follower);
     cluster.wait(4_000);
     assert_eq!(cluster.replies(follower, worker), "");
@@ -363,13 +371,13 @@ fn woken_client_that_finds_nothing_keeps_its_first_deadline() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let worker = blocked(&mut cluster, follower, "BLPOP jobs 1");
     cluster.wait(500);
-    // The pop of the worker reaches the log only after that of another client.
+    // The worker's pop reaches the log only after another client's pop.
     cluster.lose_forwards();
     tell(&mut cluster, leader, "RPUSH jobs a");
     assert_eq!(tell(&mut cluster, leader, "LPOP jobs"), "$a");
     cluster.lose(|_| false);
     let pops = std::mem::take(&mut cluster.lost);
-    assert!(!pops.is_empty(), "the worker was woken");
+    assert!(!pops.is_empty(), "the worker should have been woken");
     for pop in pops {
         cluster.deliver(pop);
     }
@@ -379,7 +387,8 @@ fn woken_client_that_finds_nothing_keeps_its_first_deadline() {
     assert_eq!(cluster.replies(follower, worker), "*-1");
 }
 
-/// The follower has found the list empty, and asks the leader whether its data is new enough.
+/// The follower found the list empty and is checking with the leader whether its data is up to
+/// date.
 #[test]
 fn push_between_the_check_and_the_wait_wakes_the_client() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
@@ -394,7 +403,7 @@ fn push_between_the_check_and_the_wait_wakes_the_client() {
         tell(&mut cluster, leader, push);
         cluster.lose(|_| false);
         let answers = std::mem::take(&mut cluster.lost);
-        assert!(!answers.is_empty(), "the check was not finished");
+        assert!(!answers.is_empty(), "the check should still be pending");
         for answer in answers {
             cluster.deliver(answer);
         }
@@ -429,7 +438,7 @@ fn reader_of_an_emptied_stream_waits() {
     }
 }
 
-/// Entries arrive in bursts at all nodes, also in the moment of a timeout.
+/// Entries arrive in bursts on all nodes, sometimes just as a timeout expires.
 #[test]
 #[ignore = "slow"]
 fn consumers_under_load_get_one_reply_for_each_request_and_each_entry_once() {
@@ -472,7 +481,7 @@ fn message_that_matches_many_patterns_arrives_once_for_each() {
     let patterns = Vec::from_iter((0..COUNT).map(|number| format!("[n{number}]ews")));
     let subscriber =
         subscribed(&mut cluster, follower, &format!("PSUBSCRIBE {}", patterns.join(" ")));
-    // The leader learns from a heartbeat that it must report chosen slots at once.
+    // A heartbeat tells the leader that it must report chosen slots immediately.
     cluster.wait(200);
     let slot = cluster.nodes[leader].first_unapplied().0;
     assert_eq!(tell(&mut cluster, leader, "PUBLISH news hello"), format!(":{COUNT}"));
@@ -486,7 +495,7 @@ fn message_that_matches_many_patterns_arrives_once_for_each() {
     assert!(!cluster.is_closing(follower, subscriber));
 }
 
-/// Cluster clients subscribe at any node, and do not expect `MOVED` for these commands.
+/// Cluster clients subscribe on any node and do not expect `MOVED` for these commands.
 #[test]
 fn follower_that_redirects_serves_subscribe_and_unsubscribe_itself() {
     let behaviour = Behaviour { redirect: true, ..Behaviour::default() };

@@ -1,5 +1,6 @@
-//! Each release restores the backups of all earlier releases. For each store version,
-//! `backup-N.paxos` is a backup, and `backup-N.txt` has commands with their replies after a restore.
+//! Tests that this release can restore backups from all earlier releases. For each store version,
+//! `backup-N.paxos` is a backup, and `backup-N.txt` lists commands and their expected replies after
+//! a restore.
 
 use std::fs;
 use std::sync::Arc;
@@ -16,11 +17,12 @@ use super::disk::{a_snapshot, a_store};
 use super::golden;
 use super::samples::a_configuration;
 
-const ADVICE: &str =
-    "users keep such backups: do not change the sample, but keep the code that reads it";
+const ADVICE: &str = "users still have backups in this format: do not change the sample, and keep the code that \
+     reads it";
 
-/// The commands that fill a new sample, and those that read it. `~` is a space within a word.
-/// A command with `%` runs 200 times, with a number in its place, so its collection is not packed.
+/// Pairs of commands that fill a new sample and commands that read it back. `~` is a space within
+/// an argument. A command with `%` runs 200 times with a number substituted, so that its collection
+/// is too large for the packed encoding.
 const CONTENTS: &[(&str, &str)] = &[
     (
         "SET number 42",
@@ -78,7 +80,7 @@ fn apply(store: &mut Store, command: &str) -> Reply {
     reply
 }
 
-/// Returns a line of `backup-N.txt`.
+/// Executes `command` and returns its line for `backup-N.txt`.
 fn ask(store: &mut Store, command: &str) -> String {
     let reply = apply(store, command).to_bytes(Protocol::Resp2);
     format!("{command} => {}", reply.escape_ascii())
@@ -101,7 +103,7 @@ fn write_sample(store_version: u32) {
     fs::write(golden::path(&format!("backup-{store_version}.txt")), replies).unwrap();
 }
 
-/// Returns the store with which a node of a new cluster starts.
+/// Restores a backup, and returns the store that a node in the new cluster starts with.
 fn restore(name: &str, store_version: u32) -> Store {
     let folder = tempfile::tempdir().unwrap();
     fs::copy(golden::path(name), folder.path().join(name)).unwrap();
@@ -128,12 +130,13 @@ fn backups_of_all_store_versions_are_restored() {
         }
         assert!(
             golden::path(&name).exists(),
-            "node/tests/formats/{name} is missing. Add the new kinds of data of this store version to \
-             CONTENTS, run `FORMATS=write cargo test -p node --test node formats`, and commit the files"
+            "node/tests/formats/{name} is missing. Add this store version's new data types to \
+             CONTENTS, run `FORMATS=write cargo test -p node --test node formats`, and commit the \
+             files"
         );
         let facts = backup::check(&golden::path(&name)).expect(ADVICE).facts;
         assert_eq!((facts.store_version, facts.cluster_uuid), (version, "c1".repeat(16)));
-        // The last version stands for a later release.
+        // The last version simulates a future release.
         for new_version in version.max(STORE_VERSION_OLDEST)..=STORE_VERSION_NEWEST + 1 {
             let mut store = restore(&name, new_version);
             assert!(users(&store) == users(&a_store()), "users of {name}: {ADVICE}");

@@ -1,4 +1,4 @@
-//! The formats on the disk of a node: journal, snapshots, identity, and the small files beside
+//! A node's on-disk formats: the journal, snapshots, the identity, and the small files alongside
 //! them.
 
 use std::fs;
@@ -55,7 +55,7 @@ fn confirmed_hash_keeps_its_format() {
     assert_eq!(wire::decode_records(&golden::read_lines(&name)[0].1), Ok(vec![record]));
 }
 
-/// An example of what a node stores about the disk of another node, here n2.
+/// An example of what a node stores about another node's disk, in this case n2's.
 const PEER_DISK: PeerDisk = PeerDisk {
     node: NodeId(2),
     incarnation: 0x0123_4567_89ab_cdef,
@@ -78,8 +78,7 @@ const OPTIONS: Options = Options {
     keep_free_bytes: 0,
 };
 
-/// A record that fills a third of a segment. It consists mostly of zeros, which the golden files
-/// leave out.
+/// A record that fills a third of a segment. It is mostly zeros, which the golden files omit.
 fn large(slot: u64) -> Record {
     let id = paxos::BatchId { incarnation: 5, counter: slot };
     let value = Value::Batch { id, payload: Bytes::from(vec![0; 5_000]) };
@@ -127,7 +126,7 @@ fn segments(disk: &FaultyDisk) -> Vec<(String, Vec<u8>)> {
     names.into_iter().map(|name| (name.clone(), disk.contents(&name))).collect()
 }
 
-/// Returns a disk with these files, synced.
+/// Returns a disk that holds these files, already fsynced.
 fn disk_with(files: &[(String, Vec<u8>)]) -> FaultyDisk {
     let disk = FaultyDisk::new(2);
     for (name, bytes) in files {
@@ -162,7 +161,7 @@ fn journal_segments_keep_their_format() {
             }
             Entry::Record { label, bytes } => {
                 let record = wire::decode_records(bytes)?.remove(0);
-                let record = record.log().expect("a record of the log");
+                let record = record.log().expect("a log record");
                 assert_eq!(record.slot(), Some(Slot(label)));
                 records.push(record);
             }
@@ -180,7 +179,7 @@ fn journal_segments_keep_their_format() {
     journal.sync().unwrap();
 }
 
-/// Release 0.2 ignores the bytes of the owner, so nothing else may differ.
+/// Release 0.2 ignores the owner bytes, so nothing else may differ.
 #[test]
 fn owner_of_a_segment_keeps_its_format() {
     let (_, mut owned) = segments(&a_journal(FaultyDisk::new(1).owned_by(OWNER))).remove(0);
@@ -201,8 +200,8 @@ fn an_order() -> Order {
 
 const CHUNK: ChunkId = ChunkId { session: SessionId(0x0102), number: 3 };
 
-/// Returns a store with every kind of content: a plain key, a key with a time to live, a hash, a session,
-/// a user, and the slots in which keys were last changed (needed for `WATCH`).
+/// Returns a store with every kind of content: a plain key, a key with a TTL, a hash, a session, a
+/// user, and the slots in which keys were last changed (needed for `WATCH`).
 pub(super) fn a_store() -> Store {
     let mut store = Store::new();
     store.set_version(store::STORE_VERSION_NEWEST);
@@ -244,7 +243,7 @@ fn snapshot_files_keep_their_format() {
     let (mut store, below, configuration) = (a_store(), Slot(5), a_configuration());
     store.set_version(configuration.store_version);
     let today = a_snapshot(&store, below, configuration.clone());
-    // The version of the file follows a frame header of 9 bytes.
+    // The file version follows a 9-byte frame header.
     let name = format!("snapshot-{}.hex", today[9]);
     let place = "VERSION in node/src/snapshot/file.rs";
     golden::check(&name, place, &golden::files([(SNAPSHOT, today)]));
@@ -258,8 +257,8 @@ fn snapshot_files_keep_their_format() {
     assert!(loaded.store.accepts_chunk(ChunkId { number: 4, ..CHUNK }));
 }
 
-/// The files were written by a program whose formats this release does not read. The node must say
-/// so, and must neither call them damaged nor change them.
+/// The files use formats that are too old for this release. The node must report that, and must
+/// neither call them corrupt nor modify them.
 #[test]
 fn older_journal_and_snapshot_are_refused_and_not_changed() {
     for (journal, snapshots, words) in [
@@ -280,7 +279,8 @@ fn older_journal_and_snapshot_are_refused_and_not_changed() {
             skipped: Vec::new(),
         };
         let now = paxos::Now { mono_us: 1, wall_ms: 1 };
-        let error = format!("{:#}", load(origin, now, &mut |_| {}).err().expect("a refusal"));
+        let error =
+            format!("{:#}", load(origin, now, &mut |_| {}).err().expect("loading should fail"));
         for words in [words, "othing was changed", "Start the release that wrote it"] {
             assert!(error.contains(words), "`{words}` is missing: {error}");
         }
@@ -301,7 +301,7 @@ fn config(data_dir: &Path) -> NodeConfig {
     )
 }
 
-/// Replaces each random value (at least 16 hex digits) in the text by `…`.
+/// Replaces each random value (at least 16 hex digits) in the text with `…`.
 fn without_chance(text: &str) -> String {
     let words = text.split_inclusive(|c: char| !c.is_ascii_hexdigit());
     let shown = words.map(|word| match word.trim_end_matches(|c: char| !c.is_ascii_hexdigit()) {
@@ -311,8 +311,7 @@ fn without_chance(text: &str) -> String {
     shown.collect()
 }
 
-/// The golden file holds the identity of a node that does not exist. Its key gives access to
-/// nothing.
+/// The golden file holds the identity of a node that does not exist, so its key is not a secret.
 #[test]
 fn identity_file_keeps_its_format() {
     let directory = tempfile::tempdir().unwrap();
@@ -329,7 +328,7 @@ fn identity_file_keeps_its_format() {
     assert_eq!(
         without_chance(&fresh),
         without_chance(&kept),
-        "format writes another identity file under the same version: raise SCHEMA in \
+        "`format` writes a different identity file under the same version: raise SCHEMA in \
          node/src/disk/identity.rs, and keep the code that reads the old version"
     );
 
@@ -367,8 +366,8 @@ fn starts_file_keeps_its_format() {
     }
 }
 
-/// Checks that a file of another release is refused. The error must name the file and its version,
-/// and say which release to start.
+/// Checks that a file from another release is rejected. The error must name the file and its
+/// version, and say which release to start.
 fn assert_refused(error: &impl std::fmt::Display, path: &Path, versions: &str) {
     let error = error.to_string();
     let path = path.display().to_string();
@@ -385,7 +384,7 @@ fn tombstone_file_keeps_its_format() {
     let today = fs::read_to_string(&path).unwrap();
     golden::check("tombstone-2.txt", "TOMBSTONE in node/src/disk/retired.rs", &today);
     let error = retired::refuse(directory.path(), "n3").unwrap_err().to_string();
-    assert!(error.contains("removed by configuration 7. It does not start again"), "{error}");
+    assert!(error.contains("removed by configuration 7. It will not start again"), "{error}");
     let newer = today.replace("version 2", "version 3");
     fs::write(&path, &newer).unwrap();
     let error = retired::refuse(directory.path(), "n3").unwrap_err();
@@ -398,7 +397,7 @@ fn outvoted_file_keeps_its_format() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("outvoted");
     let refuse = || retired::refuse(directory.path(), "n3");
-    refuse().expect("nobody has outvoted it");
+    refuse().expect("the node has not diverged yet");
     let outvoted = retired::Outvoted {
         release: "0123456789ab".to_owned(),
         confirmed: Slot(60),
@@ -406,7 +405,7 @@ fn outvoted_file_keeps_its_format() {
     };
     outvoted.write(directory.path()).unwrap();
     let today = fs::read_to_string(&path).unwrap();
-    golden::check("outvoted-1.txt", "OUTVOTED in node/src/disk/retired.rs", &today);
+    golden::check("outvoted-1.txt", "DIVERGED in node/src/disk/retired.rs", &today);
     fs::write(&path, golden::read("outvoted-1.txt")).unwrap();
     assert_eq!(retired::refuse_start(directory.path(), "n3").unwrap(), Some(outvoted));
     let error = refuse().unwrap_err().to_string();
@@ -456,7 +455,7 @@ fn skipped_file_keeps_its_format() {
         fs::write(&path, text).unwrap();
         assert_eq!(skipped::read(directory.path(), cluster).unwrap(), positions);
     }
-    // After a rollback, release 0.2 adds a request, and leaves the checksum as it is.
+    // After a rollback, release 0.2 adds a request without updating the checksum.
     fs::write(&path, today.replacen('\n', " 5000.1.1.1.0\n", 1)).unwrap();
     assert_eq!(skipped::read(directory.path(), cluster).unwrap().len(), 3);
 }
@@ -483,8 +482,8 @@ fn longest_lease_file_keeps_its_format() {
     assert_eq!(fs::read_to_string(&path).unwrap(), newer);
 }
 
-/// This test reads the golden settings files. It does not compare them with the files that
-/// `paxosctl` writes today, because these may have additional keys.
+/// This test only reads the golden settings files. It does not compare them with the files that
+/// `paxosctl` currently writes, because those may have additional keys.
 #[test]
 fn settings_files_keep_their_format() {
     let text = golden::read("node-1.toml");
@@ -516,7 +515,7 @@ fn settings_files_keep_their_format() {
     assert_eq!(again.unwrap_or_else(|found| panic!("{found}")), members);
 }
 
-/// A rollback keeps `access.toml`, and the former release refuses keys that it does not know.
+/// A rollback keeps `access.toml`, and the previous release rejects unknown keys.
 #[test]
 fn access_file_gets_no_new_key_without_a_change_of_the_inventory() {
     let mut node = config(Path::new("/data"));
@@ -526,7 +525,8 @@ fn access_file_gets_no_new_key_without_a_change_of_the_inventory() {
         config::split_node_toml(&node.to_toml()).1,
         "clients = \"auth\"\nscrape_from = []\n\n\
          [tls]\nallow_plain = false\ncertificate = \"PEM\"\nkey = \"PEM\"\n",
-        "the former release could not start after a rollback: leave out a new key that has its default"
+        "the previous release would fail to start after a rollback: omit a new key when it has its \
+         default value"
     );
     assert_eq!(
         config::RELOADED_BELOW,

@@ -1,4 +1,4 @@
-//! The formats that nodes exchange: frames, snapshot parts in frames, and log entries with
+//! The formats that nodes exchange: frames, snapshot parts inside frames, and log entries with
 //! batches of commands. Log entries are also stored in journals.
 
 use bytes::Bytes;
@@ -78,7 +78,7 @@ fn one_of_each_frame(version: u8) -> Vec<(&'static str, Frame)> {
 fn decode(bytes: &[u8]) -> Result<Frame, WireError> {
     let mut decoder = FrameDecoder::new(FRAME_BYTES_MAX);
     decoder.spare().extend_from_slice(bytes);
-    decoder.next_frame().map(|frame| frame.expect("a whole frame"))
+    decoder.next_frame().map(|frame| frame.expect("a complete frame"))
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn frames_keep_their_format() {
     }
 }
 
-/// A node refuses each frame whose version is too new, and the error names this version. The test
+/// A node rejects any frame whose version is too new, and the error names that version. The test
 /// also changes the version of handshake frames, which never changes in a real node.
 #[test]
 fn frame_with_the_next_version_is_refused() {
@@ -118,8 +118,8 @@ fn frame_with_the_next_version_is_refused() {
     }
 }
 
-/// This release has a protocol version in common with the release before it and with the next one,
-/// but not with releases that are two steps away.
+/// This release shares a protocol version with the previous release and with the next one, but not
+/// with releases two steps away.
 #[test]
 fn only_consecutive_releases_agree_on_a_version() {
     let agree = |oldest, newest| Versions::OURS.agree(Versions { oldest, newest });

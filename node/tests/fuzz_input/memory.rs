@@ -1,5 +1,5 @@
-//! An allocator that counts the allocated bytes, so that a test can measure the highest memory use.
-//! Each thread has its own count, because tests run in parallel.
+//! An allocator that counts allocated bytes, so that a test can measure peak memory use. Each
+//! thread has its own count, because tests run in parallel.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -24,19 +24,19 @@ fn count(bytes: isize) {
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size() as isize);
-        // SAFETY: the caller keeps the rules of `GlobalAlloc`.
+        // SAFETY: the caller upholds the `GlobalAlloc` contract.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
         count(-(layout.size() as isize));
-        // SAFETY: the caller keeps the rules of `GlobalAlloc`.
+        // SAFETY: the caller upholds the `GlobalAlloc` contract.
         unsafe { System.dealloc(pointer, layout) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         count(layout.size() as isize);
-        // SAFETY: the caller keeps the rules of `GlobalAlloc`.
+        // SAFETY: the caller upholds the `GlobalAlloc` contract.
         unsafe { System.alloc_zeroed(layout) }
     }
 
@@ -45,13 +45,13 @@ unsafe impl GlobalAlloc for Counting {
         // time.
         count(size as isize);
         count(-(layout.size() as isize));
-        // SAFETY: the caller keeps the rules of `GlobalAlloc`.
+        // SAFETY: the caller upholds the `GlobalAlloc` contract.
         unsafe { System.realloc(pointer, layout, size) }
     }
 }
 
-/// Runs `work` and returns its highest memory use in bytes. The result does not include memory that
-/// this thread held before.
+/// Runs `work` and returns its peak memory use in bytes, excluding memory that this thread already
+/// held.
 pub(crate) fn peak_of(work: impl FnOnce()) -> usize {
     let before = NOW.get();
     PEAK.set(before);

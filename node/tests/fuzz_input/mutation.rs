@@ -1,4 +1,4 @@
-//! Damages inputs. The same seed always causes the same damage.
+//! Corrupts inputs deterministically: the same seed always produces the same mutations.
 
 /// A small random number generator. The same seed gives the same numbers on every machine.
 pub struct Dice(pub u64);
@@ -43,7 +43,7 @@ const NUMBERS: &[u64] = &[
 const TEXTS: &[&str] =
     &["\r\n", "*", "$", "-1", "9999999999", "\"", "[[", "]", "=", "\0", "{", "true"];
 
-/// Returns one of the samples, damaged in a few places.
+/// Returns one of the samples, corrupted in a few places.
 pub fn mutated(samples: &[Vec<u8>], dice: &mut Dice, mend: fn(&mut Vec<u8>)) -> Vec<u8> {
     let mut bytes = samples[dice.below(samples.len())].clone();
     for _ in 0..=dice.below(4) {
@@ -56,7 +56,7 @@ pub fn mutated(samples: &[Vec<u8>], dice: &mut Dice, mend: fn(&mut Vec<u8>)) -> 
 }
 
 fn damage(bytes: &mut Vec<u8>, samples: &[Vec<u8>], dice: &mut Dice) {
-    // Half of the damage is in the first 64 bytes, because a wrong header affects everything after
+    // Half of the mutations hit the first 64 bytes, because a wrong header affects everything after
     // it.
     let reach = if dice.below(2) == 0 { 64 } else { usize::MAX };
     let from = dice.below(bytes.len().min(reach));

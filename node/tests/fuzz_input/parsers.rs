@@ -1,5 +1,5 @@
-//! All parsers of bytes that come from outside this program. For every input, a parser must return
-//! a value or an error, and keep its memory limit. The fuzzer uses the same functions.
+//! Entry points for all parsers of external input. For any input, a parser must return a value or
+//! an error, and stay within its memory limit. The fuzzer uses the same functions.
 
 use std::sync::Arc;
 
@@ -20,15 +20,15 @@ pub struct Parser {
     pub name: &'static str,
     /// Parses the bytes. Returns true if any part of them was valid.
     enter: fn(&[u8]) -> bool,
-    /// Corrects the checksums after a test has changed some bytes. Without this, the code behind
-    /// the checksum test would never run.
+    /// Recomputes the checksums after a test has changed some bytes. Otherwise the code after the
+    /// checksum check would never run.
     pub mend: fn(&mut Vec<u8>),
     /// Memory limit in bytes. `bytes_max_per_byte` is added to it for each byte of the input.
     bytes_max: usize,
     bytes_max_per_byte: usize,
 }
 
-/// `borsh` reserves up to this much for a string before it notices that the length is wrong.
+/// `borsh` allocates up to this much for a string before it detects that the length is wrong.
 const STRING_BYTES_MAX: usize = 1 << 20;
 
 pub const PARSERS: &[Parser] = &[
@@ -38,7 +38,8 @@ pub const PARSERS: &[Parser] = &[
         enter: wire,
         mend: |bytes| mend_wire(bytes),
         bytes_max: (160 << 10) + STRING_BYTES_MAX,
-        // A log entry of 1 byte takes 104, and a list that grows needs three times its size.
+        // A 1-byte log entry takes 104 bytes in memory, and a growing list needs three times its
+        // size.
         bytes_max_per_byte: 320,
     },
     Parser {
@@ -94,7 +95,7 @@ pub const PARSERS: &[Parser] = &[
 
 impl Parser {
     pub fn named(name: &str) -> &'static Parser {
-        PARSERS.iter().find(|parser| parser.name == name).expect("a parser of this name")
+        PARSERS.iter().find(|parser| parser.name == name).expect("a parser with this name exists")
     }
 
     /// Returns a parser that trusts the length in a header. It is used to test the memory limit
@@ -108,8 +109,8 @@ impl Parser {
         Parser { name: "greedy", enter, mend: |_| (), bytes_max: 1 << 20, bytes_max_per_byte: 16 }
     }
 
-    /// Parses `bytes`. Returns whether any part of them was valid, and the highest memory use in
-    /// bytes. Panics if the memory use is above the limit.
+    /// Parses `bytes`. Returns whether any part of them was valid, and the peak memory use in
+    /// bytes. Panics if the memory use exceeds the limit.
     pub fn enter(&self, bytes: &[u8]) -> (bool, usize) {
         let mut good = false;
         let peak = peak_of(|| good = (self.enter)(bytes));
@@ -124,8 +125,8 @@ impl Parser {
     }
 }
 
-/// Parses the stream of a client twice: as from an unauthenticated client, then as from an
-/// authenticated one. The limits differ.
+/// Parses a client's stream twice: with the limits for an unauthenticated client, then with those
+/// for an authenticated one.
 fn resp(bytes: &[u8]) -> bool {
     let mut good = false;
     for limits in [RequestLimits::unauthenticated(), RequestLimits::authenticated(1 << 20)] {
@@ -134,7 +135,7 @@ fn resp(bytes: &[u8]) -> bool {
         while let Ok(Some(request)) = parser.parse(rest, &limits) {
             let length: usize = request.command.words().map(<[u8]>::len).sum();
             assert!(length <= request.consumed && request.consumed <= rest.len());
-            assert!(request.consumed > 0, "a request of no bytes would be read for ever");
+            assert!(request.consumed > 0, "a zero-length request would be read forever");
             rest = &rest[request.consumed..];
             good = true;
         }
@@ -142,8 +143,8 @@ fn resp(bytes: &[u8]) -> bool {
     good
 }
 
-/// Parses the stream of a peer twice: with the maximum frame length before authentication, then
-/// with the one after it.
+/// Parses a peer's stream twice: with the frame length limit that applies before authentication,
+/// then with the one that applies after it.
 fn wire(bytes: &[u8]) -> bool {
     let mut good = false;
     for limit in [HANDSHAKE_FRAME_BYTES_MAX, FRAME_BYTES_MAX] {
@@ -195,7 +196,7 @@ pub fn files(mut bytes: &[u8]) -> Vec<(String, Vec<u8>)> {
 pub fn joined(files: &[(String, Vec<u8>)]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for (name, content) in files {
-        let length = u16::try_from(content.len()).expect("files of samples are small");
+        let length = u16::try_from(content.len()).expect("sample files are small");
         bytes.push(u8::try_from(name.len()).expect("names are short"));
         bytes.extend_from_slice(&length.to_le_bytes());
         bytes.extend_from_slice(name.as_bytes());
@@ -207,7 +208,7 @@ pub fn joined(files: &[(String, Vec<u8>)]) -> Vec<u8> {
 fn disk_of(bytes: &[u8]) -> FaultyDisk {
     let disk = FaultyDisk::with_block_bytes(1, 64 << 10);
     for (name, content) in files(bytes) {
-        // Skip a name that occurs a second time.
+        // Skip duplicate names.
         if let Ok(file) = disk.create(&name) {
             file.write_at(0, &content).expect("there is room");
         }
@@ -228,17 +229,17 @@ fn journal(bytes: &[u8]) -> bool {
         again.push(format!("{entry:?}").len());
         Ok(())
     });
-    assert_eq!(first, again, "two readings differ");
+    assert_eq!(first, again, "two reads returned different content");
     let Ok((journal, _)) = opened else { return false };
     drop(journal);
-    assert!(read.is_ok(), "what was opened cannot be read: {read:?}");
+    assert!(read.is_ok(), "the journal opened but cannot be read: {read:?}");
     let mut third = Vec::new();
     journal::read(&*disk, &mut |entry| {
         third.push(format!("{entry:?}").len());
         Ok(())
     })
-    .expect("a journal that was opened opens again");
-    assert_eq!(first, third, "opening changed the content of the journal");
+    .expect("a journal that opened once can be read again");
+    assert_eq!(first, third, "opening the journal changed its content");
     true
 }
 
@@ -247,26 +248,24 @@ fn snapshot(bytes: &[u8]) -> bool {
     found.newest.is_some()
 }
 
-/// Gives parts of a snapshot to a node that has no data yet. The node must continue, even if the
-/// parts are damaged.
+/// Feeds snapshot parts to a node that has no data yet. The node must keep running even if the
+/// parts are corrupt.
 fn parts(bytes: &[u8]) -> bool {
     let mut follower = Follower::new();
     let mut decoder = FrameDecoder::new(FRAME_BYTES_MAX);
     decoder.spare().extend_from_slice(bytes);
     while let Ok(Some(wire::Frame::Snapshot(part))) = decoder.next_frame() {
         follower.part(part);
-        // A part of a snapshot can cause several file operations, one after the other. Run them
-        // all.
+        // A snapshot part can trigger a sequence of file operations. Run them all.
         for _ in 0..6 {
             assert!(
-                follower.go_on().expect("its disks are well"),
-                "data of a peer has stopped the node"
+                follower.go_on().expect("its disks are healthy"),
+                "data from a peer stopped the node"
             );
         }
     }
-    // The input counts as valid if the snapshot was installed, or at least a part of it was
-    // written.
-    let files = follower.snapshot_disk.list().expect("its disks are well");
+    // The input counts as valid if the snapshot was installed or at least partly written.
+    let files = follower.snapshot_disk.list().expect("its disks are healthy");
     !files.is_empty()
 }
 
@@ -287,7 +286,7 @@ fn says_where(problems: Option<String>, file: &str) -> bool {
     })
 }
 
-// ---- correcting checksums ---------------------------------------------------------------------
+// ---- fixing checksums -------------------------------------------------------------------------
 
 fn crc(parts: &[&[u8]]) -> [u8; 4] {
     let mut crc = crc32fast::Hasher::new();
@@ -299,7 +298,7 @@ fn u32_at(bytes: &[u8], at: usize) -> usize {
     bytes.get(at..at + 4).map_or(0, |b| u32::from_le_bytes(b.try_into().expect("four")) as usize)
 }
 
-/// Corrects the length and the checksum of each frame.
+/// Recomputes the length and checksum of each frame.
 fn mend_wire(bytes: &mut [u8]) {
     let mut at = 0;
     while at + 8 < bytes.len() {
@@ -324,8 +323,8 @@ fn mend_journal(bytes: &mut Vec<u8>) {
     each_file(bytes, mend_segment);
 }
 
-/// Corrects the length and the checksum in the header of a journal segment, and then the checksum
-/// of each group of records.
+/// Recomputes the length and checksum in a journal segment's header, and then the checksum of each
+/// record group.
 fn mend_segment(file: &mut [u8]) {
     const PAGE: usize = 4096;
     if file.len() < PAGE {
@@ -354,8 +353,8 @@ fn mend_snapshot(bytes: &mut Vec<u8>) {
     each_file(bytes, mend_snapshot_file);
 }
 
-/// Corrects the length and the checksum of each frame in a snapshot file. The checksum also covers
-/// the number of the frame in this file.
+/// Recomputes the length and checksum of each frame in a snapshot file. The checksum also covers
+/// the frame's index in the file.
 fn mend_snapshot_file(file: &mut [u8]) {
     let (mut at, mut number) = (0, 0_u64);
     while at + 9 <= file.len() {

@@ -1,4 +1,4 @@
-//! Valid inputs for each parser, from the golden files of today's formats.
+//! Valid inputs for each parser, taken from the golden files of the current formats.
 
 use node::snapshot::{Done, Job};
 use node::wire::{self, PeerDisk, TransferMessage};
@@ -46,7 +46,7 @@ fn requests() -> Vec<Vec<u8>> {
 fn frames() -> Vec<Vec<u8>> {
     let mut frames = bytes_of("wire-11.hex");
     frames.push(frames.concat());
-    // A list of very small elements takes the most memory for each byte of input.
+    // A list of very small elements uses the most memory per input byte.
     for values in [100, 20_000] {
         let message = paxos::Message::Chosen {
             first: paxos::Slot(1),
@@ -76,7 +76,7 @@ fn snapshots() -> Vec<Vec<u8>> {
     vec![joined(std::slice::from_ref(&newest)), joined(&[older, newest])]
 }
 
-/// Returns an offer of a snapshot, and the file of the snapshot in two parts.
+/// Returns a snapshot offer, followed by the snapshot file in two parts.
 fn parts() -> Vec<u8> {
     let mut source = Follower::new();
     source.learn(1..2);
@@ -84,7 +84,9 @@ fn parts() -> Vec<u8> {
     let file = source.snapshot_disk.contents(&name);
     let below = source.state().0;
     let checked = source.files.work(Job::Check { below });
-    let Some(Done::Checked { result: Ok(id), .. }) = checked else { panic!("a sample is bad") };
+    let Some(Done::Checked { result: Ok(id), .. }) = checked else {
+        panic!("the sample is invalid")
+    };
     let mut parts = Vec::new();
     parts.push(TransferMessage::Offer { file: id, first_kept: below });
     let (one, two) = file.split_at(file.len() / 2);

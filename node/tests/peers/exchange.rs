@@ -3,9 +3,9 @@
 
 use super::*;
 
-/// Three nodes exchange small and large messages. Two nodes have two connections (lanes): one for
-/// small messages, one for bulk data. Each message must arrive once, from the right sender, and in
-/// order within its lane.
+/// Three nodes exchange small and large messages. Each pair of nodes has two connections (lanes):
+/// one for small messages and one for bulk data. Each message must arrive once, from the right
+/// sender, and in order within its lane.
 async fn exchange(security: PeerSecurity) {
     const ROUNDS: u64 = 2000;
     let (disks, configuration) = format_cluster::<3>();
@@ -65,7 +65,7 @@ async fn exchange(security: PeerSecurity) {
     }
     let mut ends = Vec::new();
     while let Some(end) = tasks.join_next().await {
-        ends.push(end.expect("no end panics"));
+        ends.push(end.expect("no task panics"));
     }
     let counters = Vec::from_iter((1..=3).filter_map(|id| ends[0].links.counters(NodeId(id))));
     assert_eq!(counters.len(), 2);
@@ -87,7 +87,8 @@ fn three_nodes_receive_all_frames_in_order_without_tls() {
     run(exchange(PeerSecurity::Plain));
 }
 
-/// The leader takes only the next batch of a node, so a short batch must not overtake a long one.
+/// The leader accepts only a node's next batch in sequence, so a short batch must not overtake a
+/// long one.
 #[test]
 fn short_forwarded_batch_does_not_overtake_a_long_one() {
     run(async {
@@ -112,7 +113,7 @@ fn short_forwarded_batch_does_not_overtake_a_long_one() {
     });
 }
 
-/// The largest allowed value arrives over TLS. A larger one is refused.
+/// The largest allowed value arrives over TLS. A larger one is rejected.
 #[test]
 fn largest_value_arrives_and_a_larger_one_is_refused() {
     run(async {
@@ -135,7 +136,7 @@ fn restarted_node_learns_the_log_time_from_its_peer() {
         let [one, mut two] =
             disks.each_ref().map(|disk| disk.start(&configuration, PeerSecurity::Tls));
         two.until(LinkEvent::Connected(NodeId(1))).await;
-        assert_eq!(two.links.introduction(NodeId(1)).log_time, None, "it has measured nothing yet");
+        assert_eq!(two.links.introduction(NodeId(1)).log_time, None, "the peer has no sample yet");
         two.end().await;
         let mono_us = node::os::clock::now().mono_us;
         let hour_ms = 3_600_000;
@@ -143,15 +144,16 @@ fn restarted_node_learns_the_log_time_from_its_peer() {
         one.links.note_state(Some(log_time), None);
         let mut two = disks[1].start(&configuration, PeerSecurity::Tls);
         two.until(LinkEvent::Connected(NodeId(1))).await;
-        let told = two.links.introduction(NodeId(1)).log_time.expect("it has measured").ms(mono_us);
-        // The received time is too early by the travel time of the message, and it is rounded twice.
+        let told =
+            two.links.introduction(NodeId(1)).log_time.expect("the peer has a sample").ms(mono_us);
+        // The received time lags by the message's transit time, and is rounded twice.
         let error_ms_max = (node::os::clock::now().mono_us - mono_us).div_ceil(1_000) + 2;
         assert!(told.abs_diff(hour_ms + 2_000) <= error_ms_max, "{told}, ±{error_ms_max} ms");
     });
 }
 
 /// PITFALLS 43 and 45: a peer accepts connections and never reads. The buffer for this peer must
-/// stay bounded, and another peer must still get every message. In the end the connection to the
+/// stay bounded, and another peer must still get every message. Eventually the connection to the
 /// silent peer is closed.
 #[test]
 #[ignore = "slow"]
@@ -188,16 +190,16 @@ fn buffer_for_a_peer_that_never_reads_stays_bounded() {
             assert_eq!(end_one.links.send(NodeId(3), &heartbeat), Sent::Queued);
             end_one.links.flush();
             let Message::Heartbeat(heartbeat) = end_three.until_message(NodeId(1)).await else {
-                panic!("another message")
+                panic!("unexpected message")
             };
             assert_eq!(heartbeat.sequence, slot);
         }
         let of_two = end_one.links.counters(NodeId(2)).expect("a peer");
         assert!(of_two.dropped.get() >= 100);
-        // The peer never reads, so its TCP window stays closed. The kernel gives up the connection,
-        // and this node connects again.
+        // The peer never reads, so its TCP window stays closed. The kernel drops the connection,
+        // and this node reconnects.
         end_one.until(LinkEvent::Disconnected(NodeId(2))).await;
-        // The connections for short and for long messages end one after the other.
+        // The control and bulk connections close at different times.
         while end_one.links.bulk_bytes_queued(NodeId(2)) > 0 {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
@@ -206,8 +208,8 @@ fn buffer_for_a_peer_that_never_reads_stays_bounded() {
     });
 }
 
-/// PITFALLS 46: the connection for bulk data is full of snapshot parts, or of chosen entries for a
-/// node that is behind. This must not delay heartbeats.
+/// PITFALLS 46: the bulk connection is full of snapshot parts, or of chosen entries for a lagging
+/// node. This must not delay heartbeats.
 #[test]
 fn heartbeats_do_not_queue_behind_bulk() {
     run(async {
@@ -225,7 +227,7 @@ fn heartbeats_do_not_queue_behind_bulk() {
             end_one.until(LinkEvent::Connected(NodeId(2))).await;
             while fill(&end_one.links) == Sent::Queued {}
             let queued = end_one.links.bulk_bytes_queued(NodeId(2));
-            assert!(queued > 30 << 20, "only {queued} bytes wait");
+            assert!(queued > 30 << 20, "only {queued} bytes are queued");
             assert_eq!(end_one.send(NodeId(2), &Message::Ping), Sent::Queued);
             let mut long_bytes = 0;
             'received: loop {
@@ -235,7 +237,7 @@ fn heartbeats_do_not_queue_behind_bulk() {
                         Frame::Paxos(Message::Ping) => break 'received,
                         Frame::Snapshot(_) => long_bytes += 1 << 20,
                         Frame::Paxos(_) => long_bytes += 4 * 2_000,
-                        frame => panic!("nobody has sent {frame:?}"),
+                        frame => panic!("{frame:?} was never sent"),
                     }
                 }
             }
@@ -244,16 +246,16 @@ fn heartbeats_do_not_queue_behind_bulk() {
     });
 }
 
-/// If the event loop of a node does not take messages, the node slows its peers down instead of
-/// filling its memory. When the event loop continues, the queued messages arrive in order.
+/// If a node's event loop stops consuming messages, the node applies backpressure to its peers
+/// instead of filling its memory. When the event loop resumes, the queued messages arrive in order.
 #[test]
 #[ignore = "slow"]
 fn busy_node_slows_its_peers_down() {
     run(async {
         let ([one, two], listed) = format_cluster();
         let mut settings = one.settings(PeerSecurity::Tls);
-        // This timeout is longer than the test, because a closed TCP window alone must not end the
-        // connection.
+        // This timeout is longer than the test, because a closed TCP window alone must not close
+        // the connection.
         settings.limits.idle = PATIENCE * 3;
         settings.limits.control_bytes_max = 1 << 20;
         let mut end_one = one.start_as(one.begin_process(), &listed, settings.clone());
@@ -262,7 +264,7 @@ fn busy_node_slows_its_peers_down() {
         end_one.until(LinkEvent::Connected(NodeId(2))).await;
         end_two.until(LinkEvent::Connected(NodeId(1))).await;
         let (mut queued, mut refused) = (0, 0);
-        // n2 does not handle its events. So all buffers between the two nodes become full.
+        // n2 does not handle its events, so all buffers between the two nodes fill up.
         while refused < 50 {
             match end_one.send(NodeId(2), &accept(queued + 1, 30_000)) {
                 Sent::Queued => (queued, refused) = (queued + 1, 0),
@@ -271,14 +273,14 @@ fn busy_node_slows_its_peers_down() {
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        assert!(queued * 30_000 < 64 << 20, "{queued} messages wait somewhere");
+        assert!(queued * 30_000 < 64 << 20, "{queued} messages are buffered");
         // Messages in the other direction still arrive.
         assert_eq!(end_two.send(NodeId(1), &Message::Ping), Sent::Queued);
         assert_eq!(end_one.until_message(NodeId(2)).await, Message::Ping);
         let mut expected = 1;
         while expected <= queued {
             let LinkEvent::Received { frames, .. } = end_two.next().await else {
-                panic!("the link was lost")
+                panic!("the connection was lost")
             };
             for frame in frames {
                 assert_eq!(frame, Frame::Paxos(accept(expected, 30_000)));

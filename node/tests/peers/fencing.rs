@@ -1,4 +1,4 @@
-//! Which refusals fence a node (DESIGN §3, "Fencing").
+//! Tests which rejections fence a node (DESIGN §3, "Fencing").
 
 use node::peers::Fence;
 use node::wire::PeerDisk;
@@ -6,13 +6,13 @@ use node::wire::PeerDisk;
 use super::refusals::copy_of;
 use super::*;
 
-/// Returns the fence of n1 in a cluster of five nodes. It waits until the time 100.
+/// Returns n1's fence in a five-node cluster, with a deadline at time 100.
 fn fence() -> Fence {
     Fence::new((2..=5).map(NodeId).collect(), 100)
 }
 
 fn accusation() -> Refusal {
-    Refusal::new(RefusalCode::OlderCopy, "it lacks a vote")
+    Refusal::new(RefusalCode::OlderCopy, "it is missing a vote")
 }
 
 #[test]
@@ -32,7 +32,7 @@ pub(crate) fn one_accusation_outweighs_all_welcomes() {
     for id in 2..=5 {
         fence.on_welcome(NodeId(id));
     }
-    assert_eq!(fence.reason(), Some("n5 says: it lacks a vote"));
+    assert_eq!(fence.reason(), Some("n5 reports: it is missing a vote"));
 }
 
 #[test]
@@ -44,7 +44,7 @@ pub(crate) fn restart_and_peer_with_a_wrong_memory_fence_nobody() {
     assert_eq!(fence.reason(), None);
 }
 
-/// Starts a node that remembers more starts of `accused` than there were.
+/// Starts a node that remembers a higher start count for `accused` than the real one.
 fn start_accuser(disk: &Disk, accused: &Disk, listed: &Configuration) -> End {
     let (node, incarnation) = (accused.id(), accused.identity.incarnation);
     let peer_disks = vec![PeerDisk { node, incarnation, starts: 99, ..PeerDisk::default() }];
@@ -62,11 +62,13 @@ fn accusation_fences_on_a_connection_of_either_node() {
                 nowhere.to_string();
             let accused = one.start(&listed, PeerSecurity::Tls);
             let accuser = start_accuser(&two, &one, &listed);
-            test_support::wait::until("the fence", async || accused.links.fence_reason().is_some())
-                .await;
+            test_support::wait::until("the node to be fenced", async || {
+                accused.links.fence_reason().is_some()
+            })
+            .await;
             accused.end().await;
             let (_, older_copy) =
-                accuser.links.refused(NodeId(1)).expect("it still names the cause");
+                accuser.links.refused(NodeId(1)).expect("the witness still reports the cause");
             assert_eq!(older_copy, Some(node::peers::OlderCopy::OfPeer));
         }
     });
@@ -92,7 +94,8 @@ pub(crate) fn removed_member_and_key_of_another_member_fence_nobody() {
     });
 }
 
-/// n1 knows too little to refuse the copy. Another witness fences it, so it sends only handshakes.
+/// n1 does not know enough to reject the copy. Another witness fences the copy, so it sends only
+/// handshakes.
 #[test]
 pub(crate) fn right_folder_is_welcome_after_a_copy_that_only_asked() {
     run(async {
@@ -102,7 +105,7 @@ pub(crate) fn right_folder_is_welcome_after_a_copy_that_only_asked() {
             let end = disk.start(&listed, PeerSecurity::Tls);
             let is_judged =
                 async || end.links.is_connected(NodeId(1)) || end.links.fence_reason().is_some();
-            test_support::wait::until("the verdict of n1", is_judged).await;
+            test_support::wait::until("n1's decision", is_judged).await;
             assert_eq!(end.links.fence_reason(), None);
             end.end().await;
         }

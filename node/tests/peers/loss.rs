@@ -1,17 +1,17 @@
-//! Tests of links that are interrupted in different ways. Afterwards the nodes must connect again.
+//! Tests peer connections that are interrupted in various ways. The nodes must reconnect afterward.
 
 use super::*;
 
-/// A node notices immediately that the process of a peer has ended. It connects again when the
-/// process is back.
+/// A node detects immediately that a peer's process has exited, and reconnects when the process is
+/// back.
 #[test]
 fn end_and_return_of_a_peer_are_noticed_at_once() {
     run(async {
         for security in [PeerSecurity::Tls, PeerSecurity::Plain] {
             let ([one, two], listed) = format_cluster();
             let mut settings = one.settings(security);
-            // No keep-alive is sent and no timeout ends while this test runs. So only the end of
-            // the connection itself can show that the process has ended.
+            // No keep-alive is sent and no timeout expires during this test, so only the closed
+            // connection can reveal that the process has exited.
             settings.limits.idle = PATIENCE * 10;
             let mut end_one = one.start_as(one.begin_process(), &listed, settings);
             for round in 1..=5 {
@@ -30,7 +30,7 @@ fn end_and_return_of_a_peer_are_noticed_at_once() {
 }
 
 /// A process that was itself paused must not disconnect its peers. It reads everything that arrived
-/// meanwhile before it decides that a peer is silent.
+/// in the meantime before it decides that a peer is silent.
 #[test]
 #[ignore = "slow"]
 fn paused_node_keeps_its_connections() {
@@ -69,10 +69,10 @@ fn removed_member_is_disconnected_and_added_one_is_connected() {
         let mut end_two = two.start(&all, PeerSecurity::Tls);
         let mut end_three = three.start(&all, PeerSecurity::Tls);
         end_one.until(LinkEvent::Connected(NodeId(2))).await;
-        // n2 also has a link of its own to n1. Wait for this link too, because the test later waits
-        // until it closes.
+        // n2 also has its own connection to n1. Wait for that one too, because the test later waits
+        // for it to close.
         end_two.until(LinkEvent::Connected(NodeId(1))).await;
-        end_three.until_trouble(NodeId(1), &["key belongs to no member"]).await;
+        end_three.until_trouble(NodeId(1), &["key does not belong to any member"]).await;
 
         end_one.links.update_members(&without_two).expect("new members");
         let mut wanted = vec![LinkEvent::Disconnected(NodeId(2)), LinkEvent::Connected(NodeId(3))];
@@ -82,7 +82,7 @@ fn removed_member_is_disconnected_and_added_one_is_connected() {
         }
         end_three.until(LinkEvent::Connected(NodeId(1))).await;
         end_two.until(LinkEvent::Disconnected(NodeId(1))).await;
-        end_two.until_trouble(NodeId(1), &["key belongs to no member"]).await;
+        end_two.until_trouble(NodeId(1), &["key does not belong to any member"]).await;
         assert_eq!(end_one.send(NodeId(2), &Message::Ping), Sent::Unconnected);
 
         // Set the same member list again. This must not close any connection.
@@ -95,8 +95,7 @@ fn removed_member_is_disconnected_and_added_one_is_connected() {
 }
 
 /// PITFALLS 85: packets are lost in one or both directions, but the connection is not closed. The
-/// nodes must notice this, even if they have no messages to send. Afterwards they must connect
-/// again.
+/// nodes must detect this, even if they have no messages to send, and must reconnect afterward.
 #[test]
 #[ignore = "needs root"]
 fn a_half_open_link_is_noticed() {
@@ -107,17 +106,17 @@ fn a_half_open_link_is_noticed() {
         eprintln!("skipped: {why}");
         return;
     }
-    // The test has to drop packets, which must not affect other programs. So it starts itself again
-    // in a network namespace of its own.
+    // The test has to drop packets without affecting other processes, so it re-executes itself in
+    // its own network namespace.
     let test = std::env::current_exe().expect("the test's own path");
     let output = std::process::Command::new("unshare")
         .args(["--net", "--"])
         .arg(test)
-        .args(["--ignored", "--exact", "peers::loss::a_half_open_link_is_noticed"])
+        .args(["--ignored", "--exact", "peers::loss::half_open_connection_is_detected"])
         .env("IN_OWN_NETWORK", "1")
         .output();
     let said = String::from_utf8(output.expect("unshare runs").stdout).expect("text");
-    assert!(said.contains("test result: ok. 1 passed"), "in its own network: {said}");
+    assert!(said.contains("test result: ok. 1 passed"), "in its own network namespace: {said}");
 }
 
 fn can_make_networks() -> Result<(), String> {
@@ -127,7 +126,7 @@ fn can_make_networks() -> Result<(), String> {
             Ok(output) if output.status.success() => {}
             Ok(output) => {
                 let text = String::from_utf8_lossy(&output.stderr);
-                return Err(format!("`{}` fails: {}", command.join(" "), text.trim()));
+                return Err(format!("`{}` failed: {}", command.join(" "), text.trim()));
             }
             Err(error) => return Err(format!("`{}`: {error}", command[0])),
         }
@@ -146,8 +145,8 @@ async fn half_open_links() {
     let [mut end_one, mut end_two] =
         [&one, &two].map(|disk| disk.start(&listed, PeerSecurity::Tls));
     let [at_one, at_two] = [&one, &two].map(|disk| disk.config.listen.peer.ip());
-    // The first rule drops all packets. The second one drops only packets from the address of n2,
-    // so that only one direction is interrupted.
+    // The first rule drops all packets. The second drops only packets from n2's address, so that
+    // only one direction is interrupted.
     let one_way = format!("ip saddr {at_two} drop");
     for rule in ["drop", one_way.as_str()] {
         end_one.until(LinkEvent::Connected(NodeId(2))).await;

@@ -1,12 +1,11 @@
-//! Tests of connections that must be refused. Both nodes must report a reason that names the
-//! mistake.
+//! Tests connections that must be rejected. Both nodes must report a reason that identifies the
+//! misconfiguration.
 
 use super::unauthenticated::is_closed;
 use super::*;
 
-/// Starts n1, n2 and n3. The configuration or the disk of n2 does not match the configuration of
-/// the others. n1 and n2 must not connect, and each of them must report the expected reason. n1 and
-/// n3 must connect.
+/// Starts n1, n2 and n3, where n2's configuration or disk does not match the others' configuration.
+/// n1 and n2 must not connect, and each must report the expected reason. n1 and n3 must connect.
 async fn refuses(
     [one, two, three]: [&Disk; 3],
     configuration_of_others: &Configuration,
@@ -43,15 +42,15 @@ fn a_wrong_key_is_refused() {
         let mut forged = listed.clone();
         let member = forged.members.get_mut(&NodeId(2)).expect("a member");
         member.public_key = node::tls::NodeKey::generate().expect("key").public().to_vec();
-        let at_one = ["TLS handshake", "belongs to no current member"];
-        let at_two = ["refuses this node", "key belongs to no member"];
+        let at_one = ["TLS handshake", "does not belong to any current member"];
+        let at_two = ["rejected this node", "key does not belong to any member"];
         let disks = [&one, &two, &three];
         refuses(disks, &forged, &listed, PeerSecurity::Tls, &at_one, &at_two).await;
     });
 }
 
 /// In n1's member list, the keys of n2 and n3 are swapped. TLS accepts n2's key, because it belongs
-/// to a member. But this member is n3, and the hello says n2. So n1 must refuse n2.
+/// to a member. But that member is n3, while the hello claims to be n2, so n1 must reject n2.
 #[test]
 fn key_of_another_member_is_refused() {
     run(async {
@@ -62,13 +61,13 @@ fn key_of_another_member_is_refused() {
         swapped.members.get_mut(&NodeId(3)).expect("a member").public_key = key(2);
         let end_one = one.start(&swapped, PeerSecurity::Tls);
         let end_two = two.start(&listed, PeerSecurity::Tls);
-        end_two.until_trouble(NodeId(1), &["n2", "another key"]).await;
-        end_one.until_trouble(NodeId(2), &["n2", "another key"]).await;
+        end_two.until_trouble(NodeId(1), &["n2", "a different key"]).await;
+        end_one.until_trouble(NodeId(2), &["n2", "a different key"]).await;
     });
 }
 
-/// PITFALLS 10 and 75: n2 is a node of another cluster with the name and address of a member. The
-/// members must refuse it.
+/// PITFALLS 10 and 75: n2 belongs to another cluster, but has a member's name and address. The
+/// members must reject it.
 #[test]
 fn another_cluster_is_refused() {
     run(async {
@@ -79,7 +78,7 @@ fn another_cluster_is_refused() {
         // Simulate a cluster that was restored from a backup: the keys, disks and addresses of its
         // nodes are known, but the cluster id differs.
         others.members.insert(NodeId(2), outsider.member());
-        let words = ["refuse", UUID, OTHER_UUID];
+        let words = ["rejected", UUID, OTHER_UUID];
         for security in [PeerSecurity::Plain, PeerSecurity::Tls] {
             let disks = [&one, &outsider, &three];
             refuses(disks, &others, &others, security, &words, &words).await;
@@ -88,26 +87,26 @@ fn another_cluster_is_refused() {
     });
 }
 
-/// PITFALLS 8 and 27: the disk of a member was formatted again. The node on this disk has forgotten
-/// its promises, so its peers must refuse it.
+/// PITFALLS 8 and 27: a member's disk was reformatted. The node on this disk has forgotten its
+/// promises, so its peers must reject it.
 #[test]
 fn a_disk_formatted_again_is_refused() {
     run(async {
         let ([one, two, three], listed) = format_cluster();
         let again = Disk::format(2, UUID, two.config.listen.peer);
         let own = configuration([&one, &again, &three]);
-        let words = ["refuse", "formatted again", "new id"];
+        let words = ["rejected", "reformatted", "new id"];
         let disks = [&one, &again, &three];
         refuses(disks, &listed, &own, PeerSecurity::Plain, &words, &words).await;
-        // With TLS, the new key is refused first, because it belongs to no member.
-        let words = ["key belongs to no member"];
+        // With TLS, the new key is rejected first, because it does not belong to any member.
+        let words = ["key does not belong to any member"];
         refuses(disks, &listed, &own, PeerSecurity::Tls, &[], &words).await;
-        // This member list still contains the incarnation (the random number) of the old disk. A
-        // node with the new disk must refuse to start with this list.
+        // This member list still contains the old disk's incarnation (its random id). A node with
+        // the new disk must refuse to start with this list.
         let settings = again.settings(PeerSecurity::Tls);
         let error = again.try_start(again.begin_process(), &listed, settings);
-        let error = error.err().expect("a foreign incarnation is refused").to_string();
-        assert!(error.contains("incarnation") && error.contains("was formatted again"), "{error}");
+        let error = error.err().expect("a mismatched incarnation is rejected").to_string();
+        assert!(error.contains("incarnation") && error.contains("was reformatted"), "{error}");
     });
 }
 
@@ -126,8 +125,8 @@ fn an_unknown_node_is_refused() {
     });
 }
 
-/// PITFALLS 76: the address of a node now belongs to another node of the cluster. The reported
-/// reason must name both nodes.
+/// PITFALLS 76: a node's address now belongs to another node in the cluster. The reported reason
+/// must name both nodes.
 #[test]
 fn address_that_now_belongs_to_another_member_is_reported() {
     run(async {
@@ -160,7 +159,7 @@ pub(super) fn copy_of(disk: &Disk, at: SocketAddr) -> Disk {
     Disk { dir, config, identity }
 }
 
-/// PITFALLS 9: two processes run on copies of one directory. The second one is refused, and the
+/// PITFALLS 9: two processes run on copies of one directory. The second one is rejected, and the
 /// reason names both processes.
 #[test]
 fn a_copied_data_directory_is_refused() {
@@ -178,30 +177,31 @@ fn a_copied_data_directory_is_refused() {
         end_one.hear(&end_two, (2, 1)).await;
         let name = |process: Process| format!("{:016x}", process.nonce);
 
-        // `early` was copied before the original process started. So a process on this copy does
-        // not know the original process as one of its predecessors. n1 must refuse it, no matter
-        // how often the copy was started.
+        // `early` was copied before the original process started, so a process on this copy does
+        // not have the original among its predecessors. n1 must reject it, no matter how often the
+        // copy is started.
         for _ in 0..3 {
             let process = early.begin_process();
             let end = early.start_as(process, &listed, early.settings(PeerSecurity::Tls));
-            let names = ["refuses this node", "was copied", &name(original), &name(process)];
+            let names = ["rejected this node", "was copied", &name(original), &name(process)];
             end.until_trouble(NodeId(1), &names).await;
             end.end().await;
         }
-        // `late` was copied while the original ran. A process on this copy looks like the next
-        // process of the same node. It must be refused because the original still runs.
+        // `late` was copied while the original was running. A process on this copy looks like the
+        // next process of the same node, and must be rejected because the original is still
+        // running.
         let process = late.begin_process();
         let end_late = late.start_as(process, &listed, late.settings(PeerSecurity::Tls));
         let names =
-            ["refuses this node", "two processes claim to be", &name(original), &name(process)];
+            ["rejected this node", "two processes claim to be", &name(original), &name(process)];
         end_late.until_trouble(NodeId(1), &names).await;
 
-        assert_eq!(end_one.disconnects(NodeId(2)), 0, "the original lost its links");
+        assert_eq!(end_one.disconnects(NodeId(2)), 0, "the original lost its connections");
         assert_eq!(end_two.send(NodeId(1), &Message::Ping), Sent::Queued);
         assert_eq!(end_one.until_message(NodeId(2)).await, Message::Ping);
 
-        // The original ends and starts again. `late` was copied before this start, so it does not
-        // know the new process. From now on, its processes are refused as a copy.
+        // The original restarts. `late` was copied before this restart, so it has no record of the
+        // new process. From now on, its processes are rejected as copies.
         end_late.end().await;
         end_two.end().await;
         let end_two = two.start(&listed, PeerSecurity::Tls);
@@ -211,7 +211,7 @@ fn a_copied_data_directory_is_refused() {
         end_one.until(LinkEvent::Disconnected(NodeId(2))).await;
         for _ in 0..2 {
             let end_late = late.start(&listed, PeerSecurity::Tls);
-            end_late.until_trouble(NodeId(1), &["refuses this node", "was copied"]).await;
+            end_late.until_trouble(NodeId(1), &["rejected this node", "was copied"]).await;
             end_late.end().await;
         }
         let _end_two = two.start(&listed, PeerSecurity::Tls);
@@ -219,9 +219,9 @@ fn a_copied_data_directory_is_refused() {
     });
 }
 
-/// PITFALLS 10: an older copy of a node's own data is put back. The copy was made before the last
-/// start of the node, or it lacks a promise or an entry that the node has reported. The peers must
-/// refuse this node.
+/// PITFALLS 10: a stale copy of a node's own data is restored. The copy either predates the node's
+/// last start, or is missing a promise or an entry that the node has reported. The peers must
+/// reject this node.
 #[test]
 fn an_older_copy_of_the_data_is_refused() {
     run(async {
@@ -264,11 +264,13 @@ fn an_older_copy_of_the_data_is_refused() {
             end_one.until(LinkEvent::Disconnected(NodeId(2))).await;
 
             let end_ancient = start(&ancient, full);
-            let reason = ["older copy", "has counted 1 starts", "had counted 2"];
+            let reason = ["data directory is stale", "has counted 1 starts", "had counted 2"];
             end_ancient.until_trouble(NodeId(1), &reason).await;
             end_ancient.end().await;
             let end_two = start(&two, forgetful);
-            end_two.until_trouble(NodeId(1), &["older copy", "must not vote", words]).await;
+            end_two
+                .until_trouble(NodeId(1), &["data directory is stale", "must not vote", words])
+                .await;
             assert!(!end_one.links.is_connected(NodeId(2)));
             end_two.end().await;
             // n2 is accepted again when its disk contains everything that n2 has reported.
@@ -278,9 +280,9 @@ fn an_older_copy_of_the_data_is_refused() {
     });
 }
 
-/// A leader sends no answers to its peers, so its messages do not show what it has promised and
+/// A leader sends no replies to its peers, so its messages do not show what it has promised and
 /// accepted. It reports these values separately. If it has forgotten one of them after a restart,
-/// its peers must refuse it.
+/// its peers must reject it.
 #[test]
 fn leader_that_forgot_what_it_reported_is_refused() {
     run(async {
@@ -304,14 +306,16 @@ fn leader_that_forgot_what_it_reported_is_refused() {
         is_closed(&mut first).await;
         for hello in [next(Ballot::ZERO, 40), next(promised, 39)] {
             let (_, answer) = dial(&one, hello).await;
-            let Frame::Refused(refusal) = answer else { panic!("{answer:?} instead of a refusal") };
+            let Frame::Refused(refusal) = answer else {
+                panic!("{answer:?} instead of a rejection")
+            };
             assert_eq!(refusal.code, RefusalCode::OlderCopy, "{refusal}");
         }
         welcomed(&one, next(promised, 40)).await;
     });
 }
 
-/// A node reports to every peer what is durable on its disk. It does so with each heartbeat.
+/// With each heartbeat, a node reports to its peers what is durable on its disk.
 #[test]
 fn node_reports_its_durable_state_to_its_peers() {
     run(async {
@@ -344,23 +348,23 @@ fn node_reports_its_durable_state_to_its_peers() {
             });
         }
         let told = tokio::time::timeout(PATIENCE, told.recv()).await;
-        assert_eq!(told, Ok(Some(())), "the peer was not told");
+        assert_eq!(told, Ok(Some(())), "the peer received no report");
     });
 }
 
-/// A node that opens a connection also checks the identity of the node that answers. The rules are
-/// the same as for incoming connections.
+/// A node that opens a connection also checks the identity of the node that replies, using the same
+/// rules as for incoming connections.
 #[test]
 #[ignore = "slow"]
 fn answering_node_is_checked_too() {
     run(async {
         type Lie = fn(&mut Hello);
         let lies: [(Lie, &str); 6] = [
-            (|hello| hello.id = NodeId(3), "n3 answered at the address of n2"),
+            (|hello| hello.id = NodeId(3), "n3 replied at the address of n2"),
             (|hello| hello.cluster = [9; 16], "belongs to cluster 0909"),
-            (|hello| hello.incarnation += 1, "formatted again"),
+            (|hello| hello.incarnation += 1, "reformatted"),
             (|hello| hello.to = NodeId(3), "tried to connect to n3, but reached n1"),
-            (|hello| hello.id = NodeId(1), "n1 answered at the address of n2"),
+            (|hello| hello.id = NodeId(1), "n1 replied at the address of n2"),
             (|hello| hello.versions = Versions { oldest: 98, newest: 99 }, "versions 98 to 99"),
         ];
         for (lie, words) in lies {
@@ -372,13 +376,13 @@ fn answering_node_is_checked_too() {
                 Frame::Welcome(hello)
             });
             let end_one = one.start(&listed, PeerSecurity::Plain);
-            end_one.until_trouble(NodeId(2), &["refuses", words]).await;
-            assert!(!end_one.links.is_connected(NodeId(2)), "believed: {words}");
+            end_one.until_trouble(NodeId(2), &["rejected", words]).await;
+            assert!(!end_one.links.is_connected(NodeId(2)), "connected despite: {words}");
         }
     });
 }
 
-/// A refused node keeps the reason for `status`, and does not connect again too often.
+/// A rejected node keeps the reason for `status`, and backs off before it reconnects.
 #[test]
 #[ignore = "slow"]
 fn refused_node_waits_before_it_connects_again() {
@@ -388,7 +392,7 @@ fn refused_node_waits_before_it_connects_again() {
         let held = play(&two, move |_| Frame::Refused(refusal.clone()));
         let began = tokio::time::Instant::now();
         let end_one = one.start(&listed, PeerSecurity::Plain);
-        end_one.until_trouble(NodeId(2), &["refuses this node", "you have been removed"]).await;
+        end_one.until_trouble(NodeId(2), &["rejected this node", "you have been removed"]).await;
         tokio::time::sleep(Duration::from_millis(500)).await;
         let attempts = held.borrow().len() as u128;
         // A node has two connections to each peer. It tries to open both immediately, and then at
@@ -409,12 +413,12 @@ fn plain_links_are_refused_beyond_loopback() {
         };
         let own = one.config.listen.peer.to_string();
         let listed = configuration([&one, &two]);
-        let error = start(&listed, "0.0.0.0:7380").err().expect("refused");
+        let error = start(&listed, "0.0.0.0:7380").err().expect("rejected");
         assert!(error.to_string().contains("but this node's peer port is at"), "{error}");
         for address in ["10.0.0.2:7380", "n2.example.org:7380", "[2001:db8::2]:7380"] {
             let mut listed = listed.clone();
             listed.members.get_mut(&NodeId(2)).expect("n2").peer_address = address.to_owned();
-            let error = start(&listed, &own).err().expect("refused").to_string();
+            let error = start(&listed, &own).err().expect("rejected").to_string();
             assert!(error.contains("only on loopback") && error.contains(address), "{error}");
         }
         for address in ["localhost:7380", "[::1]:7380", "127.9.9.9:1"] {
@@ -433,7 +437,7 @@ fn error_names_the_port_in_use() {
         let _taken = std::net::TcpListener::bind(one.config.listen.peer).expect("listen");
         let settings = one.settings(PeerSecurity::Tls);
         let error = one.try_start(one.begin_process(), &listed, settings);
-        let error = error.err().expect("the port is taken").to_string();
+        let error = error.err().expect("the port is in use").to_string();
         let address = one.config.listen.peer;
         assert_eq!(
             error,
@@ -443,7 +447,8 @@ fn error_names_the_port_in_use() {
     });
 }
 
-/// A hostile member has put an invalid key into the configuration, so that its removal has no effect.
+/// A malicious member has put an invalid key into the configuration, in an attempt to make its own
+/// removal ineffective.
 #[test]
 fn invalid_member_does_not_keep_a_removed_one_connected() {
     run(async {
@@ -455,11 +460,11 @@ fn invalid_member_does_not_keep_a_removed_one_connected() {
         listed.members.get_mut(&NodeId(3)).expect("n3").public_key.push(0);
         let error = end_one.links.update_members(&listed).expect_err("an invalid key").to_string();
         assert_eq!(error, "member n3: its public key has 33 bytes, not 32");
-        end_two.until_trouble(NodeId(1), &["key belongs to no member"]).await;
+        end_two.until_trouble(NodeId(1), &["key does not belong to any member"]).await;
     });
 }
 
-/// Otherwise a removed member could make the leader write log entries, by connecting again and again.
+/// Otherwise a removed member could make the leader write log entries by reconnecting repeatedly.
 #[test]
 fn connections_of_a_removed_member_are_no_events() {
     run(async {
@@ -481,8 +486,8 @@ fn connections_of_a_removed_member_are_no_events() {
     });
 }
 
-/// An attacker has stolen the key of a member, so the member was removed. From then on, the key
-/// must be useless, except to learn of the removal.
+/// An attacker stole a member's key, so the member was removed. From then on, the key must be
+/// useless for anything but finding out about the removal.
 #[test]
 fn key_of_a_removed_member_only_shows_that_it_was_removed() {
     run(async {
@@ -496,10 +501,11 @@ fn key_of_a_removed_member_only_shows_that_it_was_removed() {
 
         listed.removed.insert(NodeId(2));
         end_one.links.update_members(&listed).expect("new members");
-        assert_eq!(introduced(), None, "what it says about itself, such as the time, is ignored");
+        assert_eq!(introduced(), None, "its handshake information, such as the time, is ignored");
         end_two.links.send_states(NodeId(1), &[(Slot(1), 7)]);
         end_two.links.send_snapshot(NodeId(1), part_of(10));
-        // Many pings would displace the heartbeats to the members, and a false clock would stop reads.
+        // A flood of pings would displace the heartbeats to the members, and a forged clock would
+        // block reads.
         end_two.send(NodeId(1), &Message::Ping);
         end_two.send(NodeId(1), &Message::ReadFrom { read: 1, slot: None, clock_ms: u64::MAX });
         let question = Message::CatchUp { first_unchosen: Slot(1) };
@@ -507,7 +513,8 @@ fn key_of_a_removed_member_only_shows_that_it_was_removed() {
             LinkEvent::Received { from: NodeId(2), frames: vec![Frame::Paxos(question.clone())] };
         end_two.send(NodeId(1), &question);
         assert_eq!(end_one.next().await, only_question);
-        // A long frame ends its connection, also a new one. After that, the member is still heard.
+        // An oversized frame closes its connection, even a newly opened one. The removed member can
+        // still send requests afterward.
         for _ in 0..2 {
             end_two.send(NodeId(1), &accept(1, 20 << 10));
             end_two.until(LinkEvent::Disconnected(NodeId(1))).await;
@@ -515,7 +522,7 @@ fn key_of_a_removed_member_only_shows_that_it_was_removed() {
         }
         end_two.send(NodeId(1), &question);
         assert_eq!(end_one.next().await, only_question);
-        // Most of many questions are dropped, because each answer takes time.
+        // Requests are rate-limited, because each reply takes time.
         for _ in 0..100 {
             end_two.send(NodeId(1), &question);
         }

@@ -1,11 +1,11 @@
-//! A node stores what it learns about the disks of its peers in its journal, and uses this after a
-//! restart.
+//! Tests that a node persists what it knows about its peers' disks in its journal, and uses it
+//! after a restart.
 
 use super::refusals::copy_of;
 use super::*;
 
-/// PITFALLS 10: an older copy of a node's data is put back, and all other nodes are restarted. They
-/// must recognize the older copy from what they have stored on their own disks.
+/// PITFALLS 10: a stale copy of a node's data is restored, and all other nodes are restarted. They
+/// must detect the stale copy from what they stored on their own disks.
 #[test]
 fn older_copy_is_refused_after_all_other_nodes_restarted() {
     run(async {
@@ -31,11 +31,15 @@ fn older_copy_is_refused_after_all_other_nodes_restarted() {
             disk.start_as(disk.begin_process(), &listed, settings)
         });
         let end_ancient = ancient.start(&listed, PeerSecurity::Tls);
-        let reason =
-            ["older copy", "has counted 1 starts", "had counted 2", "has forgotten promises"];
+        let reason = [
+            "data directory is stale",
+            "has counted 1 starts",
+            "had counted 2",
+            "has forgotten promises",
+        ];
         for (other, id) in others.iter().zip([1, 3]) {
             end_ancient.until_trouble(NodeId(id), &reason).await;
-            assert!(!other.links.is_connected(NodeId(2)), "n{id} accepted the older copy");
+            assert!(!other.links.is_connected(NodeId(2)), "n{id} accepted the stale copy");
         }
         end_ancient.end().await;
         // The original node is accepted, however often it starts.
@@ -52,8 +56,8 @@ fn older_copy_is_refused_after_all_other_nodes_restarted() {
     });
 }
 
-/// The data of n2 is copied while n2 runs. Later n2 reports to n1 what it has accepted, and the
-/// copy lacks this data. n1 keeps the reports of n2 in its journal. So it refuses the copy even
+/// n2's data is copied while n2 is running. Later, n2 reports to n1 that it has accepted entries
+/// that the copy does not have. n1 keeps these reports in its journal, so it rejects the copy even
 /// after its own restart.
 #[test]
 #[ignore = "slow"]
@@ -78,20 +82,21 @@ fn copy_that_lacks_reported_data_is_refused_after_a_restart() {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
             assert_eq!(end_one.until_message(NodeId(2)).await, stated);
-            // n1 writes what it knows about the disk of n2 to the journal, together with the next
-            // records. If there are no records for a while, n1 writes this knowledge alone.
+            // n1 writes what it knows about n2's disk to the journal along with the next records.
+            // If there are no records for a while, n1 writes it separately.
             let disks = |us| end_one.links.disks_for_journal(us, with_records);
             assert_eq!(disks(0).news.len(), usize::from(with_records));
             let journal = if with_records { disks(0).all } else { disks(250_000).news };
             assert_eq!(journal.len(), 1);
-            assert_eq!(disks(500_000).news, [], "it is on record");
+            assert_eq!(disks(500_000).news, [], "it is already recorded");
             end_two.end().await;
             end_one.end().await;
 
             let mut end_one = start(&one, Remembered::default(), journal);
             let forgetful = Remembered { last_slot: Slot(39), ..full };
             let end_two = start(&two, forgetful, Vec::new());
-            let reason = ["older copy", "must not vote", "reported ballot 3.1 and slot 40"];
+            let reason =
+                ["data directory is stale", "must not vote", "reported ballot 3.1 and slot 40"];
             end_two.until_trouble(NodeId(1), &reason).await;
             end_two.end().await;
             let _end_two = start(&two, full, Vec::new());

@@ -1,5 +1,5 @@
-//! One member runs twice behind one address. n2 reaches the first machine, n3 reaches the second
-//! one, and n2 and n3 reach each other.
+//! Tests a member that is running twice at one address. n2 reaches the first machine, n3 reaches
+//! the second, and n2 and n3 reach each other.
 
 use super::refusals::copy_of;
 use super::*;
@@ -11,8 +11,7 @@ fn view(disks: [&Disk; 3], moved: u32, at: SocketAddr) -> Configuration {
     listed
 }
 
-/// Sends heartbeats while `course` runs. Each element of `links` is a sender and the id of its
-/// peer.
+/// Sends heartbeats while `course` runs. Each element of `links` is a sender and its peer's id.
 async fn while_beating(links: &[(&End, u32)], course: impl Future<Output = ()>) {
     let beat = async {
         loop {
@@ -28,8 +27,8 @@ async fn while_beating(links: &[(&End, u32)], course: impl Future<Output = ()>) 
     }
 }
 
-/// A machine was cloned while it ran. Its memory was cloned too, so both machines run the same
-/// process. A single peer cannot distinguish them.
+/// A running machine was cloned, including its memory, so both machines run the same process. No
+/// single peer can tell them apart.
 #[test]
 #[ignore = "slow"]
 fn both_copies_of_a_machine_that_was_cloned_while_it_ran_are_refused() {
@@ -49,7 +48,7 @@ fn both_copies_of_a_machine_that_was_cloned_while_it_ran_are_refused() {
         end_two.until(LinkEvent::Connected(NodeId(1))).await;
         end_three.until(LinkEvent::Connected(NodeId(1))).await;
 
-        // The peers hear both machines before they exchange heartbeats with each other.
+        // The peers hear from both machines before they exchange heartbeats with each other.
         while_beating(&[(&end_one, 2), (&end_double, 3)], async {
             end_two.until_message(NodeId(1)).await;
             end_three.until_message(NodeId(1)).await;
@@ -65,13 +64,13 @@ fn both_copies_of_a_machine_that_was_cloned_while_it_ran_are_refused() {
         ];
         while_beating(&links, async {
             for end in [&end_two, &end_three] {
-                end.until_trouble(NodeId(1), &["refuses this node", "n1 runs twice"]).await;
+                end.until_trouble(NodeId(1), &["rejected this node", "n1 is running twice"]).await;
             }
-            end_one.until_trouble(NodeId(2), &["n1 runs twice", "restart the other"]).await;
+            end_one.until_trouble(NodeId(2), &["n1 is running twice", "restart the other"]).await;
         })
         .await;
 
-        // Stop both machines. Then start only the original one again, as a new process. It must be
+        // Stop both machines, then restart only the original, as a new process. It must be
         // accepted.
         end_double.end().await;
         end_one.end().await;
@@ -80,12 +79,13 @@ fn both_copies_of_a_machine_that_was_cloned_while_it_ran_are_refused() {
     });
 }
 
-/// If the original sends no heartbeat for 300 ms, the copy is rightly accepted.
+/// These tests are timing-sensitive: if the original sends no heartbeat for 300 ms, the copy is
+/// legitimately accepted.
 mod alone_on_machine {
     use super::*;
 
-    /// A copy of n1 connects to n3, which was never connected to the original n1. n3 must refuse the
-    /// copy, because it hears from n2 that the original still runs.
+    /// A copy of n1 connects to n3, which was never connected to the original. n3 must reject the
+    /// copy, because it hears from n2 that the original is still running.
     #[test]
     #[ignore = "needs an idle machine"]
     fn a_copy_is_refused_while_another_peer_hears_the_original() {
@@ -94,7 +94,8 @@ mod alone_on_machine {
             let [at, nowhere] = addresses::<2>();
             let all = [&one, &two, &three];
             let end_one = one.start(&view(all, 3, nowhere), PeerSecurity::Plain);
-            // Write to the disk now. Later, a slow sync would interrupt the heartbeats of the original.
+            // Write to the disk now, because a slow fsync later would interrupt the original's
+            // heartbeats.
             let double = copy_of(&one, at);
             let process = double.begin_process();
             let mut end_two = two.start(&configuration(all), PeerSecurity::Plain);
@@ -104,7 +105,7 @@ mod alone_on_machine {
                 end_two.next().await;
             }
             let links = [(&end_one, 2), (&end_two, 3)];
-            // n3 learns from n2 that the original runs.
+            // n3 hears from n2 that the original is running.
             while_beating(&links, async {
                 end_three.until_message(NodeId(2)).await;
                 tokio::time::sleep(Duration::from_millis(200)).await;
@@ -114,13 +115,13 @@ mod alone_on_machine {
             let settings = double.settings(PeerSecurity::Plain);
             let end_double = double.start_as(process, &view(all, 2, nowhere), settings);
             while_beating(&links, async {
-                let reason = ["refuses this node", "two processes claim to be", "connected to n2"];
+                let reason = ["rejected this node", "two processes claim to be", "connected to n2"];
                 end_double.until_trouble(NodeId(3), &reason).await;
-                assert!(end_two.links.is_connected(NodeId(1)), "the original lost its link");
+                assert!(end_two.links.is_connected(NodeId(1)), "the original lost its connection");
             })
             .await;
 
-            // When the original has ended, the copy is accepted.
+            // Once the original has exited, the copy is accepted.
             end_one.end().await;
             end_three.until(LinkEvent::Connected(NodeId(1))).await;
         });

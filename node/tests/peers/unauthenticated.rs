@@ -1,5 +1,5 @@
-//! Tests with bytes from unknown senders. A node must close these connections, and keep all other
-//! connections.
+//! Tests input from unknown senders. A node must close their connections without affecting any
+//! others.
 
 use super::*;
 
@@ -28,9 +28,8 @@ fn connections_of_unauthenticated_clients_are_closed() {
                 let mut answer = Vec::new();
                 let closed =
                     tokio::time::timeout(PATIENCE, unauthenticated_client.read_to_end(&mut answer));
-                let _ = closed
-                    .await
-                    .expect("the connection of the unauthenticated client was not closed");
+                let _ =
+                    closed.await.expect("the unauthenticated client's connection was not closed");
                 assert!(
                     answer.len() < 1000,
                     "an unauthenticated client got {} bytes",
@@ -44,8 +43,8 @@ fn connections_of_unauthenticated_clients_are_closed() {
     });
 }
 
-/// An unauthenticated client begins a TLS hello of 60 KB, which takes milliseconds to parse. The node
-/// must close the connection without waiting for the rest.
+/// An unauthenticated client starts sending a 60 KB TLS hello, which would take milliseconds to
+/// parse. The node must close the connection without waiting for the rest.
 #[test]
 fn long_tls_hello_of_an_unauthenticated_client_is_not_read() {
     run(async {
@@ -55,7 +54,7 @@ fn long_tls_hello_of_an_unauthenticated_client_is_not_read() {
         let _end_one = one.start_as(one.begin_process(), &listed, settings);
         let mut unauthenticated_client =
             TcpStream::connect(one.config.listen.peer).await.expect("dial");
-        // A handshake record of 16 KiB, with the beginning of a ClientHello of 60 KiB.
+        // A 16 KiB handshake record that holds the start of a 60 KiB ClientHello.
         let mut record = vec![22, 3, 1, 0x40, 0, 1, 0, 0xf0, 0];
         record.resize(5 + (16 << 10), 0);
         let _ = unauthenticated_client.write_all(&record).await;
@@ -63,8 +62,8 @@ fn long_tls_hello_of_an_unauthenticated_client_is_not_read() {
     });
 }
 
-/// A handshake takes time from the consensus thread, so the node begins only one in 2 ms. A slow
-/// machine only makes the test take longer.
+/// Handshakes take time away from the consensus thread, so the node starts at most one every 2 ms.
+/// A slow machine only makes this test take longer.
 #[test]
 fn unauthenticated_clients_get_their_handshakes_one_after_the_other() {
     run(async {
@@ -103,7 +102,7 @@ fn silent_unauthenticated_clients_cannot_keep_a_member_out() {
         let mut end_two = two.start(&listed, PeerSecurity::Tls);
         end_two.until(LinkEvent::Connected(NodeId(1))).await;
         end_one.until(LinkEvent::Connected(NodeId(2))).await;
-        // If the node does not close these connections, the test fails after its time limit.
+        // If the node does not close these connections, the test times out.
         while unauthenticated_clients.len() > 8 {
             let mut open = Vec::new();
             for mut unauthenticated_client in unauthenticated_clients {
@@ -118,8 +117,8 @@ fn silent_unauthenticated_clients_cannot_keep_a_member_out() {
     });
 }
 
-/// Unauthenticated clients have many addresses in the network of the members. A connection from the
-/// address of a member must keep its place, although it is the oldest one.
+/// Unauthenticated clients control many addresses in the members' network. A connection from a
+/// member's address must not be evicted, even though it is the oldest.
 #[test]
 fn unauthenticated_clients_do_not_take_the_places_of_members() {
     run(async {
@@ -140,13 +139,13 @@ fn unauthenticated_clients_do_not_take_the_places_of_members() {
         }
         is_closed(&mut streams[3]).await;
         let read = tokio::time::timeout(Duration::from_millis(50), streams[0].read_u8()).await;
-        assert!(read.is_err(), "the connection of the member was closed");
+        assert!(read.is_err(), "the member's connection was closed");
     });
 }
 
-/// The kernel would connect from 127.0.0.1, so the peer would take the node for an unauthenticated
-/// client. The node must use the address at which the peer has reached it. If that fails, it must try
-/// the other one.
+/// By default the kernel would connect from 127.0.0.1, and the peer would mistake the node for an
+/// unauthenticated client. The node must use the address at which the peer reached it, and fall
+/// back to the default if that fails.
 #[test]
 #[ignore = "slow"]
 fn member_connects_from_the_address_that_its_peer_knows() {
@@ -174,8 +173,8 @@ pub(super) async fn is_closed(stream: &mut TcpStream) {
     let _ = closed.await.expect("the connection was not closed");
 }
 
-/// A member sends something that is not a frame, or only a part of a frame. This connection is
-/// closed. The frames before it are still handled, and the next connection is accepted.
+/// A member sends something that is not a frame, or only part of a frame. That connection is
+/// closed. The earlier frames are still handled, and the next connection is accepted.
 #[test]
 #[ignore = "slow"]
 fn connection_with_an_invalid_frame_is_closed() {

@@ -1,5 +1,4 @@
-//! Tests of rolling upgrades. Each release supports its own protocol version and the version before
-//! it.
+//! Tests rolling upgrades. Each release supports its own protocol version and the previous one.
 
 use paxos::{Heartbeat, Pace};
 
@@ -10,7 +9,7 @@ const NEXT: Versions =
     Versions { oldest: Versions::OURS.newest, newest: Versions::OURS.newest + 1 };
 
 /// An upgraded node and an old node can read each other's messages. Two upgraded nodes use the new
-/// version. The old node refuses a node that is two releases newer.
+/// version. The old node rejects a node that is two releases newer.
 #[test]
 #[ignore = "slow"]
 fn newer_node_uses_the_version_of_an_older_peer() {
@@ -25,8 +24,8 @@ fn newer_node_uses_the_version_of_an_older_peer() {
         for (from, to) in [(0, 1), (1, 0), (1, 2), (2, 1), (0, 2), (2, 0)] {
             let [sender, receiver] = ends.get_disjoint_mut([from, to]).expect("two of them");
             let (from, to) = (NodeId(from as u32 + 1), NodeId(to as u32 + 1));
-            // Repeat the message until it arrives, because a link drops messages until it is
-            // connected. Snapshot parts use another connection, which may be established later.
+            // Retry until the message is queued, because messages are dropped until the peer is
+            // connected. Snapshot parts use a separate connection, which may be established later.
             let message = accept(from.0.into(), 100);
             while sender.send(to, &message) != Sent::Queued {
                 tokio::time::sleep(Duration::from_millis(5)).await;
@@ -47,7 +46,10 @@ fn newer_node_uses_the_version_of_an_older_peer() {
         for end in &ends {
             let counters = (1..=2).filter_map(|id| end.links.counters(NodeId(id)));
             let lost: u64 = counters.map(|peer| peer.disconnects.get()).sum();
-            assert_eq!(lost, 0, "a link was closed because of a message of another version");
+            assert_eq!(
+                lost, 0,
+                "a connection was closed because of a message with a different version"
+            );
         }
 
         let [old, next, _] = ends;
@@ -58,7 +60,7 @@ fn newer_node_uses_the_version_of_an_older_peer() {
     });
 }
 
-/// Release 0.2 closes a connection on which it gets a field that it does not know.
+/// Release 0.2 closes the connection if it receives an unknown field.
 #[test]
 fn pace_goes_only_to_peers_that_know_it() {
     run(async {

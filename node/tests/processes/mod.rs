@@ -1,4 +1,4 @@
-//! Three real nodes on loopback, with their files and processes.
+//! Test harness for a cluster of three real nodes on loopback, with their files and processes.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -13,10 +13,10 @@ use config::{
 use crate::addresses::own_address;
 use test_support::wait::blocking::until;
 
-/// Time limit for one step of a test. Successful tests need much less.
+/// Timeout for one step of a test. Passing tests need much less.
 pub(crate) const SOON: Duration = Duration::from_secs(120);
 
-/// Returns the settings of a node without TLS, passwords and users.
+/// Returns the settings for a node without TLS, passwords or users.
 pub(crate) fn open_node(id: u32, data_dir: PathBuf, listen: Listen) -> NodeConfig {
     let uuid = "0123456789abcdef0123456789abcdef";
     let (peers, clients) = (PeerSecurity::Plain, ClientSecurity::Open);
@@ -24,7 +24,7 @@ pub(crate) fn open_node(id: u32, data_dir: PathBuf, listen: Listen) -> NodeConfi
     NodeConfig { security, ..NodeConfig::new(uuid, id, data_dir, listen) }
 }
 
-/// Formats the data folders of new nodes. Returns their `members.toml`.
+/// Formats the data directories of new nodes. Returns their `members.toml`.
 pub(crate) fn format(configs: &[NodeConfig]) -> Members {
     let members = configs.iter().map(|config| {
         let public = node::startup::format(config).unwrap();
@@ -44,7 +44,7 @@ pub(crate) fn format(configs: &[NodeConfig]) -> Members {
     Members { cluster_uuid, members, store_version, ..Members::default() }
 }
 
-/// The folders of a formatted cluster, and the settings of its nodes.
+/// A formatted cluster's directories and node settings.
 pub(crate) struct Site {
     _dir: tempfile::TempDir,
     pub(crate) configs: [NodeConfig; 3],
@@ -56,8 +56,8 @@ impl Site {
         Site::format_at(|index| (address, 7379 + index as u16).into())
     }
 
-    /// Formats a cluster of three nodes. `at` returns the address with the given index, from 0 to
-    /// 8. Each node takes three of them: for clients, for peers and for its pages.
+    /// Formats a cluster of three nodes. `at` returns the address for each index from 0 to 8. Each
+    /// node takes three addresses: client, peer and HTTP.
     pub(crate) fn format_at(at: impl Fn(usize) -> SocketAddr) -> Site {
         let dir = tempfile::tempdir().unwrap();
         let configs = [0, 1, 2].map(|place| {
@@ -77,13 +77,13 @@ impl Site {
         site
     }
 
-    /// Writes the `node.toml` of a node again, after a test has changed `configs`.
+    /// Rewrites a node's `node.toml` after a test has changed `configs`.
     pub(crate) fn write_config(&self, id: u32) {
         let config = &self.configs[id as usize - 1];
         std::fs::write(self.file(id, "node.toml"), config.to_toml()).unwrap();
     }
 
-    /// Writes `key` at any node. Returns false if there is no leader now.
+    /// Writes `key` through any node. Returns false if there is currently no leader.
     pub(crate) fn set(&self, key: &str) -> bool {
         self.ask_all(&format!("SET {key} {key}\r\n"), "+OK")
     }
@@ -92,12 +92,12 @@ impl Site {
         self.ask_all(&format!("GET {key}\r\n"), &format!("${}", key.len()))
     }
 
-    /// Returns true if some node gives this reply to the request.
+    /// Returns true if any node sends this reply to the request.
     pub(crate) fn ask_all(&self, request: &str, answer: &str) -> bool {
         (1..=3).any(|id| self.answers(id, request, answer))
     }
 
-    /// Returns true if node `id` gives this reply to the request.
+    /// Returns true if node `id` sends this reply to the request.
     pub(crate) fn answers(&self, id: u32, request: &str, answer: &str) -> bool {
         let asked = || -> std::io::Result<String> {
             let mut stream = TcpStream::connect(self.configs[id as usize - 1].listen.client)?;
@@ -111,11 +111,11 @@ impl Site {
     }
 
     /// Copies the data directory of a running node. The node is paused during the copy, so that no
-    /// file changes meanwhile.
+    /// file changes.
     pub(crate) fn copy_of(&self, process: &Process, id: u32) -> tempfile::TempDir {
         let copy = tempfile::tempdir().unwrap();
         process.signal("STOP");
-        until("the pause of all threads", || process.is_paused());
+        until("all threads to pause", || process.is_paused());
         copy_folder(&self.configs[id as usize - 1].data_dir, &copy.path().join("data"));
         process.signal("CONT");
         copy
@@ -128,7 +128,7 @@ impl Site {
         Listen::new(moved(client), moved(peer), moved(http))
     }
 
-    /// Starts a node on a copy of its data, beside the original node.
+    /// Starts a node on a copy of its data, alongside the original node.
     pub(crate) fn start_copy(&self, copy: &tempfile::TempDir, id: u32) -> Process {
         let data_dir = copy.path().join("data");
         let listen = self.copy_listens(id);
@@ -136,11 +136,11 @@ impl Site {
         let path = copy.path().join("node.toml");
         std::fs::write(&path, config.to_toml()).unwrap();
         std::fs::copy(self.file(id, "members.toml"), copy.path().join("members.toml")).unwrap();
-        start(program(&path), copy.path().join("said"))
+        start(program(&path), copy.path().join("stderr"))
     }
 
-    /// Lets node `id` connect to the address `to` instead of the peer address `from`. This works
-    /// only before the first start of the node.
+    /// Makes node `id` connect to the address `to` instead of the peer address `from`. This works
+    /// only before the node's first start.
     pub(crate) fn redirect(&self, id: u32, from: SocketAddr, to: SocketAddr) {
         let members = self.file(id, "members.toml");
         let (from, to) = (format!("\"{from}\""), format!("\"{to}\""));
@@ -149,7 +149,7 @@ impl Site {
         std::fs::write(members, text.replace(&from, &to)).unwrap();
     }
 
-    /// Replaces the current data of a node by a copy.
+    /// Replaces a node's current data with a copy.
     pub(crate) fn put_back(&self, copy: &tempfile::TempDir, id: u32) {
         let data_dir = &self.configs[id as usize - 1].data_dir;
         std::fs::remove_dir_all(data_dir).unwrap();
@@ -167,17 +167,17 @@ impl Site {
     pub(crate) fn start(&self, id: u32, variables: &[(&str, &str)]) -> Process {
         let mut command = self.program(id);
         command.envs(variables.iter().copied());
-        start(command, self.file(id, "said"))
+        start(command, self.file(id, "stderr"))
     }
 
-    /// Starts a node that may open only `files` files and connections. It must first raise its own
-    /// limit to this number.
+    /// Starts a node with a hard limit of `files` open files. The soft limit is lower, so the node
+    /// must raise it first.
     pub(crate) fn start_with_files(&self, id: u32, files: u32) -> Process {
         let program = self.program(id);
         let mut command = Command::new("prlimit");
         command.arg(format!("--nofile={}:{files}", files / 4)).arg(program.get_program());
         command.args(program.get_args()).stdin(Stdio::null());
-        start(command, self.file(id, "said"))
+        start(command, self.file(id, "stderr"))
     }
 
     /// Returns the reason that `paxos-node diagnose` prints.
@@ -187,7 +187,7 @@ impl Site {
         error.map(|error| error.reason)
     }
 
-    /// Runs the program `paxos-node` with these arguments and the settings of node `id`.
+    /// Runs `paxos-node` with these arguments and the settings of node `id`.
     pub(crate) fn ask(&self, id: u32, words: &[&str]) -> Output {
         self.program(id).args(words).output().unwrap()
     }
@@ -204,8 +204,8 @@ pub(crate) fn start(mut command: Command, said: PathBuf) -> Process {
     Process { child: command.spawn().unwrap(), said }
 }
 
-/// Puts a named pipe in place of a file that a starting node reads before and after its journal. So the
-/// start waits until the test writes to the pipe.
+/// Replaces a file that a starting node reads before and after its journal with a named pipe, so
+/// that startup blocks until the test writes to the pipe.
 pub(crate) fn hold_loading(config: &NodeConfig) -> PathBuf {
     let pipe = config.data_dir.join("longest_lease_us");
     assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
@@ -219,7 +219,7 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Returns the text output of the process so far.
+    /// Returns what the process has written to stderr so far.
     pub(crate) fn said(&self) -> String {
         read(&self.said)
     }
@@ -243,11 +243,11 @@ impl Process {
         assert!(sent.unwrap().success(), "kill -{name} {pid}");
     }
 
-    /// Waits until the process ends by itself. Returns its exit code and its text output.
+    /// Waits for the process to exit. Returns its exit code and its stderr output.
     #[track_caller]
     pub(crate) fn ended(mut self) -> (Option<i32>, String) {
         let mut status = None;
-        until("the end of the process", || {
+        until("the process to exit", || {
             status = self.child.try_wait().unwrap();
             status.is_some()
         });

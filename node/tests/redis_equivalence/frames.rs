@@ -1,6 +1,6 @@
-//! Finds the end of a reply in a stream of bytes, and compares the replies of the two servers.
+//! Splits a byte stream into replies, and compares the two servers' replies.
 
-/// Returns the bytes of a request.
+/// Encodes a command as a RESP request.
 pub(crate) fn request(command: &[Vec<u8>]) -> Vec<u8> {
     let mut bytes = format!("*{}\r\n", command.len()).into_bytes();
     for word in command {
@@ -35,7 +35,7 @@ pub(crate) fn length(bytes: &[u8]) -> Option<usize> {
             }
             Some(end)
         }
-        other => panic!("no reply begins with {:?}", char::from(other)),
+        other => panic!("no reply starts with {:?}", char::from(other)),
     }
 }
 
@@ -53,7 +53,7 @@ fn items(array: &[u8]) -> Vec<&[u8]> {
 
 /// Returns the reply with its keys in sorted order, because Redis does not define their order.
 pub(crate) fn comparable(command: &[Vec<u8>], reply: &[u8]) -> Vec<u8> {
-    // The servers leave the packed form of a hash at different sizes.
+    // The servers switch from the packed hash encoding at different sizes.
     if let Some(at) = reply.windows(13).position(|it| it == b"$9\r\nhashtable") {
         return comparable(command, &[&reply[..at], b"$8\r\nlistpack", &reply[at + 13..]].concat());
     }
@@ -91,8 +91,8 @@ pub(crate) fn comparable(command: &[Vec<u8>], reply: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Returns true if the replies are equal. Replies with a time may differ a little, because the two
-/// servers get the command at different moments.
+/// Returns true if the replies are equal. Replies that contain a time may differ slightly, because
+/// the two servers receive the command at different moments.
 pub(crate) fn agree(command: &[Vec<u8>], ours: &[u8], theirs: &[u8]) -> bool {
     let apart_max = match command[0].to_ascii_lowercase().as_slice() {
         b"ttl" | b"expiretime" => 20,

@@ -1,4 +1,4 @@
-//! Creates commands from a seed.
+//! Generates random commands from a seed.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -7,7 +7,7 @@ use rand::{Rng, SeedableRng};
 
 type Command = Vec<Vec<u8>>;
 
-/// There are only a few keys, so that most commands find data of earlier commands.
+/// There are only a few keys, so that most commands see the data of earlier commands.
 const KEYS: [&[u8]; 10] = [
     b"a",
     b"b",
@@ -89,13 +89,13 @@ const INTEGERS: [&[u8]; 22] = [
     b"-0",
 ];
 
-/// Offsets for `SETRANGE`. The largest allowed offset is missing, because such a command creates a
-/// value of half a gigabyte.
+/// Offsets for `SETRANGE`. The largest allowed offset is omitted, because it would create a value
+/// of half a gigabyte.
 const OFFSETS: [&[u8]; 10] =
     [b"0", b"1", b"3", b"10", b"50", b"200", b"536870912", b"-1", b"9223372036854775807", b"x"];
 
-/// Relative expiry times, in seconds or milliseconds. They differ very much from each other, and
-/// from the absolute times below. So a short delay never changes which of two times is later.
+/// Relative expiry times, in seconds or milliseconds. They are far apart from each other and from
+/// the absolute times below, so a short delay never changes which of two times is later.
 const RELATIVE: [&[u8]; 9] = [
     b"1000000000",
     b"2000000000",
@@ -110,7 +110,8 @@ const RELATIVE: [&[u8]; 9] = [
 
 pub(crate) struct Generator {
     random: SmallRng,
-    /// Absolute expiry times in seconds. The time between any two of them is longer than the test.
+    /// Absolute expiry times in seconds. Any two of them are further apart than the duration of the
+    /// test.
     absolute_s: [i64; 8],
 }
 
@@ -280,9 +281,9 @@ impl Generator {
                 command
             }
             47 | 48 => {
-                // Leave out the options `GT` and `LT`, which compare the new expiry time with the
-                // old one. If both times were set with the same relative value, the result would
-                // depend on a difference of milliseconds.
+                // Omit the options `GT` and `LT`, which compare the new expiry time with the old
+                // one. If both were set with the same relative value, the result would depend on a
+                // few milliseconds.
                 let mut command =
                     vec![name(self.pick(&["EXPIRE", "PEXPIRE"])), key, self.relative()];
                 if self.chance(20) {
@@ -347,7 +348,8 @@ impl Generator {
         command
     }
 
-    /// Returns a data command with errors: words are missing, added, doubled, swapped or replaced.
+    /// Returns a malformed data command, with arguments that are missing, added, duplicated,
+    /// swapped or replaced.
     pub(crate) fn malformed_command(&mut self) -> Command {
         const WORDS: [&[u8]; 26] = [
             b"NX",
@@ -396,9 +398,9 @@ impl Generator {
     }
 
     /// Returns a block of commands that ends with `EXEC` or `DISCARD`. Our server records key
-    /// changes in a table, in which several keys can share an entry. The block watches only keys
-    /// with separate entries. Otherwise a change of one key could abort a transaction that watches
-    /// another key.
+    /// changes in a table in which several keys can share an entry. The block watches only keys
+    /// with separate entries, because otherwise a change to one key could abort a transaction that
+    /// watches another.
     pub(crate) fn transaction(&mut self) -> Vec<Command> {
         let word = |word: &str| vec![word.as_bytes().to_vec()];
         let mut block = Vec::new();
@@ -457,8 +459,8 @@ impl Generator {
         let is = |word: &[u8], name: &str| word.eq_ignore_ascii_case(name.as_bytes());
         let name = &command[0];
         let has = |option: &str| command.iter().any(|word| is(word, option));
-        // Short relative expiry times end at different moments on the two servers, so later replies
-        // may differ.
+        // Short relative TTLs expire at different moments on the two servers, so later replies may
+        // differ.
         let short = |word: &Vec<u8>| {
             let number = std::str::from_utf8(word).ok().and_then(|text| text.parse::<i64>().ok());
             number.is_some_and(|number| (1..1_000_000).contains(&number))

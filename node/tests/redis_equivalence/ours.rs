@@ -1,5 +1,5 @@
-//! Our side of the comparison: the parser, and a single node, which leads its cluster. There is no
-//! socket and no disk. The records of the node need no sync.
+//! Our side of the comparison: the parser and a single node that leads its own cluster. There is no
+//! socket and no disk, so the node's records need no fsync.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -14,8 +14,7 @@ use store::commands::{self, CommandContext, ConnectionState, ServerStats, Server
 use store::resp::{Command, RequestLimits, RequestParser};
 use store::{Loader, STORE_VERSION_NEWEST, Users};
 
-/// Describes the server to the code that executes commands: a cluster of one node, to which every
-/// client has access.
+/// The server view for the command handlers: a single-node cluster that is open to all clients.
 struct Alone;
 
 impl ServerView for Alone {
@@ -93,7 +92,7 @@ impl Ours {
             }
             ours.turn();
         }
-        panic!("a node that is alone does not lead after {} us", ours.mono_us);
+        panic!("the only node is still not the leader after {} us", ours.mono_us);
     }
 
     fn now(&self) -> Now {
@@ -120,11 +119,11 @@ impl Ours {
     }
 
     /// Checks that the stored state hash matches the records in the store. Loading a snapshot
-    /// computes the hash again.
+    /// recomputes the hash.
     pub(crate) fn check_state_hash(&mut self) {
         let store = &self.node.data.store;
         let mut loader = Loader::only_checking(store.snapshot_head(), store.version());
-        store.clone().snapshot_chunks(|chunk| loader.add(chunk)).expect("whole records");
+        store.clone().snapshot_chunks(|chunk| loader.add(chunk)).expect("complete records");
         loader.finish().expect("the state hash matches the records");
     }
 

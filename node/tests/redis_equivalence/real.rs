@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use super::frames;
 use crate::addresses::own_address;
 
-/// Time limit for the start and for one reply. Successful tests need much less.
+/// Timeout for startup and for each reply. Passing tests need much less.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 pub(crate) struct Real {
@@ -24,8 +24,8 @@ impl Real {
         Real::start_named("redis-8.0")
     }
 
-    /// Starts a server of `ctl/xtask/scripts/servers`. If it is not installed, prints a message to stderr
-    /// and returns `None`.
+    /// Starts a server installed by `ctl/xtask/scripts/servers`. If it is not installed, prints a
+    /// message to stderr and returns `None`.
     #[expect(clippy::print_stderr, reason = "the developer must see which tests were skipped")]
     pub(crate) fn start_named(name: &str) -> Option<Real> {
         let mut folders = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
@@ -48,7 +48,7 @@ impl Real {
             }
         };
         real.wait_until_it_listens();
-        // Otherwise a timer of Redis would remove expired keys, between other commands in each run.
+        // Otherwise Redis would remove expired keys on a timer, at a different point in each run.
         let mut connection = real.connect();
         connection.send(&[["DEBUG", "SET-ACTIVE-EXPIRE", "0"].map(Vec::from).to_vec()]);
         assert_eq!(connection.receive(), b"+OK\r\n");
@@ -58,8 +58,8 @@ impl Real {
     fn wait_until_it_listens(&mut self) {
         let (address, deadline) = (self.address, Instant::now() + PATIENCE);
         while TcpStream::connect(address).is_err() {
-            assert_eq!(self.child.try_wait().unwrap(), None, "redis-server on {address} has ended");
-            assert!(Instant::now() < deadline, "redis-server does not listen on {address}");
+            assert_eq!(self.child.try_wait().unwrap(), None, "redis-server on {address} exited");
+            assert!(Instant::now() < deadline, "redis-server is not listening on {address}");
             std::thread::sleep(Duration::from_millis(20));
         }
     }
@@ -100,7 +100,7 @@ impl Connection {
                 return self.buffer.drain(..length).collect();
             }
             let mut piece = [0; 64 * 1024];
-            let count = self.stream.read(&mut piece).expect("redis-server answers");
+            let count = self.stream.read(&mut piece).expect("redis-server replies");
             assert_ne!(count, 0, "redis-server closed the connection");
             self.buffer.extend_from_slice(&piece[..count]);
         }
@@ -118,7 +118,7 @@ impl Connection {
                 Ok(0) => return answer,
                 Ok(count) => answer.extend_from_slice(&piece[..count]),
                 Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => return answer,
-                Err(error) => panic!("redis-server did not close: {error}"),
+                Err(error) => panic!("redis-server did not close the connection: {error}"),
             }
         }
     }

@@ -1,7 +1,7 @@
-//! A follower for tests, without threads and sockets. It learns from other nodes which entries are
-//! chosen, and its disks can fail.
+//! A follower for tests, without threads or sockets. It learns from other nodes which entries are
+//! chosen, and its disks can be made to fail.
 
-#![allow(unreachable_pub, reason = "a module of tests, not of a library")]
+#![allow(unreachable_pub, reason = "a test module, not part of a library")]
 
 use std::sync::Arc;
 
@@ -46,7 +46,7 @@ impl PartSender for Nowhere {
     }
 }
 
-/// The node n2 of a cluster with three nodes. The tests tell it which slots are chosen.
+/// Node n2 in a three-node cluster. The tests tell it which slots are chosen.
 pub struct Follower {
     pub journal: FaultyDisk,
     pub snapshot_disk: FaultyDisk,
@@ -60,15 +60,15 @@ pub struct Follower {
     pub jobs: Jobs,
     pub files: Files,
     pub journal_bytes: u64,
-    /// What the node knows about the disks of its peers.
+    /// What the node knows about its peers' disks.
     pub disks: PeerDisks,
 }
 
-/// The minimum growth of the journal between two snapshots.
+/// The minimum journal growth between two snapshots, in bytes.
 const EVERY_BYTES: u64 = 1_000;
-/// If the journal grows by this number of bytes, a snapshot is due at any size of the data.
+/// Journal growth, in bytes, that triggers a snapshot regardless of the data size.
 pub const DUE_BYTES: u64 = 1 << 30;
-/// The size of the applied entries that stay in memory.
+/// The total size of the applied entries that stay in memory.
 pub const TAIL_BYTES: u64 = 32 << 10;
 
 impl Follower {
@@ -79,7 +79,7 @@ impl Follower {
         Follower::start(journal, FaultyDisk::new(2))
     }
 
-    /// Starts the node with the loading code of a real node.
+    /// Starts the node using the same loading code as a real node.
     pub fn start(journal: FaultyDisk, snapshot_disk: FaultyDisk) -> Follower {
         Follower::start_without(journal, snapshot_disk, Vec::new())
     }
@@ -153,13 +153,13 @@ impl Follower {
         }
     }
 
-    /// Gives the node a message from n3.
+    /// Delivers a message from n3 to the node.
     pub fn receive(&mut self, message: Message) {
         self.node.received(NOW, Envelope { from: NodeId(3), to: NodeId(2), message });
     }
 
     pub fn turn(&mut self) {
-        self.try_turn().expect("the disk is well");
+        self.try_turn().expect("the disk is healthy");
     }
 
     pub fn try_turn(&mut self) -> Result<(), journal::Error> {
@@ -194,19 +194,19 @@ impl Follower {
         let name = format!("snapshot-{:020}", self.node.first_unapplied().0);
         self.journal_bytes += DUE_BYTES;
         for _ in 0..100 {
-            assert!(self.go_on().expect("the disk is well"));
+            assert!(self.go_on().expect("the disk is healthy"));
         }
-        assert!(self.snapshot_disk.list().expect("list").contains(&name), "{name} is not there");
+        assert!(self.snapshot_disk.list().expect("list").contains(&name), "{name} does not exist");
         name
     }
 
-    /// Executes the waiting jobs on snapshot files, and handles their results. Returns false if the
-    /// node must stop because a sync of a snapshot failed.
+    /// Executes the pending snapshot file tasks, and handles their results. Returns false if the
+    /// node must stop because a snapshot fsync failed.
     pub fn go_on(&mut self) -> Result<bool, journal::Error> {
         self.snapshots.tick(NOW, &mut self.node, &Nowhere, self.journal_bytes);
         while let Ok(job) = self.jobs.received.try_recv() {
             if let Some(done) = self.files.work(job) {
-                self.jobs.results.send(done).expect("it listens");
+                self.jobs.results.send(done).expect("the receiver exists");
             }
         }
         if self.snapshots.failure.is_some() {
@@ -215,17 +215,17 @@ impl Follower {
         self.try_turn().map(|()| true)
     }
 
-    /// Receives a part of a peer's snapshot. The part may hold any bytes.
+    /// Receives a part of a peer's snapshot. The part may contain arbitrary bytes.
     pub fn part(&mut self, part: TransferMessage) {
         self.snapshots.received(NOW, NodeId(1), part, &self.node.replica, &Nowhere);
     }
 
-    /// Returns the first slot that is not applied, and the hash of the state before it.
+    /// Returns the first unapplied slot, and the hash of the state before it.
     pub fn state(&self) -> (Slot, u128) {
         (self.node.first_unapplied(), self.node.data.store.state_hash())
     }
 
-    /// Cuts the power, and starts the node again.
+    /// Simulates a power failure, and restarts the node.
     pub fn restart(self) -> Follower {
         let Follower { journal, snapshot_disk, .. } = self;
         for disk in [&journal, &snapshot_disk] {

@@ -1,4 +1,4 @@
-//! A node saves its state before a snapshot replaces it, if the history may have forked.
+//! Tests that a node saves its state before a snapshot replaces it, if the history may have forked.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -104,7 +104,7 @@ pub(crate) fn node_that_rejected_a_peer_before_its_restart_saves_its_state() {
 #[test]
 pub(crate) fn saved_state_has_accepted_writes_that_are_not_known_to_be_chosen() {
     let mut follower = follower_at(11);
-    // After its start, a node waits for the end of the leases that it may have granted.
+    // After startup, a node waits for any leases that it may have granted to expire.
     let later = Now { mono_us: NOW.mono_us + 60_000_000, ..NOW };
     let ballot = Ballot { configuration: 0, round: 1, node: STALE };
     // Slot 14 follows a gap.

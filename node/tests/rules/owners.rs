@@ -1,4 +1,5 @@
-//! Each file proves whose it is, and that it is whole (DESIGN §4, "Owners").
+//! Tests that each file identifies its owner and has an integrity check (DESIGN §4, "File
+//! ownership").
 
 use std::fs;
 use std::path::Path;
@@ -16,11 +17,11 @@ use super::file_of;
 use super::follower::Follower;
 use crate::processes::Site;
 
-/// The owner of the files of a [`Follower`].
+/// The owner of a [`Follower`]'s files.
 const N2: Owner = Owner { cluster: [0; 16], node: 2, incarnation: 0 };
 const OF_OTHER_CLUSTER: Owner = Owner { cluster: [9; 16], ..N2 };
 
-/// Calls `check` once for each bit of the file, while this bit is flipped.
+/// Flips each bit of the file in turn, and calls `check` while it is flipped.
 fn flip_each_bit(path: &Path, mut check: impl FnMut()) {
     let whole = fs::read(path).unwrap();
     for bit in (0..8 * whole.len()).filter(|bit| whole[bit / 8] != 0) {
@@ -110,13 +111,13 @@ pub(crate) fn no_flipped_bit_undoes_a_start() {
 pub(crate) fn fenced_folder_never_starts_but_can_be_recovered() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("outvoted");
-    retired::fence(dir.path(), "n1", "n2 knows more");
+    retired::fence(dir.path(), "n1", "n2 has newer state");
     let refuses_start = || assert!(retired::refuse_start(dir.path(), "n1").is_err());
     flip_each_bit(&path, refuses_start);
-    // A full disk takes only the name of the file.
+    // On a full disk, the file may be created but left empty.
     for content in [fs::read(&path).unwrap(), Vec::new()] {
         fs::write(&path, content).unwrap();
         refuses_start();
-        retired::refuse(dir.path(), "n1").expect("`recover` may read it");
+        retired::refuse(dir.path(), "n1").expect("`recover` is allowed to read the directory");
     }
 }

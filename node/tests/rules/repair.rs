@@ -1,4 +1,4 @@
-//! Scripts for a start with damaged files (DESIGN §4, "Repair at the start").
+//! Tests node startup with corrupt files (DESIGN §4, "Repair at startup").
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use paxos::{Ballot, Envelope, Member, Message, NodeId, Now, Record, Slot};
 use super::follower::{Follower, NOW, OPTIONS, members};
 use crate::exactly_once::order::{entry, name};
 
-/// After its start, a node waits for the end of the leases that it may have granted.
+/// After startup, a node waits for any leases that it may have granted to expire.
 const LATER: Now = Now { mono_us: NOW.mono_us + 60_000_000, ..NOW };
 
 fn ballot(round: u64) -> Ballot {
@@ -40,7 +40,7 @@ fn segments(disk: &FaultyDisk) -> Vec<String> {
     names
 }
 
-/// Returns the segment and the offset at which these bytes occur first.
+/// Returns the segment and offset at which these bytes first occur.
 fn find(disk: &FaultyDisk, bytes: &[u8]) -> (String, u64) {
     let in_segment = |name: String| {
         let at = disk.contents(&name).windows(bytes.len()).position(|window| window == bytes)?;
@@ -50,7 +50,7 @@ fn find(disk: &FaultyDisk, bytes: &[u8]) -> (String, u64) {
 }
 
 impl Follower {
-    /// Returns the answers of the node to a message from n3.
+    /// Returns the node's replies to a message from n3.
     fn answer(&mut self, message: Message) -> Vec<Message> {
         self.sent.clear();
         self.node.received(LATER, Envelope { from: NodeId(3), to: NodeId(2), message });
@@ -72,7 +72,7 @@ impl Follower {
     fn assert_needs_rebuild(self) {
         self.journal.kill();
         let started = Follower::try_start(self.journal, self.snapshot_disk, Vec::new());
-        let error = started.err().expect("the node has started");
+        let error = started.err().expect("the node should not start");
         assert!(
             error.is::<Damaged>() && error.to_string().contains("member rebuild n2"),
             "{error}"
@@ -84,7 +84,7 @@ impl Follower {
             let answers = self.answer(message);
             let is_vote =
                 |it: &Message| matches!(it, Message::Promise { .. } | Message::Accepted { .. });
-            assert!(!answers.iter().any(is_vote), "the node votes in slot {slot}: {answers:?}");
+            assert!(!answers.iter().any(is_vote), "the node voted in slot {slot}: {answers:?}");
             assert!(answers.iter().any(|it| matches!(it, Message::Behind { .. })), "{answers:?}");
         }
     }
@@ -127,11 +127,11 @@ pub(crate) fn node_votes_no_more_in_lost_slots_and_fetches_them() {
         follower.assert_no_vote_in(10);
         assert!(follower.catch_up(24));
         assert_eq!(follower.state(), state_below(24));
-        journal::read(&follower.journal, &mut |_| Ok(())).expect("the damaged file is gone");
+        journal::read(&follower.journal, &mut |_| Ok(())).expect("the corrupt file was removed");
     }
 }
 
-/// Peers would refuse the node as an older copy if its `Hello` lacked the slot of the lost entry.
+/// Peers would reject the node as stale if its `Hello` did not include the lost entry's slot.
 #[test]
 fn node_that_lost_its_last_entry_still_names_its_slot() {
     let mut follower = Follower::new();
@@ -141,7 +141,8 @@ fn node_that_lost_its_last_entry_still_names_its_slot() {
     assert_eq!(Remembered::of(&follower.restart().node.replica).last_slot, Slot(2));
 }
 
-/// Slots are accepted in any order, so an old group may hold an open vote.
+/// Slots are accepted in any order, so an old group may hold a vote for a slot that is not chosen
+/// yet.
 #[test]
 pub(crate) fn node_that_lost_an_open_vote_needs_a_rebuild() {
     let mut follower = Follower::new();
@@ -177,7 +178,8 @@ pub(crate) fn marker_keeps_the_promise_and_the_disks_of_peers() {
     assert_eq!(follower.disks.all, [disk]);
 }
 
-/// In release 0.2, the list in the data folder has no checksum. It may lack a voter, or have another address.
+/// In release 0.2, the member list in the data directory has no checksum. It may be missing a
+/// voter, or have a different address.
 #[test]
 pub(crate) fn node_with_a_changed_list_of_members_needs_a_rebuild() {
     for id in [3, 4] {
@@ -199,7 +201,7 @@ pub(crate) fn node_with_a_changed_list_of_members_needs_a_rebuild() {
 #[test]
 fn older_vote_does_not_pass_for_the_lost_chosen_value() {
     let mut follower = Follower::new();
-    follower.answer(accept(1, 1, "outvoted"));
+    follower.answer(accept(1, 1, "superseded"));
     follower.answer(accept(2, 1, "chosen"));
     follower.answer(Message::ChosenBelow { ballot: ballot(2), below: Slot(2) });
     let (replica, output) = follower.node.replica_mut();
@@ -239,7 +241,8 @@ fn node_without_a_readable_snapshot_fetches_the_trimmed_slots() {
     assert!(!follower.snapshot_disk.list().unwrap().contains(&names[0]));
 }
 
-/// No node has ever voted in the slots of a backup. So a quorum that lost it would find them empty.
+/// No node has ever voted in the slots that a backup covers, so a quorum that lost the backup would
+/// consider them empty.
 #[test]
 pub(crate) fn restored_node_that_loses_its_snapshot_does_not_vote_in_its_slots() {
     let folder = tempfile::tempdir().unwrap();
@@ -276,12 +279,12 @@ fn crash_at_any_step_of_a_repair_leaves_a_disk_that_is_repaired_again() {
         follower.assert_no_vote_in(6);
         assert!(follower.catch_up(15));
         assert_eq!(follower.state(), state_below(15), "step {count}");
-        journal::read(&disk, &mut |_| Ok(())).expect("the damaged file is gone");
+        journal::read(&disk, &mut |_| Ok(())).expect("the corrupt file was removed");
         if has_finished {
             return assert!(count > 20, "the repair had only {count} steps");
         }
     }
-    panic!("the repair does not end");
+    panic!("the repair never finished");
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Tests of the state hashes in the journal. A skipped command stands for a release that executes this
-//! command in another way.
+//! Tests the state hashes in the journal. Skipping a command simulates a release that executes it
+//! differently.
 
 use journal::Disk;
 use node::consensus::Effects;
@@ -17,7 +17,7 @@ use crate::exactly_once::order::{entry, name};
 const PEER: NodeId = NodeId(3);
 
 impl Follower {
-    /// Lets a peer report the same state as this node has.
+    /// Makes a peer report the same state as this node's.
     fn confirm(&mut self) {
         let (below, hash) = self.state();
         self.node.receive_states(PEER, vec![(below.previous(), hash)]);
@@ -28,13 +28,14 @@ impl Follower {
         self.node.data.store.apply(applying, &[b"SET", b"altered", b"x"]);
     }
 
-    /// Returns why a release does not start that leaves out the first command of `slot`.
+    /// Starts a simulated release that skips the first command of `slot`, and returns the reason
+    /// why it refuses to start.
     fn refusal_without(&self, slot: u64) -> ReplayDiffers {
         self.journal.kill();
         let skipped = vec![skip::position(slot, name(3, 1, slot - 1), 0)];
         let started =
             Follower::try_start(self.journal.clone(), self.snapshot_disk.clone(), skipped);
-        started.err().expect("the node has started with other data").downcast().unwrap()
+        started.err().expect("the node should not start with different data").downcast().unwrap()
     }
 
     /// Runs an iteration at a later time. Returns whether it writes a hash to the journal.
@@ -76,7 +77,7 @@ pub(crate) fn last_accepted_slot_is_checked_without_peers() {
     let mut follower = Follower::new();
     let ballot = Ballot { configuration: 0, round: 1, node: PEER };
     let value = entry(Head::default(), name(3, 1, 0), "SET k v");
-    // After its start, a node waits for the end of the leases that it may have granted.
+    // After startup, a node waits for any leases that it may have granted to expire.
     let later = Now { mono_us: NOW.mono_us + 60_000_000, ..NOW };
     for message in [
         Message::Accept { ballot, slot: Slot(1), value, chosen_below: Slot(1) },
@@ -117,7 +118,8 @@ fn hash_waits_for_other_records_and_for_space_and_is_recorded_once() {
     }
 }
 
-/// The node has lost its snapshots, and has trimmed its log. So the first slots come from a peer.
+/// The node has lost its snapshots and has trimmed its log, so the first slots must come from a
+/// peer.
 #[test]
 pub(crate) fn node_that_needs_peers_for_its_replay_uses_no_unchecked_state() {
     let mut follower = Follower::new();
@@ -145,7 +147,7 @@ pub(crate) fn node_that_needs_peers_for_its_replay_uses_no_unchecked_state() {
     }
 }
 
-/// After two wrong snapshots, the right one is gone, and the log is trimmed.
+/// After two incorrect snapshots, the correct one has been deleted and the log is trimmed.
 #[test]
 pub(crate) fn wrong_snapshots_of_an_outvoted_release_are_not_loaded() {
     let mut right = Follower::new();

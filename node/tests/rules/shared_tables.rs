@@ -1,4 +1,5 @@
-//! All clients share the table for `WATCH` and the texts of scripts. One client must not disturb another there.
+//! All clients share the `WATCH` table and the script cache. These tests check that one client
+//! cannot disrupt another through them.
 
 use store::resp::Reply;
 use store::{Applying, Limits, Loader, STORE_VERSION_NEWEST, Store};
@@ -6,7 +7,7 @@ use store::{Applying, Limits, Loader, STORE_VERSION_NEWEST, Store};
 const EVAL: &str = "EVAL return~1 0";
 const EVALSHA: &str = "EVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 0";
 
-/// A store that applies each command in its own slot. A slot takes a millisecond.
+/// A store that applies each command in its own slot. Each slot takes one millisecond.
 #[derive(Clone)]
 struct Log {
     store: Store,
@@ -25,14 +26,14 @@ impl Log {
         Applying { slot: self.slot, time_ms: self.slot, seed: 1 }
     }
 
-    /// `~` is a space within a word.
+    /// Applies a command, in which `~` is a space within an argument.
     fn apply(&mut self, line: &str) -> Reply {
         let words = Vec::from_iter(line.split(' ').map(|word| word.replace('~', " ")));
         let applying = self.next_entry();
         self.store.apply(applying, &Vec::from_iter(words.iter().map(String::as_bytes)))
     }
 
-    /// Calls a command for 2 000 keys. `arguments` is Lua, in which `i` is the key.
+    /// Calls a command for 2,000 keys. `arguments` is Lua code, in which `i` is the key.
     fn call_for_keys(&mut self, db: u8, arguments: &str) {
         let script = format!("redis.call('select',{db})for~i=1,2000~do~redis.call({arguments})end");
         assert!(!self.apply(&format!("EVAL {script} 0")).is_error());
@@ -50,7 +51,7 @@ impl Log {
         self.store = loader.finish().unwrap();
     }
 
-    /// Whether a transaction aborts that has watched 500 keys since the slot `since`.
+    /// Returns whether a transaction that has watched 500 keys since slot `since` aborts.
     fn aborts(&mut self, db: u8, since: u64) -> bool {
         let watches = String::from_iter((1..=500).map(|key| format!(" {db} {key} {since}")));
         let reply = self.apply(&format!("MULTI 500{watches} 1 DBSIZE"));

@@ -1,5 +1,5 @@
-//! Blocked clients and subscribers. [`proof::delivery`] draws their requests and checks their replies.
-//! This module connects them to the simulated nodes and gateways.
+//! Blocked clients and subscribers, called *actors*. [`proof::delivery`] generates their requests
+//! and checks their replies. This module connects them to the simulated nodes and gateways.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,18 +30,18 @@ pub struct Actors {
 struct Connected {
     actor: Actor,
     server: Server,
-    /// The node and its nonce. `None` behind a gateway.
+    /// The node and its process nonce, or `None` if the actor connects through a gateway.
     process: Option<(NodeId, u64)>,
     unread: BytesMut,
     asked_us: u64,
     sleep: Sleep,
-    /// Whether its node has dropped or replaced its store since the actor has connected.
+    /// Whether the actor's node has dropped or replaced its store since the actor connected.
     has_met_snapshot: bool,
-    /// The events to count if the actor gets an element or a message after them.
+    /// The events to count if the actor later receives an element or a message.
     survived: BTreeSet<Rare>,
 }
 
-/// The state of an actor's request at its node.
+/// Whether an actor's request is blocked on its node.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Sleep {
     NotYet,
@@ -58,7 +58,8 @@ impl Simulation {
             let server = self.draw_server();
             self.connect(actor, server);
         }
-        // With single faults, no waiter is ever closed. Many waiters make a run slow.
+        // With single faults, waiters are never disconnected, and too many of them slow down the
+        // run.
         let factor = if self.plan.has_single_faults { 2 } else { 1 };
         self.after(factor * ROUND_INTERVAL_US, Event::Round);
     }
@@ -121,7 +122,7 @@ impl Simulation {
     pub(super) fn actor_leaves(&mut self, connection: Connection) {
         let Actors { record, connected } = &self.actors;
         let Some(Connected { actor, .. }) = connected.get(&connection) else { return };
-        // A worker that leaves would excuse a lost element.
+        // A worker that disconnects would make a lost element legitimate, which could hide a bug.
         let must_stay = self.plan.has_single_faults && !actor.is_subscribed(record);
         if actor.may_leave(record) && !must_stay {
             self.disconnect_actor(connection);
@@ -135,14 +136,15 @@ impl Simulation {
         self.hang_up(own.process, connection);
     }
 
-    /// Returns the connections of the actors at a node, also those that the node has not seen yet.
+    /// Returns the connections of the actors on a node, including those that the node has not seen
+    /// yet.
     pub(super) fn actors_at(&self, node: NodeId) -> Vec<Connection> {
         let here = self.actors.connected.iter().filter(|(_, own)| own.server == Server::Node(node));
         here.map(|(connection, _)| *connection).collect()
     }
 
-    /// A change of leader is no reason to close a waiter or a subscriber. Only a snapshot, the removal of
-    /// the node, and the end of the waiting time are.
+    /// Checks that a node had a valid reason to disconnect an actor: a snapshot install, the node's
+    /// removal, or a timeout. A leader change is not a valid reason.
     pub(super) fn check_closed_actor(&mut self, connection: Connection) {
         let Some(own) = self.actors.connected.get(&connection) else { return };
         if own.has_met_snapshot {
@@ -151,11 +153,12 @@ impl Simulation {
         } else if own.process.is_some_and(|(node, _)| self.checker.configuration().contains(node))
             && !self.clients.has_waited(own.asked_us, self.time_us, 0)
         {
-            self.checker.fail(format!("actor {} is closed before its waiting time", connection.0));
+            self.checker
+                .fail(format!("actor {} was disconnected before its timeout", connection.0));
         }
     }
 
-    /// Call this after each iteration of a data thread.
+    /// Updates the state of a node's actors. Call this after each data thread iteration.
     pub(super) fn watch_actors(&mut self, node: NodeId, has_installed: bool) {
         let Some(process) = &self.machines[&node].process else { return };
         let has_dropped_store = process.node.data.to_consensus.report.has_dropped_store;
@@ -190,7 +193,7 @@ impl Simulation {
         self.actors.record.end();
     }
 
-    /// Checks the actors in a quiet cluster, and disconnects them.
+    /// Checks the actors once the cluster has recovered, then disconnects them.
     pub(super) fn judge_actors(&mut self) {
         if !self.plan.has_actors || self.is_broken() {
             return;
@@ -224,7 +227,8 @@ impl Simulation {
         }
     }
 
-    /// Reads the queues in the newest store. A request of a client could hide a missed wake-up.
+    /// Reads the queues directly from the most up-to-date store. A client request could mask a
+    /// missed wake-up.
     fn read_queues(&self) -> Vec<Reply> {
         let mut replies = Vec::new();
         for command in self.actors.record.reads() {
@@ -236,7 +240,10 @@ impl Simulation {
 
     pub(super) fn read_newest_store(&self, words: &[&[u8]]) -> Reply {
         let halves = self.up().map(|(_, process)| &process.node.data);
-        let store = &halves.max_by_key(|data| data.first_unapplied()).expect("a node runs").store;
+        let store = &halves
+            .max_by_key(|data| data.first_unapplied())
+            .expect("at least one node is running")
+            .store;
         let reading = Reading { clock_ms: store.time_ms(), seed: 0 };
         let reply = store.read(reading, words).expect("these keys do not expire");
         let parsed = resp::take(&mut BytesMut::from(&reply.to_bytes(Protocol::Resp2)[..]));

@@ -1,5 +1,5 @@
-//! The requests of the simulated clients, drawn at random: single commands, transactions with and
-//! without `WATCH`, keys with a time to live, and commands of all types.
+//! Generates random requests for the simulated clients: single commands, transactions with and
+//! without `WATCH`, keys with a TTL, and commands on all data types.
 
 use bytes::{Bytes, BytesMut};
 use proof::encodings::{COUNTERS, Encoding, REGISTERS};
@@ -107,7 +107,7 @@ impl Clients {
         self.push(index, What::Recorded(place), argv, out);
     }
 
-    /// Sends a random command of any type, or a transaction of them.
+    /// Sends a random command on any data type, or a transaction of such commands.
     fn varied(&mut self, index: usize, chance: &mut Chance, out: &mut BytesMut) {
         let request = self.variety.draw(&mut |end| chance.below(end));
         let owned = |command: &Command| command.iter().map(|word| word.to_vec()).collect();
@@ -143,8 +143,8 @@ impl Clients {
             0 => look,
             1 => vec![(counter, Action::Incr), (register, Action::Set(self.value(plan)))],
             2 => vec![(register, Action::Del), (counter, Action::Incr)],
-            // The writes of this transaction are drawn later, when the client knows the value of
-            // the watched key.
+            // This transaction's writes are generated later, once the client has read the watched
+            // key.
             _ => return self.watch(index, time_us, register, out),
         };
         self.exec(index, time_us, None, actions, out);
@@ -202,7 +202,7 @@ impl Clients {
 
     // ---- deadlines ----------------------------------------------------------------------------
 
-    /// Sets a new key with a time to live, or reads a key that was set earlier.
+    /// Sets a new key with a TTL, or reads a key that was set earlier.
     fn with_deadline(
         &mut self,
         index: usize,

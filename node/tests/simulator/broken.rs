@@ -1,5 +1,5 @@
-//! Nodes, disks and clients that are broken on purpose. The checks must find every one of them;
-//! otherwise the checks prove nothing.
+//! Mutants: bugs deliberately injected into nodes, disks and clients. The checks must catch every
+//! one of them, or passing them proves nothing.
 
 use std::io;
 use std::path::PathBuf;
@@ -7,23 +7,23 @@ use std::path::PathBuf;
 use faulty_disk::FaultyDisk;
 use journal::{Disk, DiskFile};
 
-/// Each defect must be found within this number of seeds.
+/// Each bug must be caught within this many seeds.
 pub const SEEDS_MAX: u64 = 400;
 
-/// A defect that is built into a run on purpose.
+/// A bug that is deliberately injected into a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Broken {
-    /// The disk of the journal reports a sync as done, but does not sync.
+    /// The journal's disk acknowledges an fsync without performing it.
     JournalNotSynced,
-    /// The disk of the snapshots reports a sync as done, but does not sync. The node then trims its
-    /// log, although a crash can still destroy the snapshot.
+    /// The snapshot disk acknowledges an fsync without performing it. The node then trims its log
+    /// even though a crash can still destroy the snapshot.
     SnapshotsNotSynced,
     /// The node treats records as durable as soon as they are appended, without waiting for the
-    /// sync.
+    /// fsync.
     SpeaksBeforeSync,
-    /// When the node crashes, its disk also loses the last group of records that was synced.
+    /// When the node crashes, its disk also loses the last group of records that was fsynced.
     ForgetsLastSync,
-    /// A leader replies to a `SET` before the slot of this write is chosen.
+    /// A leader replies to a `SET` before the write's slot is chosen.
     RepliesBeforeApply,
     /// A leader serves reads without checking that it is still the leader.
     ReadsWithoutRound,
@@ -33,7 +33,7 @@ pub enum Broken {
     ForeignDiskStarts,
     /// Nodes accept every process that claims to be a member.
     CopiesAdmitted,
-    /// A follower serves reads from its own store, which may be old, although the client expects
+    /// A follower serves reads from its own store, which may be stale, although the client expects
     /// linearizable reads.
     StaleTakenForNew,
     /// A node reports that it can accept new entries although its disk is too slow.
@@ -42,8 +42,8 @@ pub enum Broken {
     FullDiskTakesPart,
     /// A leader that is told to stop does not transfer its leadership first.
     StopsWithoutHandover,
-    /// A node no longer hears its leader, but its heartbeats still say that it has this leader
-    /// (`happy_with`).
+    /// A node no longer hears from its leader, but its heartbeats keep naming that leader in
+    /// `happy_with`.
     ContentForEver,
     /// A client retries a command with an unknown outcome, so the command may be executed twice.
     ResendsBlindly,
@@ -52,8 +52,8 @@ pub enum Broken {
 }
 
 impl Broken {
-    /// All defects, each with a seed whose run shows the defect. The seeds only save time: if one
-    /// of them no longer shows its defect, the test searches for another seed.
+    /// All bugs, each with a seed known to expose it. The seeds only save time: if one no longer
+    /// exposes its bug, the test searches for another.
     pub const ALL: [(Broken, u64); 16] = [
         (Broken::JournalNotSynced, 2),
         (Broken::SnapshotsNotSynced, 17),
@@ -73,14 +73,14 @@ impl Broken {
         (Broken::WatchesNothing, 9),
     ];
 
-    /// Returns the seeds with which a test searches for this defect. The known seed comes first.
+    /// Returns the seeds to try for this bug, starting with the known one.
     pub fn seeds(self) -> impl Iterator<Item = u64> {
         let known = Broken::ALL.into_iter().filter(move |(broken, _)| *broken == self);
         known.map(|(_, seed)| seed).chain(0..SEEDS_MAX)
     }
 }
 
-/// A disk whose syncs do nothing.
+/// A disk on which fsync does nothing.
 pub struct LyingDisk(pub FaultyDisk);
 
 impl Disk for LyingDisk {

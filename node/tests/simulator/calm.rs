@@ -1,5 +1,5 @@
-//! After the last fault, the cluster runs without faults. Everything must then work again within a
-//! time limit.
+//! The recovery phase of a run. After the last fault, the cluster runs undisturbed and must be
+//! fully working again within a time limit.
 
 use std::collections::BTreeSet;
 
@@ -13,9 +13,9 @@ use super::simulation::{Event, Simulation};
 
 /// Maximum time from the last fault until everything works again.
 pub(super) const CALM_US_MAX: u64 = 20 * SECOND;
-/// Time for which a quiet cluster is watched. Its leader must not be replaced in this time.
+/// How long the recovered cluster is observed. Its leader must not change during this time.
 const WATCH_US: u64 = SECOND;
-/// Time for several heartbeats. After this time every node knows the state of the others.
+/// Long enough for several heartbeats, after which every node knows the state of the others.
 const HEARD_WITHIN_US: u64 = SECOND / 5;
 
 impl Simulation {
@@ -23,7 +23,7 @@ impl Simulation {
         self.calm_down();
         self.await_starts();
         if !self.lost_slots_come_back() {
-            // The history has no last reads, so its check may have no result.
+            // The history has no final reads, so its check may be inconclusive.
             self.calm = false;
             return;
         }
@@ -42,24 +42,27 @@ impl Simulation {
         self.expect("not all keys expired", |simulation| {
             simulation.up().all(|(_, process)| process.node.data.store.stats().expiring == 0)
         });
-        // Some fields have deadlines in wall time, which may have gone far back.
+        // Some fields have deadlines in wall time, which may have jumped far back.
         if !self.plan.wild_wall_clock {
             self.expect("not all fields expired", |simulation| {
                 simulation.up().all(|(_, it)| it.node.data.store.stats().expiring_fields == 0)
             });
         }
         self.expect_peace();
-        self.expect("a gateway keeps a client that has left", Simulation::are_gateways_tidy);
+        self.expect(
+            "a gateway still holds state for a disconnected client",
+            Simulation::are_gateways_tidy,
+        );
     }
 
     fn calm_down(&mut self) {
-        self.trace(|| "---- calm".to_owned());
+        self.trace(|| "---- recovery".to_owned());
         self.calm = true;
         self.end_rounds();
         self.cut.clear();
         self.heal_gateways();
-        // When the quiet phase begins, all links are created again. Frames on the old links are
-        // lost.
+        // All peer connections are recreated at the start of the recovery phase. Frames in flight
+        // on the old ones are lost.
         self.queue.retain(|_, event| !matches!(event, Event::Deliver { .. } | Event::Stop { .. }));
         self.last_arrival_us.clear();
         self.bulk_free_us.clear();
@@ -78,16 +81,15 @@ impl Simulation {
         self.suspended.clear();
         for id in self.ids() {
             self.put_right_folder_back(id);
-            // Some faults let a disk fail only after a few more operations. If such a failure has
-            // not happened yet, cut the power of the node now, so that nothing fails in the quiet
-            // phase.
+            // Some faults make a disk fail only after a few more operations. If such a failure is
+            // still pending, cut the node's power now, so that nothing fails during recovery.
             let machine = &self.machines[&id];
             if machine.doomed || machine.sync_fails {
                 self.power_cut(id);
             }
             self.space_again(id);
             self.fast_again(id);
-            // A process that was told to stop may still be running. End it now. It is started again
+            // A process that was told to stop may still be running. Stop it now. It is restarted
             // below, like all other nodes.
             if self.machines[&id].process.as_ref().is_some_and(|process| process.is_stopping) {
                 self.finish(id);
@@ -101,7 +103,7 @@ impl Simulation {
     }
 
     pub(super) fn await_starts(&mut self) {
-        self.expect("a node still waits for witnesses", |simulation| {
+        self.expect("a node is still waiting for witnesses", |simulation| {
             simulation.machines.values().all(|machine| machine.asking.is_none())
         });
     }
@@ -121,7 +123,7 @@ impl Simulation {
     }
 
     /// Runs the simulation until `holds` returns true. If this takes longer than `CALM_US_MAX`, the
-    /// run fails with the text `otherwise`.
+    /// run fails with the message `otherwise`.
     pub(super) fn expect(&mut self, otherwise: &str, holds: impl Fn(&Simulation) -> bool) {
         self.expect_within(CALM_US_MAX, otherwise, holds);
     }
@@ -140,7 +142,7 @@ impl Simulation {
         }
     }
 
-    /// Lets the run fail with this text and with the state of all nodes.
+    /// Fails the run with this message, followed by the state of all nodes.
     pub(super) fn fail_with_stand(&mut self, text: &str) {
         self.checker.fail(format!("{text}: {}", self.stand()));
     }
@@ -160,7 +162,7 @@ impl Simulation {
         let waiting = (0..self.clients.all.len()).filter(|index| self.clients.waits(*index));
         let nodes: Vec<String> = nodes.collect();
         format!(
-            "{}; chosen below {}; {} clients wait",
+            "{}; chosen below {}; {} clients waiting",
             nodes.join("; "),
             self.checker.first_unchosen(),
             waiting.count()
@@ -194,7 +196,8 @@ impl Simulation {
             && !clients.any(|index| self.clients.waits(index))
     }
 
-    /// Reads every key once more. These reads detect that the last write of a key was lost.
+    /// Reads every key once more. These final reads detect whether the last write to a key was
+    /// lost.
     fn read_everything(&mut self) {
         let steps = self.clients.history.iter().flat_map(Operation::steps);
         let keys: BTreeSet<Bytes> = steps.map(|(key, _)| key.clone()).collect();
@@ -205,12 +208,10 @@ impl Simulation {
                     break;
                 }
                 self.ask_leader(&key, Action::Get);
-                self.expect("a last read is not answered", |simulation| {
-                    !simulation.clients.waits(0)
-                });
+                self.expect("a final read got no reply", |simulation| !simulation.clients.waits(0));
             }
             if !self.is_broken() && self.clients.acknowledged_count == before {
-                self.checker.fail("a last read is refused ten times".to_owned());
+                self.checker.fail("a final read was rejected ten times".to_owned());
             }
         }
     }
@@ -218,15 +219,15 @@ impl Simulation {
     /// Checks that a healthy leader stays the leader. With `Election::HighestId`, the leader must
     /// be the voter with the highest id among the nodes that are up.
     fn expect_peace(&mut self) {
-        // After all disks were full, one node sees free space before the others, and the leadership
-        // is transferred to it. So wait until no disk is full.
-        self.expect("a disk stays full", |simulation| {
+        // After all disks were full, one node sees free space before the others, and leadership is
+        // transferred to it. Wait until no disk is full.
+        self.expect("a disk is still full", |simulation| {
             simulation.up().all(|(_, process)| !process.state.is_full())
         });
         let heard_us = self.time_us + HEARD_WITHIN_US;
         self.run_while(|simulation| simulation.time_us < heard_us);
         if self.plan.behaviour.election == Election::HighestId {
-            self.expect("the voter with the highest id does not lead", |simulation| {
+            self.expect("the voter with the highest id is not the leader", |simulation| {
                 let newest = simulation.checker.configuration();
                 let highest =
                     simulation.up().map(|(id, _)| id).filter(|id| newest.is_voter(*id)).max();
@@ -238,7 +239,7 @@ impl Simulation {
         self.run_while(|simulation| simulation.time_us < end_us);
         let later = self.leaders();
         if leaders != later {
-            self.checker.fail(format!("a calm leader was replaced: {leaders:?}, now {later:?}"));
+            self.checker.fail(format!("a healthy leader was replaced: {leaders:?}, now {later:?}"));
         }
     }
 }

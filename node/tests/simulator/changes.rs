@@ -1,5 +1,5 @@
-//! Configuration changes: new nodes join, members are promoted, removed or swapped, one change
-//! replaces all voters, and cluster settings change.
+//! Configuration changes: nodes join, members are promoted, removed or swapped, all voters are
+//! replaced at once, and cluster settings change.
 
 use std::collections::BTreeSet;
 
@@ -32,20 +32,20 @@ impl Simulation {
         }
     }
 
-    /// Requests a change from the leader, like an administrator. The change is not requested if too
-    /// many voters of the next configuration have lost data.
+    /// Requests a change from the leader, as an operator would. Skips it if too many voters in the
+    /// resulting configuration have lost data.
     pub(super) fn ask_leader_for(&mut self, leader: NodeId, change: &Change) {
         let Some(process) = self.process(leader) else { return };
         let mut known = process.node.configuration().clone();
         if let Change::Settings(_) = change {
-            // A change of one lease setting writes all lease settings into the configuration.
+            // Changing one lease setting writes all lease settings into the configuration.
             known.lease_terms = Some(process.node.replica.lease_terms());
         }
         let next = known.changed(change).ok();
         if next.as_ref().is_some_and(|next| !self.can_spare(next, None)) {
             return;
         }
-        self.trace(|| format!("---- {leader} is asked for {change:?}"));
+        self.trace(|| format!("---- requesting {change:?} from {leader}"));
         let mut refused = false;
         self.at(leader, |process, now| refused = process.node.change(now, change).is_err());
         self.coverage.count(match (refused, change) {
@@ -56,7 +56,7 @@ impl Simulation {
             (_, Change::Remove(_)) => Rare::MemberRemoved,
             (_, Change::Replace { .. } | Change::Voters(_)) => Rare::MembersSwapped,
             (_, Change::Settings(_)) => Rare::SettingsAsked,
-            (_, Change::Move { .. }) => unreachable!("links have no addresses here"),
+            (_, Change::Move { .. }) => unreachable!("simulated peers have no addresses"),
         });
         if let Some(next) = next.filter(|_| !refused) {
             let worth = self.worth(&known, change);
@@ -64,8 +64,7 @@ impl Simulation {
         }
     }
 
-    /// Returns the rare event that the statistics count when this change is chosen. Some changes
-    /// have none.
+    /// Returns the coverage event, if any, to count when this change is chosen.
     fn worth(&self, known: &Configuration, change: &Change) -> Option<Rare> {
         match change {
             Change::Replace { old, .. } if self.has_lost_its_disk(*old) => Some(Rare::LostReplaced),
@@ -88,19 +87,19 @@ impl Simulation {
     }
 
     /// Returns true if the node has lost its disk. Such a node never starts again, and its
-    /// replacement has another id.
+    /// replacement gets a new id.
     fn has_lost_its_disk(&self, node: NodeId) -> bool {
         self.machines[&node].refused.is_some()
     }
 
     // ---- how many disks may be lost -----------------------------------------------------------
 
-    /// Returns true if this node may lose data that it had synced.
+    /// Returns true if this node may be made to lose data that it has fsynced.
     ///
-    /// This is allowed only if the voters with complete data remain a quorum, in the newest
+    /// This is allowed only if the voters with intact data remain a quorum, both in the latest
     /// configuration and in every configuration that may follow. A command must also have been
-    /// chosen under the newest configuration. Before that, perhaps only one of its members has all
-    /// chosen entries.
+    /// chosen under the latest configuration, because until then only one of its members may have
+    /// all the chosen entries.
     pub(super) fn can_be_spoiled(&self, node: NodeId) -> bool {
         let newest = self.checker.configuration();
         let has_begun = newest.number == 0 || self.checker.first_unchosen() > newest.slot.next();
@@ -110,8 +109,8 @@ impl Simulation {
             || has_begun && may_rule.all(|configuration| self.can_spare(configuration, Some(node)))
     }
 
-    /// Returns true if the voters that have lost no data are a quorum, even if the node `one_more`
-    /// loses its data too.
+    /// Returns true if the voters that have lost no data still form a quorum, even if the node
+    /// `one_more` loses its data too.
     fn can_spare(&self, configuration: &Configuration, one_more: Option<NodeId>) -> bool {
         let is_whole = |id: &NodeId| !self.spoiled.contains(id) && one_more != Some(*id);
         configuration.voters().filter(is_whole).count() >= configuration.quorum_size()
@@ -119,9 +118,9 @@ impl Simulation {
 
     // ---- which changes are requested ----------------------------------------------------------
 
-    /// Returns a random change of the newest chosen configuration. The leader may know a different
-    /// configuration. Then the change may be invalid for the leader, like the request of an
-    /// administrator who has read an old status page.
+    /// Returns a random change to the latest chosen configuration. The leader may have a different
+    /// configuration and find the change invalid, as happens when an operator acts on an outdated
+    /// status page.
     fn draw_change(&mut self) -> Option<Change> {
         let ids = self.ids();
         let newest = self.checker.configuration();
@@ -155,8 +154,8 @@ impl Simulation {
         }
     }
 
-    /// Draws new cluster settings. The leader must refuse some of them, because the lease is too
-    /// short or too long for the timeouts of the nodes.
+    /// Draws new cluster settings. The leader must reject some of them, because the lease is too
+    /// short or too long for the nodes' timeouts.
     fn draw_settings(&mut self) -> ClusterSettings {
         let drifts: &[u32] = if self.plan.drift { &[20, 35, 50] } else { &[1, 20, 50] };
         let chance = &mut self.chance;
@@ -168,8 +167,8 @@ impl Simulation {
         }
     }
 
-    /// Gives the address of a current voter to each node that does not know the newest
-    /// configuration, as an administrator would. If no voter knows it, names a node that does.
+    /// Gives the address of a current voter to each node that does not have the latest
+    /// configuration, as an operator would. If no voter has it, uses a node that does.
     pub(super) fn introduce(&mut self) {
         let newest = self.checker.configuration().clone();
         let voters: Vec<NodeId> = newest.voters().collect();
@@ -177,16 +176,16 @@ impl Simulation {
             let process = self.process(**voter);
             process.is_some_and(|process| process.node.configuration().number == newest.number)
         };
-        // A removed member must not be stopped while most voters do not know the newest
-        // configuration. Perhaps only this member can send the configuration to them.
+        // A removed member must not be stopped until most voters have the latest configuration,
+        // because it may be the only node that can send it to them.
         let informed_count = voters.iter().filter(knows).count();
         let can_do_without = informed_count > voters.len() / 2;
         let other_source = self.ids().iter().find(knows).copied().filter(|_| informed_count == 0);
         for id in self.ids() {
             let concerns = newest.contains(id) || newest.removed.contains(&id);
             let known = self.process(id).map(|process| process.node.configuration().number);
-            // If no running node can tell a removed member that it was removed, the administrator
-            // stops it.
+            // If no running node can tell a removed member that it was removed, the operator stops
+            // it.
             let is_removed = newest.removed.contains(&id) && can_do_without;
             if known.is_some() && is_removed && self.chance.one_in(4) {
                 self.bury(id);
@@ -202,12 +201,12 @@ impl Simulation {
         self.after(SECOND / 2, Event::Introduce);
     }
 
-    /// Stops a removed node that is no longer needed. It writes a tombstone file, and never starts
+    /// Stops a removed node that is no longer needed. It writes a tombstone file and never starts
     /// again.
     pub(super) fn bury(&mut self, node: NodeId) {
         self.coverage.count(Rare::Tombstone);
         self.trace(|| format!("{node} writes its tombstone"));
-        let machine = self.machines.get_mut(&node).expect("a node");
+        let machine = self.machines.get_mut(&node).expect("the machine exists");
         machine.has_tombstone = true;
         let connections = machine.kill();
         self.ended(node, connections, 0);

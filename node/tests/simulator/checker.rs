@@ -1,6 +1,6 @@
-//! The invariants that must always hold. The checker sees more than any node: every record when it
-//! becomes durable, every state when it is applied, and every journal when a node reads it at its
-//! start.
+//! Checks the invariants that must always hold. The checker sees more than any node does: every
+//! record as it becomes durable, every state as it is applied, and every journal as a node reads it
+//! at startup.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,16 +11,17 @@ use node::peers::{DiskHistory, Remembered};
 use node::wire::{self, Hello, JournalRecord, Lane};
 use paxos::{Ballot, Configuration, Message, NodeId, Position, Record, Replica, Slot, Value};
 
-/// Hash of the bytes of a value.
+/// Hash of a value's bytes.
 type Digest = u128;
 
 #[derive(Default)]
 pub struct Checker {
     pub violation: Option<String>,
-    /// Turns all checks off. A script sets it when it forks the history on purpose (`forks.rs`).
+    /// Disables all checks. A scripted run sets this when it deliberately forks the history
+    /// (`forks.rs`).
     pub allows_fork: bool,
-    /// The chosen configurations, ordered by number. The first one is the initial configuration of
-    /// the cluster.
+    /// The chosen configurations, ordered by number. The first one is the cluster's initial
+    /// configuration.
     configurations: Vec<Configuration>,
     nodes: BTreeMap<NodeId, Durable>,
     /// For each slot and ballot: the proposed value, and the nodes that durably accepted it.
@@ -40,20 +41,20 @@ struct Vote {
     voters: BTreeSet<NodeId>,
 }
 
-/// The content of a node's journal, as far as the node has reported it as durable.
+/// The part of a node's journal that the node has reported as durable.
 #[derive(Default)]
 struct Durable {
-    /// Records that the current process has handed to its journal and not synced yet.
+    /// Records that the current process has handed to its journal but not yet fsynced.
     written: Vec<(Position, Record)>,
     promised: Ballot,
     accepted: BTreeMap<Slot, Ballot>,
     applied_below: Slot,
-    /// The knowledge about this node's disk that a peer has after receiving every message of the
-    /// node. With it, the checker decides whether peers would accept the node after a restart.
+    /// What a peer would know about this node's disk after receiving all of its messages. The
+    /// checker uses it to decide whether peers would accept the node after a restart.
     memory: DiskHistory,
 }
 
-/// The content of a journal, read back.
+/// The contents of a journal, as read back from disk.
 #[derive(Default)]
 struct Replayed {
     promised: Ballot,
@@ -71,7 +72,7 @@ impl Checker {
 
     /// Returns the newest chosen configuration.
     pub fn configuration(&self) -> &Configuration {
-        self.configurations.last().expect("number 0 is there from the start")
+        self.configurations.last().expect("configuration 0 always exists")
     }
 
     /// Returns true if this configuration was chosen, in any slot.
@@ -124,7 +125,9 @@ impl Checker {
                 let known = self.configurations.get(configuration.number as usize);
                 if known != Some(configuration) {
                     let number = configuration.number;
-                    self.fail(format!("{node} knows a configuration {number} that is not chosen"));
+                    self.fail(format!(
+                        "{node} recorded configuration {number}, which was not chosen"
+                    ));
                 }
             }
             Record::ChosenRange { .. } => {}
@@ -154,7 +157,7 @@ impl Checker {
         self.choose();
         let is_other = self.chosen.get(&slot).is_some_and(|chosen| *chosen != value);
         if is_other && self.is_quorum(slot, ballot) {
-            self.fail(format!("a second value is chosen for slot {slot}, under {ballot}"));
+            self.fail(format!("a second value was chosen for slot {slot}, under {ballot}"));
         }
     }
 
@@ -163,8 +166,12 @@ impl Checker {
     /// count.
     fn is_quorum(&self, slot: Slot, ballot: Ballot) -> bool {
         let is_earlier = |configuration: &&Configuration| configuration.slot < slot;
-        let in_effect =
-            self.configurations.iter().rev().find(is_earlier).expect("number 0 is the first");
+        let in_effect = self
+            .configurations
+            .iter()
+            .rev()
+            .find(is_earlier)
+            .expect("configuration 0 precedes every slot");
         let voters = &self.votes[&(slot, ballot)].voters;
         let count = voters.iter().filter(|node| in_effect.is_voter(**node)).count();
         ballot.configuration == in_effect.number && count >= in_effect.quorum_size()
@@ -188,7 +195,9 @@ impl Checker {
     fn must_be_chosen(&mut self, node: NodeId, slot: Slot, value: Digest) {
         match self.chosen.get(&slot) {
             Some(chosen) if *chosen == value => {}
-            Some(_) => self.fail(format!("{node} regards another value as chosen in slot {slot}")),
+            Some(_) => {
+                self.fail(format!("{node} regards a different value as chosen in slot {slot}"))
+            }
             None => self.fail(format!(
                 "{node} regards slot {slot} as chosen, but no quorum has accepted it"
             )),
@@ -197,26 +206,28 @@ impl Checker {
 
     // ---- states -------------------------------------------------------------------------------
 
-    /// Checks a node after each event loop iteration. Its applied slots must be a prefix of the
+    /// Checks a node after each event-loop iteration. Its applied slots must be a prefix of the
     /// chosen slots. All nodes must have the same state after the same slots.
     pub fn applied(&mut self, node: NodeId, below: Slot, hash: u128) {
         if below > self.first_unchosen {
             let chosen = self.first_unchosen;
-            return self.fail(format!("{node} applied below {below}, chosen is only {chosen}"));
+            return self.fail(format!(
+                "{node} applied below {below}, but slots are chosen only below {chosen}"
+            ));
         }
         let durable = self.nodes.entry(node).or_default();
         if below < durable.applied_below {
             let before = durable.applied_below;
-            return self.fail(format!("{node} went back from slot {before} to {below}"));
+            return self.fail(format!("{node} regressed from slot {before} to {below}"));
         }
         durable.applied_below = below;
         let (first, who) = *self.states.entry(below).or_insert((hash, node));
         if first != hash {
-            self.fail(format!("{node} and {who} differ below slot {below}: {hash:x}, {first:x}"));
+            self.fail(format!("{node} and {who} diverge below slot {below}: {hash:x}, {first:x}"));
         }
     }
 
-    /// Records what a process has told its peers about its disk. The node must still know this
+    /// Records what a process has told its peers about its disk. The disk must still hold that data
     /// after a restart.
     pub fn said(&mut self, node: NodeId, messages: &[Message], claimed: Option<Remembered>) {
         let memory = &self.nodes.entry(node).or_default().memory;
@@ -228,9 +239,9 @@ impl Checker {
 
     // ---- restarts -----------------------------------------------------------------------------
 
-    /// Checks that the peers accept a restarted node, which runs on its own disk. Loading may have
-    /// cut the end of the journal or used an older snapshot. The peers must not mistake this disk
-    /// for an older copy.
+    /// Checks that peers accept a node that restarted on its own disk. Loading may have truncated
+    /// the journal or fallen back to an older snapshot, and peers must not mistake that for a stale
+    /// disk.
     pub fn introduced(&mut self, node: NodeId, process: Process, remembered: Remembered) {
         let hello = Hello {
             versions: wire::Versions::OURS,
@@ -250,11 +261,11 @@ impl Checker {
         let memory = &self.nodes.entry(node).or_default().memory;
         match memory.check(&hello, "its address") {
             Ok(()) => memory.met(&hello),
-            Err(refusal) => self.fail(format!("its peers refuse {node}: {refusal}")),
+            Err(refusal) => self.fail(format!("{node} is rejected by its peers: {refusal}")),
         }
     }
 
-    /// Call this when the process of `node` has ended. Its unsynced records are lost.
+    /// Call this when the process of `node` has exited. Its unsynced records are lost.
     pub fn ended(&mut self, node: NodeId) {
         let durable = self.nodes.entry(node).or_default();
         durable.written.clear();
@@ -262,7 +273,7 @@ impl Checker {
     }
 
     /// Checks before a restart that the journal still holds everything that was ever reported as
-    /// durable. Returns the records of the journal, or `None` if it is damaged.
+    /// durable. Returns the journal's records, or `None` if it is corrupt.
     pub fn check_journal(&mut self, node: NodeId, disk: &FaultyDisk) -> Option<Vec<Record>> {
         let mut records = Vec::new();
         let read = journal::read(disk, &mut |entry| {
@@ -276,19 +287,19 @@ impl Checker {
         Some(records)
     }
 
-    /// Checks a node that has started with a damaged journal. It must have its promise, and all its votes
-    /// except those in chosen slots that it treats as trimmed.
+    /// Checks a node that started with a corrupt journal. It must still have its promise and all
+    /// its votes, except those in chosen slots that it treats as trimmed.
     pub fn check_repair(&mut self, node: NodeId, disk: &FaultyDisk, replica: &Replica) {
         let mut records = Vec::new();
         journal::salvage(disk, &mut |entry| records.extend(log_records(entry)))
-            .expect("the disk is there");
+            .expect("the disk is readable");
         let mut replayed = Replayed::default();
         records.iter().for_each(|record| replayed.take(record));
         (replayed.promised, replayed.trimmed_below) =
             (replica.promised(), replica.recorded_trimmed_below());
         if replayed.trimmed_below > self.first_unchosen {
             self.fail(format!(
-                "{node} may have forgotten its vote in the open slot {}",
+                "{node} may have lost its vote in the unchosen slot {}",
                 self.first_unchosen
             ));
         }
@@ -300,7 +311,8 @@ impl Checker {
         let durable = self.nodes.entry(node).or_default();
         if replayed.promised < durable.promised {
             let (promised, found) = (durable.promised, replayed.promised);
-            return self.fail(format!("{node} promised {promised}, its journal knows of {found}"));
+            return self
+                .fail(format!("{node} promised {promised}, but its journal has only {found}"));
         }
         let lost =
             durable.accepted.range(replayed.trimmed_below..).find(|(slot, ballot)| match replayed
@@ -312,13 +324,14 @@ impl Checker {
                 None => true,
             });
         if let Some((slot, ballot)) = lost {
-            let text = format!("{node} accepted slot {slot} under {ballot}, its journal lost it");
+            let text =
+                format!("{node} accepted slot {slot} under {ballot}, but its journal lost it");
             self.fail(text);
         }
     }
 
-    /// Call this when `node` has started again. Everything in its journal counts as durable from
-    /// now on, even records that the last process had not reported as durable.
+    /// Call this when `node` has restarted. Everything in its journal counts as durable from now
+    /// on, even records that the previous process had not reported as durable.
     pub fn replayed(&mut self, node: NodeId, records: Vec<Record>) {
         for record in records {
             self.durable(node, &record);
@@ -346,7 +359,7 @@ impl Replayed {
 
 fn log_records(entry: Entry<'_>) -> impl Iterator<Item = Record> + use<> {
     let (Entry::Checkpoint(bytes) | Entry::Record { bytes, .. }) = entry;
-    let records = wire::decode_records(bytes).expect("a node has written these records");
+    let records = wire::decode_records(bytes).expect("these records were written by a node");
     records.into_iter().filter_map(JournalRecord::log)
 }
 
@@ -354,7 +367,7 @@ fn log_records(entry: Entry<'_>) -> impl Iterator<Item = Record> + use<> {
 /// the same slot and value have the same hash.
 fn digest(record: &Record) -> Digest {
     let (Record::Accepted { slot, value, .. } | Record::Chosen { slot, value }) = record else {
-        unreachable!("only these carry a value");
+        unreachable!("only these records carry a value");
     };
     let bytes = wire::encode_records(&[Record::Chosen { slot: *slot, value: value.clone() }], &[]);
     xxhash_rust::xxh3::xxh3_128(&bytes)

@@ -1,6 +1,6 @@
-//! The simulated clients. They speak RESP over connections that may close, follow redirections, and
-//! record every request and reply. A client does not retry a command with an unknown outcome. The
-//! requests are drawn in `asking.rs`.
+//! The simulated clients. They speak RESP over connections that may close, follow redirects, and
+//! record every request and reply. A client never retries a command with an unknown outcome.
+//! Requests are generated in `asking.rs`.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,11 +17,11 @@ use super::machine::Connection;
 use super::plan::Plan;
 use super::setup::node_at;
 
-/// Allowed error of a key's lifetime, in percent. The drift of the leader's clock is added to it.
+/// Allowed error in a key's lifetime, in percent. The drift of the leader's clock is added to it.
 const TTL_ERROR_PERCENT: u64 = 1;
 /// Maximum drift of the clocks from true time, in percent, in runs with drift.
 const DRIFT_PERCENT: u64 = 9;
-/// Allowed rounding error of a key's lifetime, because times in the log are whole milliseconds.
+/// Allowed rounding error in a key's lifetime, because times in the log are whole milliseconds.
 const ROUNDING_US: u64 = 2_000;
 
 /// Maximum number of writes with an unknown outcome on one group of keys (see [`object`]). After
@@ -41,8 +41,8 @@ pub struct Client {
     pub connection: Option<Connection>,
     unread: BytesMut,
     pub(super) asked: VecDeque<Asked>,
-    /// Number of replies so far. When a timeout ends, the client compares this number with its
-    /// earlier value. If it has not changed, the reply is overdue.
+    /// Number of replies received so far. When a timeout fires, the client compares this with the
+    /// value it had when the timer was set. If it is unchanged, the reply is overdue.
     pub replies: u64,
     /// The watched key, and the value that the client read from it.
     pub(super) watched: Option<(Bytes, Option<Bytes>)>,
@@ -50,15 +50,15 @@ pub struct Client {
     pub(super) watching: bool,
     /// When the client sent its last requests.
     pub asked_us: u64,
-    /// Whether this client often changes its node, and sends more reads than writes.
+    /// Whether this client frequently switches nodes and sends more reads than writes.
     pub roams: bool,
     /// For each counter: the last value that a command on this connection returned.
     seen: BTreeMap<Bytes, u64>,
-    /// Whether a write of the current pipeline was refused.
+    /// Whether a write in the current pipeline was rejected.
     was_refused: bool,
 }
 
-/// A request that has no reply yet.
+/// A request that is awaiting its reply.
 pub(super) struct Asked {
     pub(super) what: What,
     pub(super) argv: Vec<Vec<u8>>,
@@ -80,7 +80,7 @@ pub(super) enum What {
     Watch,
     /// The read of the watched key, with its index in the history.
     LookWatched(usize),
-    /// `MULTI` or a command queued behind `MULTI`, with the expected reply.
+    /// `MULTI` or a command queued after `MULTI`, with the expected reply.
     Queue(&'static str),
     /// An `EXEC`: its index in the history, whether it may be aborted, and the value of the watched
     /// key.
@@ -89,14 +89,15 @@ pub(super) enum What {
         may_abort: bool,
         guard: Option<Option<Bytes>>,
     },
-    /// A random command, or the `EXEC` of several. It is not in the history.
+    /// A random command, or the `EXEC` of several random commands. It is not recorded in the
+    /// history.
     Varied {
         request: Sample,
         may_abort: bool,
     },
 }
 
-/// A key that a client has successfully set with a time to live.
+/// A key that a client has successfully set with a TTL.
 pub(super) struct Deadline {
     ttl_ms: u64,
     /// The earliest and the latest time at which the key may have been set.
@@ -116,9 +117,9 @@ pub struct Clients {
     pub broken: Option<Broken>,
     pub(super) deadlines: BTreeMap<String, Deadline>,
     ttl_error_percent: u64,
-    /// The setting `hold_ms` of the nodes, in µs.
+    /// The nodes' `hold_ms` setting, in µs.
     hold_us: u64,
-    /// Time at which the clients last noticed a change of leader or a new fault.
+    /// Time at which the clients last noticed a leader change or a new fault.
     steady_since_us: u64,
     /// The leader's ballot and the number of faults at `steady_since_us`.
     steady_under: (Option<Ballot>, usize),
@@ -127,19 +128,19 @@ pub struct Clients {
     pub(super) values: u64,
 }
 
-/// The next step of a client.
+/// What a client does next.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Next {
     /// The client waits for more replies.
     Wait,
-    /// The client waits a moment, then sends new requests.
+    /// The client pauses briefly, then sends new requests.
     Think,
     /// The client connects to another node.
     TurnTo(Option<NodeId>),
 }
 
 impl Clients {
-    /// Creates the clients. Every second client roams, if the plan allows it.
+    /// Creates the clients. Every other client roams, if the plan allows it.
     pub fn new(plan: &Plan, broken: Option<Broken>) -> Clients {
         let client = |number| Client {
             number,
@@ -185,13 +186,13 @@ impl Clients {
                 Ok(Some(reply)) => reply,
                 Ok(None) => break,
                 Err(error) => {
-                    self.violation = Some(format!("client {index} was answered {error}"));
+                    self.violation = Some(format!("client {index} got an invalid reply ({error})"));
                     return Next::Wait;
                 }
             };
             client.replies += 1;
             let Some(asked) = client.asked.pop_front() else {
-                self.violation = Some(format!("client {index} was answered without having asked"));
+                self.violation = Some(format!("client {index} got a reply without a request"));
                 return Next::Wait;
             };
             self.check_order(index, &asked.what, &reply);
@@ -208,8 +209,8 @@ impl Clients {
         }
     }
 
-    /// PITFALLS 110: after a refused write, later commands of the same pipeline must not be
-    /// executed. The only exception is a write that was refused because of a full disk.
+    /// PITFALLS 110: after a write is rejected, later commands in the same pipeline must not be
+    /// executed. The only exception is a write rejected because of a full disk.
     fn check_order(&mut self, index: usize, what: &What, reply: &Reply) {
         let action = match what {
             What::Recorded(place) | What::LookWatched(place) => &self.history[*place].action,
@@ -224,18 +225,18 @@ impl Clients {
             Some("MOVED" | "TRYAGAIN" | "CLUSTERDOWN") => client.was_refused |= !is_read,
             Some(_) => {}
             None if client.was_refused => {
-                self.violation =
-                    Some(format!("{what:?} was answered {reply:?} behind a refused write"));
+                self.violation = Some(format!("{what:?} got {reply:?} after a rejected write"));
             }
             None => {}
         }
-        // The node reads the commands behind a transaction with `SELECT` only after its reply.
+        // After a transaction with `SELECT`, the node reads further commands only once it has
+        // replied.
         let pauses = matches!(what, What::Varied { request, .. } if request.selects());
         client.was_refused &= !client.asked.is_empty() && !pauses;
     }
 
-    /// The commands of one connection are executed in order, even if they were sent together. So a
-    /// counter never goes back on one connection.
+    /// The commands on one connection are executed in order, even if they are pipelined, so a
+    /// connection never sees a counter decrease.
     fn check_counter(&mut self, index: usize, what: &What, reply: &Reply) {
         let What::Recorded(place) = what else { return };
         let Operation { key, action, .. } = &self.history[*place];
@@ -243,7 +244,7 @@ impl Clients {
             _ if !key.starts_with(b"counter") => return,
             Some(Answer::Number(count)) => count as u64,
             Some(Answer::Value(Some(text))) => {
-                String::from_utf8_lossy(&text).parse().expect("it is a number")
+                String::from_utf8_lossy(&text).parse().expect("a counter is a number")
             }
             Some(Answer::Value(None)) => 0,
             _ => return,
@@ -251,12 +252,13 @@ impl Clients {
         let before = self.all[index].seen.insert(key.clone(), count).unwrap_or(0);
         if count < before + u64::from(*action == Action::Incr) {
             self.violation = Some(format!(
-                "{action:?} on {key:?} returned {count}, but before it came {before}"
+                "{action:?} on {key:?} returned {count}, but an earlier command returned {before}"
             ));
         }
     }
 
-    /// A change of leader is no reason for an error: only the end of the waiting time is one.
+    /// Checks that a request is rejected only after its timeout. A leader change alone must not
+    /// cause an error.
     pub fn check_patience(&mut self, server: Server, asked_us: u64, time_us: u64, reply: &Reply) {
         if let Server::Gateway(_) = server {
             self.violation = forbidden_error(reply).or(self.violation.take());
@@ -265,12 +267,12 @@ impl Clients {
         let Reply::Error(text) = reply else { return };
         let gives_up = matches!(reply.error_word(), Some("CLUSTERDOWN" | "TRYAGAIN"));
         if gives_up && !text.contains("was removed") && !self.has_waited(asked_us, time_us, 0) {
-            self.violation = Some(format!("a request was refused before its waiting time: {text}"));
+            self.violation = Some(format!("a request was rejected before its timeout: {text}"));
         }
     }
 
-    /// Whether requests that were sent at `asked_us` have waited for `hold_ms`, and for at least
-    /// `least_us`, by the fastest clock that a node can have.
+    /// Whether requests sent at `asked_us` have waited for both `hold_ms` and `least_us`, as
+    /// measured by the fastest clock that a node can have.
     pub fn has_waited(&self, asked_us: u64, time_us: u64, least_us: u64) -> bool {
         let waited_us = time_us - asked_us;
         waited_us * (101 + DRIFT_PERCENT) / 100 >= self.hold_us.max(least_us)
@@ -300,7 +302,7 @@ impl Clients {
                     return None;
                 }
                 _ => {
-                    self.violation = Some(format!("{:?} was answered {reply:?}", asked.what));
+                    self.violation = Some(format!("{:?} got the reply {reply:?}", asked.what));
                     return None;
                 }
             };
@@ -336,7 +338,7 @@ impl Clients {
             }
             What::Queue(expected) => {
                 if *reply != Reply::Simple((*expected).to_owned()) {
-                    self.violation = Some(format!("{expected} was due, {reply:?} came"));
+                    self.violation = Some(format!("expected {expected}, got {reply:?}"));
                 }
             }
             What::Exec { place, may_abort, guard } => match reply {
@@ -385,13 +387,13 @@ impl Clients {
             }
             None => {
                 let action = &operation.action;
-                self.violation = Some(format!("{action:?} was answered {reply:?}"));
+                self.violation = Some(format!("{action:?} got the reply {reply:?}"));
             }
         }
     }
 
-    /// Checks that a key lived as long as asked, in true time. A key may live longer if the
-    /// leadership changed or a fault happened meanwhile.
+    /// Checks that a key lived for its TTL, in true time. It may live longer if there was a leader
+    /// change or a fault in the meantime.
     fn looked(&mut self, time_us: u64, key: &str, invoked_us: u64, reply: &Reply) {
         let Deadline { ttl_ms, set_us: (set_from_us, set_until_us) } = self.deadlines[key];
         let error_us = ttl_ms * 10 * self.ttl_error_percent + ROUNDING_US;
@@ -399,9 +401,8 @@ impl Clients {
             self.coverage.count(Rare::Expired);
             let held_us = time_us - set_from_us;
             if invoked_us >= set_until_us && held_us + error_us < ttl_ms * 1_000 {
-                self.violation = Some(format!(
-                    "{key} was to live for {ttl_ms} ms and was gone within {held_us} µs"
-                ));
+                self.violation =
+                    Some(format!("{key} had a TTL of {ttl_ms} ms but expired within {held_us} µs"));
             }
             return;
         }
@@ -409,14 +410,14 @@ impl Clients {
         let held_us = invoked_us.saturating_sub(set_until_us);
         let is_steady = self.steady_since_us <= set_from_us;
         if is_steady && held_us > ttl_ms * 1_000 + error_us {
-            self.violation =
-                Some(format!("{key} was to live for {ttl_ms} ms and was there after {held_us} µs"));
+            self.violation = Some(format!(
+                "{key} had a TTL of {ttl_ms} ms but still existed after {held_us} µs"
+            ));
         }
     }
 
-    /// Handles a closed connection, or a client that gave up waiting. The requests without a reply
-    /// now have an unknown outcome. Returns the writes among them, because a client that is broken
-    /// on purpose sends them again.
+    /// Handles a closed connection or a client timeout. The pending requests now have an unknown
+    /// outcome. Returns the writes among them, which a deliberately buggy client resends.
     pub fn lose_connection(&mut self, index: usize) -> Vec<Vec<Vec<u8>>> {
         self.forget_connection(index);
         let client = &mut self.all[index];
@@ -463,8 +464,8 @@ impl Clients {
         self.unknown.get(&object(key)).is_none_or(|unknown| *unknown < UNKNOWN_MAX)
     }
 
-    /// Whether the client's oldest request is a long script that may get an unknown outcome. Half of
-    /// [`UNKNOWN_MAX`] stays for the faults.
+    /// Whether the client's oldest request is a long script that may get an unknown outcome. Half
+    /// of [`UNKNOWN_MAX`] is reserved for faults.
     pub fn may_leave_long_script(&self, index: usize) -> bool {
         let Some(Asked { what: What::Recorded(place), .. }) = self.all[index].asked.front() else {
             return false;
@@ -485,16 +486,15 @@ impl Clients {
     }
 }
 
-/// Returns the text of an error that a client of a gateway must not get.
+/// Returns a violation message if `reply` is an error that a gateway's client must never see.
 pub fn forbidden_error(reply: &Reply) -> Option<String> {
     let Reply::Error(text) = reply else { return None };
     let is_refusal = matches!(reply.error_word(), Some("MOVED" | "TRYAGAIN" | "CLUSTERDOWN"));
-    is_refusal.then(|| format!("a client of a gateway got an error: {text}"))
+    is_refusal.then(|| format!("a gateway client got an error: {text}"))
 }
 
-/// Returns the name of the key's group. The checker checks each group of keys separately. Keys with
-/// the same number are one group, because transactions use them together. Each `text` key is a
-/// group of its own.
+/// Returns the name of the key's group. Each group is checked separately. Keys with the same number
+/// form one group, because transactions use them together. Each `text` key is a group of its own.
 pub(super) fn object(key: &Bytes) -> String {
     let key = String::from_utf8_lossy(key);
     match key.starts_with("text") {

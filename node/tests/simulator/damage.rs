@@ -1,5 +1,6 @@
-//! Damage to any file of any node, running or stopped, also of a majority. The nodes must repair it, unless
-//! the design says that they cannot (DESIGN §4, "Repair at the start").
+//! Corrupts any file on any node, running or stopped, even on a majority of the nodes. The nodes
+//! must repair the corruption unless the design says that they cannot (DESIGN §4, "Repair at
+//! startup").
 
 use std::sync::Arc;
 
@@ -16,9 +17,9 @@ use super::machine::{Machine, Process};
 use super::simulation::{Event, Simulation};
 
 const SCRUB_EVERY_US: u64 = 200 * MS;
-/// The size of the header of a segment.
+/// The size of a segment header.
 pub(super) const HEADER_BYTES: u64 = 4096;
-/// The offset of the owner in this header.
+/// The offset of the owner field in a segment header.
 const OWNER_OFFSET: usize = 60;
 const SECTOR_BYTES: u64 = 4096;
 
@@ -32,14 +33,14 @@ pub(super) struct Damage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Harm {
     FlippedBit,
-    /// 512 bytes become zero, like a write that the disk has lost.
+    /// 512 bytes are zeroed, as if the disk had lost a write.
     Zeroed,
     Cut,
     Removed,
     Unreadable,
 }
 
-/// What a start would make of a damaged disk.
+/// What would happen if a node started on a corrupt disk.
 enum Forecast {
     Refuses,
     /// The node needs the slots below this one from a peer.
@@ -52,15 +53,16 @@ impl Damage {
         self.file.starts_with("segment-")
     }
 
-    /// Whether no later group says that the damaged bytes were synced (`journal/src/frame.rs`). No start can
-    /// tell such damage from the result of a crash. Only the peers notice it.
+    /// Whether no later group records that the corrupt bytes were fsynced (`journal/src/frame.rs`).
+    /// At startup, such corruption is indistinguishable from a torn write after a crash. Only the
+    /// peers can detect it.
     fn looks_unfinished(&self, journal: &FaultyDisk) -> bool {
         let is_in_newest = files(journal).last() == Some(&self.file);
         if !is_in_newest || self.harm == Harm::Cut || self.offset < HEADER_BYTES {
             return false;
         }
         let bytes = journal.contents(&self.file);
-        // The next write to a bad sector turns all of it into zeroes.
+        // The next write to a bad sector zeroes the whole sector.
         let last = if self.harm == Harm::Unreadable {
             self.offset | (SECTOR_BYTES - 1)
         } else {
@@ -104,7 +106,7 @@ fn owner_of_segment(bytes: &[u8]) -> Option<Owner> {
 }
 
 impl Simulation {
-    /// Damages files of `victim`. In one of three cases, it damages most other nodes too.
+    /// Corrupts files on `victim`. One time in three, it also corrupts files on most other nodes.
     pub(super) fn damage_disks(&mut self, victim: NodeId) {
         let hits_more = self.chance.one_in(3);
         for node in self.ids() {
@@ -137,8 +139,9 @@ impl Simulation {
     fn damage_file(&mut self, node: NodeId) {
         let copy = self.machines[&node].after_power_cut();
         let Some(damage) = self.draw_damage(node, &copy) else { return };
-        // Only a note in the segment before shows that the newest one exists. If earlier damage has hit this
-        // note, the removal is a loss of the newest records, which only peers notice (`fencing.rs`).
+        // The only evidence that the newest segment exists is a control record in the previous one.
+        // If earlier corruption hit that record, removing the segment amounts to losing the newest
+        // records, which only peers can detect (`fencing.rs`).
         let is_newest = files(&copy.journal).last() == Some(&damage.file);
         if damage.harm == Harm::Removed && is_newest && self.damaged.contains(&node) {
             return;
@@ -150,7 +153,7 @@ impl Simulation {
         }
     }
 
-    /// Whether the run may go on if `node` gets the disks of `copy`.
+    /// Whether the run can continue if `node` gets the disks of `copy`.
     fn can_bear(&mut self, node: NodeId, copy: Machine) -> bool {
         match self.forecast(copy) {
             Forecast::Refuses if self.can_be_spoiled(node) => {
@@ -158,7 +161,7 @@ impl Simulation {
                 true
             }
             Forecast::Refuses => false,
-            // Most runs should go on, so that their other checks run too.
+            // Most runs should continue, so that their other checks run too.
             Forecast::Lacks(below) => self.other_knows(node, below) || self.chance.one_in(8),
             Forecast::Starts => true,
         }
@@ -175,8 +178,8 @@ impl Simulation {
         };
         let mut names = files(&source);
         if is_segment {
-            // The other machine may have got a segment from `node`. That would be an older copy of its own
-            // data, which only peers notice (`fencing.rs`).
+            // The other machine may have received a segment from `node`. That would be a stale copy
+            // of the node's own data, which only peers can detect (`fencing.rs`).
             let own = self.machines[&node].journal.owner();
             names.retain(|name| {
                 owner_of_segment(&source.contents(name)).is_some_and(|owner| Some(owner) != own)
@@ -224,7 +227,8 @@ impl Simulation {
         self.coverage.add(Rare::MajorityDamaged, u64::from(is_majority));
     }
 
-    /// Chooses one of the synced bytes in `copy`, in a file that the node still has.
+    /// Picks a corruption that hits one of the fsynced bytes in `copy`, in a file that the node
+    /// still has.
     pub(super) fn draw_damage(&mut self, node: NodeId, copy: &Machine) -> Option<Damage> {
         let own = &self.machines[&node];
         let (disk, own) = match self.chance.one_in(3) {
@@ -263,7 +267,7 @@ impl Simulation {
         if copy.start(self.time_us, 1, self.configuration.clone(), None).is_err() {
             return Forecast::Refuses;
         }
-        let replica = &copy.listening().expect("it was just started").node.replica;
+        let replica = &copy.listening().expect("the process was just started").node.replica;
         if replica.lacks_trimmed() {
             Forecast::Lacks(replica.first_available())
         } else {
@@ -283,7 +287,7 @@ impl Simulation {
         self.members_up().filter(|(_, process)| !process.node.replica.lacks_trimmed())
     }
 
-    /// Counts a start with damaged files. Half of these repairs are interrupted.
+    /// Counts a startup with corrupt files, and interrupts half of these repairs.
     pub(super) fn repair_begins(&mut self, node: NodeId, nonce: u64) {
         let lacks =
             self.machines[&node].listening().is_some_and(|it| it.node.replica.lacks_trimmed());
@@ -299,17 +303,17 @@ impl Simulation {
         }
     }
 
-    /// Returns true if the node has whole files.
+    /// Scrubs the node's files. Returns true if they are all intact.
     pub(super) fn scrub(&mut self, node: NodeId) -> bool {
-        let machine = self.machines.get_mut(&node).expect("a node");
+        let machine = self.machines.get_mut(&node).expect("the machine exists");
         let Some(process) = &mut machine.process else { return true };
         let is_whole = process.scrub(&machine.snapshots);
         self.coverage.add(Rare::ScrubFoundDamage, u64::from(!is_whole));
         is_whole
     }
 
-    /// Waits until the nodes have fetched their lost slots. Returns false if they rightly cannot: too few
-    /// voters are whole, and none of them knows that these slots are chosen.
+    /// Waits until the nodes have fetched their lost slots. Returns false if they legitimately
+    /// cannot, because too few voters are intact and none of those knows that the slots are chosen.
     pub(super) fn lost_slots_come_back(&mut self) -> bool {
         let lacking = |simulation: &Simulation| {
             let replicas = simulation.members_up().map(|(_, process)| &process.node.replica);
@@ -325,13 +329,13 @@ impl Simulation {
             self.whole_members().any(|(_, it)| it.node.replica.first_unchosen() > first_lost);
         let has_cause = !self.damaged.is_empty() || !self.spoiled_files.is_empty();
         if !has_cause || is_known || voter_count >= configuration.quorum_size() {
-            self.fail_with_stand("a node does not get its lost slots back");
+            self.fail_with_stand("a node did not recover its lost slots");
         }
         self.coverage.count(Rare::SlotsOnNoNode);
         false
     }
 
-    /// Scrubs the damaged members until all their files are whole.
+    /// Scrubs the members with corruption until all their files are intact.
     pub(super) fn expect_repairs(&mut self) {
         let end_us = self.time_us + CALM_US_MAX;
         for node in self.damaged.clone() {
@@ -340,7 +344,7 @@ impl Simulation {
                 && !self.scrub(node)
             {
                 if self.time_us > end_us {
-                    return self.fail_with_stand(&format!("{node} does not repair its files"));
+                    return self.fail_with_stand(&format!("{node} did not repair its files"));
                 }
                 self.pass(SCRUB_EVERY_US);
             }

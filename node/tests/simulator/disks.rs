@@ -1,5 +1,5 @@
-//! Disk work in virtual time. In a real node, threads do this work while the event loop continues.
-//! The simulator does it in separate events, with the same calls in the same order.
+//! Disk I/O in virtual time. A real node does this work on background threads while the event loop
+//! keeps running. The simulator does it in separate events, with the same calls in the same order.
 
 use std::fmt::Display;
 
@@ -15,7 +15,7 @@ impl Simulation {
     pub(super) fn tick(&mut self, node: NodeId) {
         self.at(node, |process, now| process.tick(now));
         let (now, time_us) = (self.now(node), self.time_us);
-        let machine = self.machines.get_mut(&node).expect("a member");
+        let machine = self.machines.get_mut(&node).expect("the machine exists");
         let Some(process) = &mut machine.process else { return };
         if process.state.is_full() {
             self.coverage.count(Rare::DiskFull);
@@ -37,7 +37,7 @@ impl Simulation {
 
     pub(super) fn append(&mut self, node: NodeId, nonce: u64) {
         let now = self.now(node);
-        let machine = self.machines.get_mut(&node).expect("a member");
+        let machine = self.machines.get_mut(&node).expect("the machine exists");
         let Some(process) = &mut machine.process else { return };
         process.state.begin(now.mono_us);
         match process.appender.append_waiting() {
@@ -55,9 +55,9 @@ impl Simulation {
         }
     }
 
-    /// Returns the time in µs that a slow disk adds to a sync that begins now.
+    /// Returns the delay in µs that a slow disk adds to an fsync that starts now.
     fn slowness_us(&mut self, node: NodeId) -> u64 {
-        let machine = self.machines.get_mut(&node).expect("a member");
+        let machine = self.machines.get_mut(&node).expect("the machine exists");
         let once_us = machine.slow_sync_us.take();
         let is_slow = self.time_us < machine.slow_until_us;
         self.coverage.add(Rare::SlowSync, u64::from(once_us.is_some()));
@@ -67,7 +67,7 @@ impl Simulation {
     }
 
     pub(super) fn sync(&mut self, node: NodeId, nonce: u64) {
-        let machine = self.machines.get_mut(&node).expect("a member");
+        let machine = self.machines.get_mut(&node).expect("the machine exists");
         let Some(process) = &mut machine.process else { return };
         if self.broken == Some(Broken::ForgetsLastSync) {
             machine.before_sync = Some(machine.journal.fork());
@@ -85,7 +85,7 @@ impl Simulation {
 
     fn settle(&mut self, node: NodeId, nonce: u64) {
         let (now, time_us) = (self.now(node), self.time_us);
-        let machine = self.machines.get_mut(&node).expect("a member");
+        let machine = self.machines.get_mut(&node).expect("the machine exists");
         let Some(process) = &mut machine.process else { return };
         let segments = process.appender.journal.stats().segments;
         let settled = match process.appender.settle() {
@@ -105,17 +105,19 @@ impl Simulation {
         self.at(node, |_, _| {});
     }
 
-    /// Handles a disk error. After a failed sync, the node stops, because the content of its disk
-    /// is unknown. The node also stops if it cannot load a received snapshot, because it has
+    /// Handles a disk error. The node stops after a failed fsync, because the contents of its disk
+    /// are then unknown. The node also stops if it cannot load a received snapshot, because it has
     /// already removed its old store from memory to make space for the new one.
     pub(super) fn disk_failed(&mut self, node: NodeId, error: &dyn Display) {
-        let machine = self.machines.get_mut(&node).expect("a member");
+        let machine = self.machines.get_mut(&node).expect("the machine exists");
         if machine.doomed {
             self.coverage.count(Rare::CutInWrite);
             return self.power_cut(node);
         }
         if !machine.sync_fails && !self.spoiled.contains(&node) && !self.damaged.contains(&node) {
-            return self.checker.fail(format!("a disk of {node} failed by itself: {error}"));
+            return self
+                .checker
+                .fail(format!("a disk of {node} failed without an injected fault: {error}"));
         }
         machine.sync_fails = false;
         self.coverage.count(Rare::SyncFailed);
@@ -127,7 +129,8 @@ impl Simulation {
         }
     }
 
-    /// A read may fail only if its slots were trimmed meanwhile, or if the disk has stopped or is damaged.
+    /// Serves the pending journal reads. A read may fail only if its slots were trimmed in the
+    /// meantime, or if the disk has stopped or is corrupt.
     pub(super) fn read_journal(&mut self, node: NodeId) {
         let machine = &self.machines[&node];
         let Some(process) = &machine.process else { return };
@@ -145,13 +148,13 @@ impl Simulation {
     }
 
     pub(super) fn file(&mut self, node: NodeId, nonce: u64) {
-        let machine = self.machines.get_mut(&node).expect("a member");
+        let machine = self.machines.get_mut(&node).expect("the machine exists");
         let Some(process) = &mut machine.process else { return };
         process.filing = false;
         if process.is_checking() && self.rot_next_checked && !self.calm {
             self.rot_in_check(node);
         }
-        let machine = self.machines.get_mut(&node).expect("a member");
+        let machine = self.machines.get_mut(&node).expect("the machine exists");
         let Some(process) = &mut machine.process else { return };
         if let Some(done) = process.file_work() {
             let delay_us = self.chance.between(50, 2 * MS);
@@ -176,7 +179,7 @@ impl Simulation {
                 return;
             }
             Done::SyncFailed { error } => {
-                (Rare::SnapshotSyncFailed, format!("not synced: {error}"))
+                (Rare::SnapshotSyncFailed, format!("fsync failed: {error}"))
             }
             Done::Checked { below, result: Err(error) } => {
                 (Rare::SnapshotFailed, format!("{below} is bad: {error}"))
@@ -190,10 +193,10 @@ impl Simulation {
         let machine = &self.machines[&node];
         machine.journal.set_capacity(None);
         machine.snapshots.set_capacity(None);
-        self.trace(|| format!("{node} has space again"));
+        self.trace(|| format!("{node} has free space again"));
     }
     pub(super) fn fast_again(&mut self, node: NodeId) {
-        let machine = self.machines.get_mut(&node).expect("a member");
+        let machine = self.machines.get_mut(&node).expect("the machine exists");
         (machine.slow_until_us, machine.slow_sync_us) = (0, None);
     }
 }

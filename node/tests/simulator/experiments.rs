@@ -1,12 +1,12 @@
-//! Experiments: a healthy cluster gets a single fault. For each kind of fault, the experiment checks that the
-//! cluster reacts as expected within a time limit.
+//! Experiments inject a single fault into a healthy cluster and check that it reacts as expected
+//! within a time limit.
 //!
-//! One of the nodes that reach a quorum must lead, clients must get replies, and the leadership
-//! must not change again and again. After the fault, all nodes must catch up.
+//! A node that can reach a quorum must become leader, clients must get replies, and leadership must
+//! not flap. Once the fault is healed, all nodes must catch up.
 //!
-//! The experiments with cut links simulate failures that stop other consensus protocols, as described in
-//! the paper on Omni-Paxos (EuroSys '23). The crate `paxos` tests the same cases with scripts and
-//! in its `liveness` test.
+//! The experiments that cut links simulate partial partitions that stall other consensus protocols,
+//! as described in the Omni-Paxos paper (EuroSys '23). The `paxos` crate tests the same cases with
+//! scripts and in its `liveness` test.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +26,7 @@ use super::{MS, SECOND};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Experiment {
-    /// The leader's disk is slow. A sync may take a second or two.
+    /// The leader's disk is slow. An fsync may take a second or two.
     SlowLeader,
     /// The leader's disk is full, the others have space.
     FullLeader,
@@ -44,11 +44,11 @@ enum Experiment {
     /// messages.
     MuteLeader,
     DeafLeader,
-    /// A follower's disks are replaced by an older copy.
+    /// A follower's disks are replaced by a stale copy.
     OlderCopy,
-    /// A follower loses its disk, and a new node is put in its place.
+    /// A follower loses its disk, and a new node replaces it.
     LostDisk,
-    /// Old records of all voters but one are damaged. Then all nodes lose their power.
+    /// Old records are corrupted on all voters but one, and then all nodes lose power.
     DamagedMajority,
 }
 
@@ -67,29 +67,29 @@ const EXPERIMENTS: [Experiment; 12] = [
     Experiment::DamagedMajority,
 ];
 
-/// Time to wait before an experiment. In this time, every node learns from heartbeats that the other
-/// nodes have caught up.
+/// Time to wait before an experiment, so that heartbeats tell every node that the others have
+/// caught up.
 const BEFORE_US: u64 = 100 * MS;
 /// Maximum time until a node that reaches a quorum becomes the leader. A leader that still reaches a
 /// quorum waits 3 s before it transfers its leadership to a better connected node.
 const LEADER_WITHIN_US: u64 = 8 * SECOND;
 /// Maximum time until the clients have used up the remaining disk space.
 const FULL_WITHIN_US: u64 = 3 * SECOND;
-/// The smallest size of a journal segment that the settings of a node allow.
+/// The smallest journal segment size that a node's settings allow.
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
 /// Maximum time until a client gets a reply.
 const ANSWERED_WITHIN_US: u64 = 20 * SECOND;
-/// Until the first reply of an experiment, the clients try another node after this time.
+/// Until the first reply in an experiment, clients switch to another node after this timeout.
 const PATIENCE_US: u64 = 300 * MS;
-/// Time for the elections after a fault. Two nodes may start an election at the same time, so there
-/// can be more than one. After this time, the leadership must not change.
+/// Time allowed for elections after a fault. There can be several, because two nodes may start one
+/// at the same time. After this time, the leader must not change.
 const SETTLED_WITHIN_US: u64 = 1_500 * MS;
 const STEADY_US: u64 = 500 * MS;
-/// Within this time, a node tells its peers what is durable on its disk.
+/// Maximum time until a node has told its peers what is durable on its disk.
 const TOLD_WITHIN_US: u64 = 1_200 * MS;
-/// Maximum time until a configuration change is chosen. The experiment repeats its request to the leader
-/// until the change is chosen or this time is over. A new member needs most of it on a slow link, because
-/// the simulator's small chunks bring it only a few slots in each round trip.
+/// Maximum time until a configuration change is chosen. The experiment repeats its request to the
+/// leader until the change is chosen or this time has elapsed. On a slow link, a new member needs
+/// most of it, because the simulator's small chunks carry only a few slots per round trip.
 const CHANGED_WITHIN_US: u64 = 30 * SECOND;
 const ASKED_EVERY_US: u64 = 50 * MS;
 /// Maximum time until a leader that was told to stop has stopped.
@@ -172,7 +172,7 @@ impl Simulation {
         let links = links.filter(|(a, b)| a != b);
         match experiment {
             Experiment::SlowLeader => {
-                let machine = self.machines.get_mut(&leader).expect("a member");
+                let machine = self.machines.get_mut(&leader).expect("the machine exists");
                 machine.slow_until_us = u64::MAX;
             }
             Experiment::FullLeader => self.take_space(leader),
@@ -186,7 +186,7 @@ impl Simulation {
                 self.cut.extend([(hub, leader), (leader, hub)]);
                 self.pass(BEFORE_US);
                 self.links(Fault::QuorumLoss, hub);
-                // Connect `hub` to all nodes again, also to the old leader.
+                // Reconnect `hub` to all nodes, including the old leader.
                 self.cut.retain(|(a, b)| *a != hub && *b != hub);
             }
             Experiment::Chained => {
@@ -201,7 +201,7 @@ impl Simulation {
         }
     }
 
-    /// Damages bytes that have been on the disks for a while. No node may refuse to start after this.
+    /// Corrupts bytes that have been on disk for a while. No node may refuse to start after this.
     fn damage_all_but(&mut self, whole: NodeId, voters: &[NodeId]) {
         let victims = voters.iter().filter(|voter| **voter != whole);
         let older = Vec::from_iter(victims.map(|id| self.machines[id].after_power_cut()));
@@ -238,8 +238,8 @@ impl Simulation {
         voters.iter().copied().filter(|a| reached(a) >= needed).collect()
     }
 
-    /// Expects that a node of `able` becomes the leader, that it gets a slot chosen, and that a
-    /// client gets a reply.
+    /// Expects a node in `able` to become leader and get a slot chosen, and a client to get a
+    /// reply.
     fn expect_other_leader(&mut self, experiment: Experiment, able: &[NodeId]) {
         let able: BTreeSet<NodeId> = able.iter().copied().collect();
         let newest = |simulation: &Simulation| {
@@ -248,7 +248,7 @@ impl Simulation {
         let leads = |simulation: &Simulation| {
             newest(simulation).is_some_and(|(leader, _)| able.contains(&leader))
         };
-        let text = format!("{experiment:?}: no node that reaches a quorum leads");
+        let text = format!("{experiment:?}: no node that reaches a quorum became leader");
         self.expect_within(LEADER_WITHIN_US, &text, leads);
         self.expect_answers(experiment);
         self.coverage.count(experiment.rare());
@@ -261,12 +261,12 @@ impl Simulation {
             simulation.checker.first_unchosen() > chosen
                 && simulation.clients.acknowledged_count > acknowledged
         };
-        // A node without a link to the leader may keep its clients waiting for longer than the experiment
-        // lasts. So the clients try other nodes.
+        // A node without a link to the leader may keep its clients waiting for longer than the
+        // experiment lasts, so the clients try other nodes.
         let end_us = self.time_us + ANSWERED_WITHIN_US;
         while !self.is_broken() && !is_answered(self) {
             if self.time_us > end_us {
-                return self.fail_with_stand(&format!("{experiment:?}: no client gets a reply"));
+                return self.fail_with_stand(&format!("{experiment:?}: no client got a reply"));
             }
             let try_us = self.time_us + PATIENCE_US;
             self.run_while(|simulation| simulation.time_us < try_us && !is_answered(simulation));
@@ -277,14 +277,14 @@ impl Simulation {
     }
 
     /// Expects that a deletion succeeds although all disks are full and other writes were in
-    /// flight. No administrator frees space.
+    /// flight. No operator frees up space.
     fn expect_deletion(&mut self, voters: &[NodeId]) {
         let plan = &self.plan;
         let command_bytes = plan.value_bytes + if plan.types.is_some() { 1_000 } else { 100 };
         let in_flight_bytes = u64::from(plan.clients) * plan.pipeline * command_bytes;
-        // The node reserves some space for the time when its disk is full. Skip the experiment if this
-        // space is too small for the writes in flight and the deletions. This happens only with
-        // very small segments, which real settings do not allow.
+        // The node reserves some space for when its disk is full. Skip the experiment if this space
+        // is too small for the writes in flight and the deletions. This happens only with very
+        // small segments, which real settings do not allow.
         if in_flight_bytes > plan.options.segment_bytes / 4
             || plan.options.segment_bytes < SEGMENT_BYTES_MIN
             || !voters.iter().all(|voter| self.becomes_full(*voter))
@@ -300,14 +300,15 @@ impl Simulation {
             })
         };
         self.clients_work = false;
-        // A full node that has missed a write may keep its client waiting for longer than the experiment.
+        // A node with a full disk that has missed a write may keep its client waiting for longer
+        // than the experiment.
         self.give_up(0);
         let end_us = self.time_us + ANSWERED_WITHIN_US;
         while !self.is_broken() && !is_done(self) {
             if self.time_us > end_us {
                 return self
                     .checker
-                    .fail("all disks are full, and no deletion succeeds".to_owned());
+                    .fail("no deletion succeeded while all disks were full".to_owned());
             }
             if !self.clients.waits(0) {
                 self.ask_leader(&key, Action::Del);
@@ -317,7 +318,7 @@ impl Simulation {
         self.coverage.count(Rare::ExperimentFullDisks);
     }
 
-    /// Expects that the same leader stays.
+    /// Expects the leader not to change.
     fn expect_steady(&mut self, experiment: Experiment) {
         self.pass(SETTLED_WITHIN_US);
         let before = self.leaders();
@@ -327,12 +328,13 @@ impl Simulation {
             |leaders: &[(NodeId, paxos::Ballot)]| leaders.iter().map(|(_, ballot)| *ballot).max();
         if !self.is_broken() && highest(&before) != highest(&later) {
             self.checker.fail(format!(
-                "{experiment:?}: the leadership keeps changing: {before:?}, now {later:?}"
+                "{experiment:?}: the leader keeps changing: {before:?}, now {later:?}"
             ));
         }
     }
 
-    /// Lets the node lose its newest records, while it reaches all its peers. `fencing.rs` judges the result.
+    /// Makes the node lose its newest records while it can reach all its peers. `fencing.rs` checks
+    /// the result.
     fn expect_refusal(&mut self, node: NodeId) {
         self.pass(TOLD_WITHIN_US);
         let before = self.coverage.of(Rare::Fenced);
@@ -340,14 +342,14 @@ impl Simulation {
         self.start(node);
         self.await_starts();
         self.coverage.add(Rare::ExperimentOlderCopy, self.coverage.of(Rare::Fenced) - before);
-        // The node may have its right folder back.
+        // The node's up-to-date data directory may have been restored.
         self.start(node);
     }
 
     /// Expects that a newly formatted node joins, catches up, and votes in place of the lost node.
     fn expect_replacement(&mut self, lost: NodeId) {
-        // Skip the check if the disk of the node still exists. The fault does not delete it if too
-        // many other nodes have lost data.
+        // Skip the check if the node's disk still exists. The fault does not delete it if too many
+        // other nodes have lost data.
         if !self.spoiled.contains(&lost) || self.process(lost).is_some() {
             return;
         }
@@ -367,7 +369,7 @@ impl Simulation {
         let end_us = self.time_us + CHANGED_WITHIN_US;
         while !self.is_broken() && !is_done(self.checker.configuration()) {
             if self.time_us > end_us {
-                return self.checker.fail(format!("no leader accepts {change:?}"));
+                return self.checker.fail(format!("no leader accepted {change:?}"));
             }
             if let Some((leader, _)) = self.leaders().last().copied() {
                 self.ask_leader_for(leader, change);
@@ -376,8 +378,8 @@ impl Simulation {
         }
     }
 
-    /// The leader was told to stop. Expects that its process ends only after another node has
-    /// become the leader. The simulator starts the process again later.
+    /// The leader was told to stop. Expects its process to exit only after another node has become
+    /// leader. The simulator restarts the process later.
     fn expect_stop(&mut self, leader: NodeId, others: &[NodeId]) {
         let nonce = self.machines[&leader].nonce();
         let end_us = self.time_us + STOPPED_WITHIN_US;
@@ -388,7 +390,7 @@ impl Simulation {
             return;
         }
         if self.machines[&leader].nonce() == nonce {
-            return self.checker.fail(format!("{leader} was told to stop, but continues"));
+            return self.checker.fail(format!("{leader} was told to stop, but is still running"));
         }
         let has_successor = self.leaders().iter().any(|(successor, _)| others.contains(successor));
         // A configuration change that was under way may have left this node as the only voter.
@@ -403,7 +405,7 @@ impl Simulation {
         }
     }
 
-    /// Ends the fault and expects that the cluster recovers.
+    /// Heals the fault and expects the cluster to recover.
     fn end(&mut self, experiment: Experiment) {
         if self.is_broken() {
             return;

@@ -1,4 +1,4 @@
-//! Faults of processes, machines, links and disks.
+//! Injects faults into processes, machines, network links and disks.
 
 use std::collections::BTreeSet;
 
@@ -61,8 +61,8 @@ impl Simulation {
             Fault::ConstrainedElection => self.constrain(victim, leader),
             Fault::Pause => self.pause(victim),
             Fault::PauseLeader => self.pause(leader),
-            // The machine is suspended. Messages to it are lost meanwhile. When it runs again, it
-            // still believes that it is the leader.
+            // The machine is suspended, and messages sent to it in the meantime are lost. When it
+            // resumes, it still believes that it is the leader.
             Fault::SuspendLeader => {
                 self.pause(leader);
                 self.suspended.insert(leader);
@@ -76,7 +76,8 @@ impl Simulation {
             Fault::SlowDiskLeader => self.slow_down(leader),
             Fault::SlowSync => {
                 let sync_us = self.chance.between(25 * MS, 5 * SECOND);
-                self.machines.get_mut(&victim).expect("a member").slow_sync_us = Some(sync_us);
+                self.machines.get_mut(&victim).expect("the machine exists").slow_sync_us =
+                    Some(sync_us);
             }
             Fault::FailSync => self.fail_sync(victim),
             Fault::Damage => self.damage_disks(victim),
@@ -98,8 +99,8 @@ impl Simulation {
                 self.transfer(leader, to);
             }
         }
-        // The fault `HealLinks` restores all links, but not every run has this fault. So sometimes
-        // restore the links after another fault too.
+        // The `HealLinks` fault restores all links, but not every run includes it, so occasionally
+        // restore them after other faults too.
         if self.chance.one_in(6) {
             self.heal_links();
         }
@@ -112,7 +113,7 @@ impl Simulation {
             return;
         }
         self.count_interrupted(node);
-        let machine = self.machines.get_mut(&node).expect("a member");
+        let machine = self.machines.get_mut(&node).expect("the machine exists");
         let connections = machine.kill();
         self.coverage.count(Rare::Killed);
         self.trace(|| format!("{node} is killed"));
@@ -126,10 +127,10 @@ impl Simulation {
             return;
         }
         self.count_interrupted(node);
-        let machine = self.machines.get_mut(&node).expect("a member");
+        let machine = self.machines.get_mut(&node).expect("the machine exists");
         let connections = machine.crash(seed);
         self.coverage.count(Rare::PowerCut);
-        self.trace(|| format!("{node} loses its power"));
+        self.trace(|| format!("{node} loses power"));
         let back_in_us = self.back_in_us();
         self.ended(node, connections, back_in_us);
     }
@@ -146,12 +147,12 @@ impl Simulation {
         self.chance.between(5 * MS, longest_us)
     }
 
-    /// One of the disks stops after a few more writes. Then the power fails.
+    /// Makes one of the disks stop after a few more writes, followed by a power failure.
     pub(super) fn cut_in_write(&mut self, node: NodeId) {
         let count = self.chance.below(8);
         let of_journal = self.chance.below(4) > 0;
         let delay_us = self.chance.between(MS, 200 * MS);
-        let machine = self.machines.get_mut(&node).expect("a member");
+        let machine = self.machines.get_mut(&node).expect("the machine exists");
         let Some(nonce) = machine.nonce() else { return };
         match of_journal {
             true => machine.journal.stop_after(count),
@@ -161,7 +162,7 @@ impl Simulation {
         self.after(delay_us, Event::PowerCut { node, nonce });
     }
 
-    /// Cuts the power of a node that installs a snapshot, at a random time in the next 3 ms.
+    /// Cuts the power of a node that is installing a snapshot, at a random time in the next 3 ms.
     pub(super) fn cut_in_install(&mut self, node: NodeId, nonce: u64) {
         let delay_us = self.chance.below(3 * MS);
         self.after(delay_us, Event::PowerCut { node, nonce });
@@ -175,14 +176,14 @@ impl Simulation {
         }
     }
 
-    /// Sends the signal to stop. A paused process receives it when it runs again.
+    /// Sends the stop signal. A paused process receives it when it resumes.
     pub(super) fn stop(&mut self, node: NodeId) {
         if let Some(nonce) = self.machines[&node].nonce() {
             self.after(0, Event::Stop { node, nonce });
         }
     }
 
-    /// Requests a leadership transfer, like an administrator. A paused process does not receive the
+    /// Requests a leadership transfer, as an operator would. A paused process does not receive the
     /// request.
     fn transfer(&mut self, leader: NodeId, to: Option<NodeId>) {
         if self.paused_until_us.contains_key(&leader) {
@@ -196,7 +197,7 @@ impl Simulation {
     fn wall_clock_jumps(&mut self) {
         if self.plan.wild_wall_clock {
             let wall_offset_ms = draw_wild_offset_ms(&mut self.chance, &self.plan);
-            let machine = self.machines.get_mut(&WILD).expect("a member");
+            let machine = self.machines.get_mut(&WILD).expect("the machine exists");
             machine.clock.wall_offset_ms = wall_offset_ms;
             self.coverage.count(Rare::WallClockJumped);
         }
@@ -279,19 +280,19 @@ impl Simulation {
 
     fn slow_down(&mut self, node: NodeId) {
         let until_us = self.time_us + self.chance.between(500 * MS, 4 * SECOND);
-        self.machines.get_mut(&node).expect("a member").slow_until_us = until_us;
+        self.machines.get_mut(&node).expect("the machine exists").slow_until_us = until_us;
     }
 
     fn fail_sync(&mut self, node: NodeId) {
-        // Choose which of the next syncs fails. For snapshots, choose an earlier one, because they
-        // are synced less often than the journal.
+        // Choose which upcoming fsync fails. For snapshots, choose an earlier one, because they are
+        // fsynced less often than the journal.
         let of_journal = self.chance.below(3) > 0;
         let count = self.chance.below(if of_journal { 20 } else { 4 });
         let manner = match self.chance.one_in(2) {
             true => FailedSync::KeepsDirty,
             false => FailedSync::DropsDirty,
         };
-        let machine = self.machines.get_mut(&node).expect("a member");
+        let machine = self.machines.get_mut(&node).expect("the machine exists");
         if machine.process.is_some() {
             let disk = if of_journal { &machine.journal } else { &machine.snapshots };
             disk.fail_sync_after(count, manner);
@@ -299,13 +300,13 @@ impl Simulation {
         }
     }
 
-    /// Flips a bit in the newest snapshot, if the previous snapshot is not damaged.
+    /// Flips a bit in the newest snapshot, if the previous snapshot is intact.
     fn rot_snapshot(&mut self, node: NodeId) {
         if !self.can_be_spoiled(node) || self.process(node).is_none() {
             return;
         }
-        // In half of the cases, the damage happens later: when the node checks the snapshot before
-        // sending it to a peer.
+        // Half of the time, defer the corruption until the node checks the snapshot before sending
+        // it to a peer.
         if self.chance.one_in(2) {
             self.rot_next_checked = true;
             return;
@@ -314,8 +315,7 @@ impl Simulation {
         self.rot_newest_snapshot(node);
     }
 
-    /// Damages the newest snapshot of a node that is about to check this snapshot before sending
-    /// it.
+    /// Corrupts the newest snapshot of a node that is about to check it before sending it.
     pub(super) fn rot_in_check(&mut self, node: NodeId) {
         if self.can_be_spoiled(node) {
             self.rot_next_checked = false;
@@ -325,7 +325,7 @@ impl Simulation {
 
     fn rot_newest_snapshot(&mut self, node: NodeId) {
         let disk = self.machines[&node].snapshots.clone();
-        let names = disk.list().expect("the disk is there");
+        let names = disk.list().expect("the disk is readable");
         let mut files: Vec<String> = names
             .into_iter()
             .filter(|name| name.starts_with("snapshot-") && !name.ends_with(".part"))

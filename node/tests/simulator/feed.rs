@@ -1,6 +1,7 @@
-//! Clients of gateways whose connections have much state. A script writes the numbers 1, 2, 3, … to a key,
-//! a stream and a channel. A cache tracks the key, a reader waits with `XREAD … $`, and a subscriber has
-//! overlapping patterns. So each of them knows exactly what it must get next.
+//! The *feed*: a workload for gateway clients whose connections carry a lot of state. A script
+//! writes the numbers 1, 2, 3, … to a key, a stream and a channel. A caching client tracks the key,
+//! a reader blocks with `XREAD … $`, and a subscriber has overlapping patterns. Each of them
+//! therefore knows exactly what it must receive next.
 
 mod roles;
 
@@ -35,14 +36,14 @@ struct Client {
 }
 
 impl Feed {
-    /// Call this when a gateway learns that a command waits.
+    /// Call this when a gateway is told that a command is blocked.
     pub fn note_blocked(&mut self, command: Command<'_>) {
         let words = Vec::from_iter(command.words().map(String::from_utf8_lossy));
         let [.., key, id] = &words[..] else { return };
         for client in self.clients.values_mut().filter(|_| key == "feed:stream") {
             if let Role::Reader { blocked_at, .. } = &mut client.role {
                 let number = id.strip_suffix("-0").and_then(|number| number.parse().ok());
-                blocked_at.get_or_insert(number.expect("the node has replaced the `$`"));
+                blocked_at.get_or_insert(number.expect("the node replaced the `$` with an id"));
             }
         }
     }
@@ -69,7 +70,7 @@ impl Simulation {
     }
 
     fn feed_sends(&mut self, connection: Connection) {
-        let client = self.feed.clients.get_mut(&connection).expect("it is connected");
+        let client = self.feed.clients.get_mut(&connection).expect("the client is connected");
         if client.awaited_count > 0 {
             return;
         }
@@ -94,7 +95,7 @@ impl Simulation {
             }
             let result = match reply.error_word() {
                 Some("OOM") => return self.disconnect_from_feed(connection),
-                Some(_) => Err("a reply is impossible"),
+                Some(_) => Err("impossible reply"),
                 None => client.role.receive(&reply, &mut self.feed.written),
             };
             match result {
@@ -110,7 +111,7 @@ impl Simulation {
         }
     }
 
-    /// Expects that the clients catch up in a quiet cluster, and disconnects them.
+    /// Expects the clients to catch up once the cluster has recovered, then disconnects them.
     pub(super) fn judge_feed(&mut self) {
         let end_us = self.time_us + CALM_US_MAX;
         while !self.is_broken() && !self.feed.clients.is_empty() {
@@ -119,7 +120,9 @@ impl Simulation {
             match self.feed.clients.values().find(|client| !client.role.is_current(newest)) {
                 None => break,
                 Some(_) if self.time_us < end_us => self.pass(INTERVAL_US),
-                Some(it) => self.checker.fail(format!("a client stays behind: {it:?} at {newest}")),
+                Some(it) => {
+                    self.checker.fail(format!("a feed client did not catch up: {it:?} at {newest}"))
+                }
             }
         }
         for connection in Vec::from_iter(self.feed.clients.keys().copied()) {

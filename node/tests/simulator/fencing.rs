@@ -1,5 +1,7 @@
-//! Nodes that have lost their newest records, and the handshakes with which each process begins (DESIGN §3,
-//! "Fencing"). Such a node must not vote if it can reach a witness. No other node may ever be fenced.
+//! Simulates nodes whose disks are stale because they lost their newest records, and the handshakes
+//! that every process performs at startup (DESIGN §3, "Fencing"). A stale node must not vote if it
+//! can reach a witness, that is, a peer that saw the lost records. No other node may ever be
+//! fenced.
 
 use paxos::NodeId;
 
@@ -10,7 +12,7 @@ use super::simulation::{Event, Simulation};
 
 const ASK_EVERY_US: u64 = 5 * MS;
 
-/// The ways in which a disk goes back in time.
+/// The ways in which a disk can become stale.
 #[derive(Clone, Copy, Debug)]
 enum Loss {
     OlderFolder,
@@ -23,7 +25,8 @@ const LOSSES: [Loss; 4] =
     [Loss::OlderFolder, Loss::OlderJournal, Loss::OlderStarts, Loss::ErasedEnd];
 
 impl Simulation {
-    /// Lets a new process shake hands with the members that it reaches. Then it waits, runs or is fenced.
+    /// Performs a new process's handshakes with the members that it can reach. The process then
+    /// keeps waiting, starts running or is fenced.
     pub(super) fn ask_witnesses(&mut self, node: NodeId, nonce: u64) {
         let asking = self.machines[&node].asking.as_ref();
         let Some(process) = asking.filter(|it| it.nonce == nonce) else { return };
@@ -34,14 +37,19 @@ impl Simulation {
                 let _ = self.introduce_each_other(node, peer);
             }
         }
-        let fence = &self.machines[&node].asking.as_ref().expect("it still asks").links.fence;
+        let fence = &self.machines[&node]
+            .asking
+            .as_ref()
+            .expect("the process is still handshaking")
+            .links
+            .fence;
         if fence.wait_us(self.now(node).mono_us).is_some() {
             return self.after(ASK_EVERY_US, Event::Ask { node, nonce });
         }
         if self.right_folders.contains_key(&node) {
             return self.judge_forgetful(node, fence.reason().is_some());
         }
-        let machine = self.machines.get_mut(&node).expect("a node");
+        let machine = self.machines.get_mut(&node).expect("the machine exists");
         machine.process = machine.asking.take();
         self.after_start(node, nonce);
     }
@@ -53,7 +61,8 @@ impl Simulation {
             && !self.cut.contains(&(peer, node))
     }
 
-    /// Lets the answers to a forgetful node come in any order, but within its time limit.
+    /// Delays the handshake replies to a stale node so that they arrive in any order, but before
+    /// its deadline.
     pub(super) fn delay_answers(&mut self, node: NodeId) {
         for peer in self.ids() {
             let delay_us = self.chance.below(self.machines[&node].witness_wait_us / 2);
@@ -61,10 +70,12 @@ impl Simulation {
         }
     }
 
-    /// A forgetful node has ended its wait. Without a witness it could lose writes, as the guide says. So it
-    /// gets its right folder back before it votes. Half of the fenced nodes get theirs too.
+    /// Checks a stale node once it has finished waiting for witnesses. Without a witness it could
+    /// lose writes, as the guide documents, so its up-to-date data directory is restored before it
+    /// votes. Half of the fenced nodes get theirs back too.
     fn judge_forgetful(&mut self, node: NodeId, is_fenced: bool) {
-        let links = &self.machines[&node].asking.as_ref().expect("it has asked").links;
+        let links =
+            &self.machines[&node].asking.as_ref().expect("the process is still handshaking").links;
         let is_witness = |peer: &NodeId| {
             let process = self.machines[peer].listening();
             links.reaches(*peer)
@@ -75,7 +86,7 @@ impl Simulation {
         if !is_fenced && !witnesses.is_empty() {
             return self
                 .checker
-                .fail(format!("{node} votes, although {witnesses:?} know that it has forgotten"));
+                .fail(format!("{node} votes although {witnesses:?} know that its disk is stale"));
         }
         self.trace(|| format!("{node} is fenced: {is_fenced}, witnesses {witnesses:?}"));
         self.coverage.count(if is_fenced { Rare::Fenced } else { Rare::NoWitness });
@@ -86,13 +97,14 @@ impl Simulation {
         }
         self.put_right_folder_back(node);
         if is_fenced && self.chance.one_in(2) {
-            self.machines.get_mut(&node).expect("a node").refused = Some("it is fenced".to_owned());
+            self.machines.get_mut(&node).expect("the machine exists").refused =
+                Some("it is fenced".to_owned());
         }
     }
 
     pub(super) fn put_right_folder_back(&mut self, node: NodeId) {
         let Some(right) = self.right_folders.remove(&node) else { return };
-        let machine = self.machines.get_mut(&node).expect("a node");
+        let machine = self.machines.get_mut(&node).expect("the machine exists");
         machine.kill();
         machine.restore(right);
         self.space_again(node);
@@ -100,13 +112,13 @@ impl Simulation {
     }
 
     pub(super) fn back_up(&mut self, node: NodeId) {
-        let machine = self.machines.get_mut(&node).expect("a node");
+        let machine = self.machines.get_mut(&node).expect("the machine exists");
         if machine.process.is_some() {
             machine.kept = Some(machine.backup());
         }
     }
 
-    /// Cuts the power of a node, and lets its disk lose the newest records.
+    /// Cuts a node's power and makes its disk lose the newest records.
     pub(super) fn forget(&mut self, node: NodeId) {
         let Some(older) = self.machines[&node].kept.clone() else { return };
         if !self.spoil(node) {
@@ -115,7 +127,7 @@ impl Simulation {
         let loss = *self.chance.pick(&LOSSES);
         self.trace(|| format!("{node}: {loss:?}"));
         self.coverage.count(Rare::OlderCopy);
-        let machine = self.machines.get_mut(&node).expect("a node");
+        let machine = self.machines.get_mut(&node).expect("the machine exists");
         self.right_folders.insert(node, machine.backup());
         match loss {
             Loss::OlderFolder => machine.restore(older),

@@ -1,5 +1,6 @@
-//! Scripted runs in which n1 gets a stale disk while n2 is away, and n2 then needs a snapshot. The
-//! seed varies the timing and the settings. Random runs never fork, because their checker forbids it.
+//! Scripted runs in which n1 gets a stale disk while n2, the only witness, is down, and n2 then
+//! needs a snapshot. The seed varies the timing and the settings. Random runs never fork the
+//! history, because their checker forbids it.
 
 use api::last_copy::InstallBlocker;
 use bytes::Bytes;
@@ -19,14 +20,14 @@ const STALE: NodeId = NodeId(1);
 const WITNESS: NodeId = NodeId(2);
 const THIRD: NodeId = NodeId(3);
 const SEEDS: u64 = 4;
-/// The number of keys that the witness has when it goes away.
+/// The number of keys that the witness has when it goes down.
 const KEYS: u64 = 20;
 
 /// What happens when the witness returns to a cluster that has forked.
 #[derive(Clone, Copy, Debug)]
 enum Return {
     Plain,
-    /// The witness loses its power after it has rejected the stale node, which is then gone.
+    /// The witness loses power after rejecting the stale node, which is down from then on.
     PowerCutAfterRejection,
     /// The witness reaches the stale node only after it has installed the snapshot.
     SnapshotBeforeHandshake,
@@ -44,7 +45,8 @@ fn three_quiet_nodes(plan: &mut Plan) {
 
 impl Simulation {
     fn scripted(seed: u64) -> Simulation {
-        let less = Less::parse(&format!("without={}", TRAITS.join(","))).expect("it is valid");
+        let less =
+            Less::parse(&format!("without={}", TRAITS.join(","))).expect("the options are valid");
         let run = Run { seed, less, ..Run::default() };
         let mut simulation = Simulation::with_plan(run, three_quiet_nodes);
         simulation.clients_work = false;
@@ -63,16 +65,16 @@ impl Simulation {
     }
 
     fn machine(&mut self, node: NodeId) -> &mut Machine {
-        self.machines.get_mut(&node).expect("a node")
+        self.machines.get_mut(&node).expect("the machine exists")
     }
 
     fn witness(&self) -> &Process {
-        self.process(WITNESS).expect("the witness runs")
+        self.process(WITNESS).expect("the witness is running")
     }
 
     fn take_down(&mut self, node: NodeId) {
         self.power_cut(node);
-        self.machine(node).refused = Some("the script has stopped it".to_owned());
+        self.machine(node).refused = Some("stopped by the script".to_owned());
     }
 
     fn bring_up(&mut self, nodes: &[NodeId]) {
@@ -80,7 +82,9 @@ impl Simulation {
             self.machine(*node).refused = None;
             self.start(*node);
         }
-        self.until("the nodes run", |it| nodes.iter().all(|node| it.process(*node).is_some()));
+        self.until("the nodes are running", |it| {
+            nodes.iter().all(|node| it.process(*node).is_some())
+        });
     }
 
     fn set_cut(&mut self, a: NodeId, b: NodeId) {
@@ -93,8 +97,8 @@ impl Simulation {
             let key = Bytes::from(format!("{prefix}{number}"));
             let before = self.clients.acknowledged_count;
             for attempt in 0.. {
-                assert!(attempt < 20, "seed {}: no write is acknowledged", self.seed);
-                self.until("a node leads", |it| it.leaders().len() == 1);
+                assert!(attempt < 20, "seed {}: no write was acknowledged", self.seed);
+                self.until("there is a leader", |it| it.leaders().len() == 1);
                 let value = format!("{:01000}", self.time_us);
                 self.ask_leader(&key, Action::Set(value.into()));
                 self.until("the client has a reply", |it| !it.clients.waits(0));
@@ -106,13 +110,15 @@ impl Simulation {
         }
     }
 
-    /// Writes until the other nodes have trimmed the entries that the witness is missing. Then restarts
-    /// the third node, which so forgets the state hashes of those slots.
+    /// Writes until the other nodes have trimmed the entries that the witness is missing. Then
+    /// restarts the third node, which makes it forget the state hashes of those slots.
     fn leave_witness_behind(&mut self) {
-        let last_slot = self.process(THIRD).expect("it runs").node.first_unapplied().0 + 2 * KEYS;
+        let last_slot =
+            self.process(THIRD).expect("the third node is running").node.first_unapplied().0
+                + 2 * KEYS;
         let is_trimmed = |it: &Process| it.node.replica.first_available().0 > last_slot;
         for round in 0.. {
-            assert!(round < 100, "seed {}: the log is not trimmed", self.seed);
+            assert!(round < 100, "seed {}: the log was not trimmed", self.seed);
             self.write("later", 10);
             if self.up().all(|(_, process)| is_trimmed(process)) {
                 break;
@@ -138,8 +144,8 @@ impl Simulation {
         self.leave_witness_behind();
     }
 
-    /// Returns a copy of n1's disk, which the witness knows to be stale. The witness is down, and
-    /// only lags.
+    /// Returns a copy of n1's disk, which the witness knows to be stale. The witness is down and is
+    /// merely lagging.
     fn lag(&mut self) -> Backup {
         let copy = self.machines[&STALE].backup();
         self.write("kept", KEYS - 1);
@@ -169,7 +175,7 @@ impl Simulation {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let path = directory.path().join(name);
         std::fs::write(&path, self.machines[&WITNESS].snapshots.contents(name)).expect("write");
-        Some(backup::check(&path).expect("it is a valid backup").facts.keys)
+        Some(backup::check(&path).expect("the file is a valid backup").facts.keys)
     }
 }
 
@@ -216,7 +222,10 @@ fn run_fork(seed: u64, course: Return) -> Option<u64> {
     simulation.await_install();
     simulation.write("last", 1);
     simulation.pass(SECOND);
-    assert!(simulation.witness().node.data.store.peek(b"lost0").is_empty(), "it has not forked");
+    assert!(
+        simulation.witness().node.data.store.peek(b"lost0").is_empty(),
+        "the history did not fork"
+    );
     assert_eq!(simulation.witness().snapshots.install_blocker(), None);
     simulation.saved_keys()
 }
@@ -239,13 +248,13 @@ fn mutants_of_the_last_copy_are_detected() {
         node::break_rules(&[rule]);
         let found = (0..SEEDS).find(|seed| run_fork(*seed, Return::Plain) != Some(KEYS));
         node::break_rules(&[]);
-        let seed = found.unwrap_or_else(|| panic!("{rule:?} is not found"));
+        let seed = found.unwrap_or_else(|| panic!("{rule:?} was not detected"));
         let name = format!("{rule:?} (whole node)");
         eprintln!("mutant: {name:36} seed {seed}: acknowledged writes are on no disk");
     }
 }
 
-/// The checker stays on, so this run also shows that no write is lost.
+/// The checker stays enabled, so this run also shows that no write is lost.
 #[test]
 fn witness_that_only_lags_saves_its_state_and_keeps_the_cluster_available() {
     for seed in 0..SEEDS {
@@ -263,16 +272,18 @@ fn witness_that_only_lags_saves_its_state_and_keeps_the_cluster_available() {
         }
         simulation.until("the stale node is fenced", |it| it.right_folders.is_empty());
         simulation.take_down(STALE);
-        simulation.until("the witness runs", |it| it.process(WITNESS).is_some());
+        simulation.until("the witness is running", |it| it.process(WITNESS).is_some());
         simulation.await_install();
         simulation.write("last", 3);
         assert!(!simulation.witness().node.data.store.peek(b"kept0").is_empty());
         assert_eq!(simulation.saved_keys(), Some(KEYS), "seed {seed}");
 
-        let file = simulation.witness().snapshots.last_copy_file().expect("it is reported");
+        let file = simulation.witness().snapshots.last_copy_file().expect("the file is reported");
         let name = file.file_name().and_then(|name| name.to_str()).expect("a name");
         simulation.machines[&WITNESS].snapshots.remove(name).expect("remove");
-        simulation.until("the report ends", |it| it.witness().snapshots.last_copy_file().is_none());
+        simulation.until("the file is no longer reported", |it| {
+            it.witness().snapshots.last_copy_file().is_none()
+        });
     }
 }
 

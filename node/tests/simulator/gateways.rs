@@ -1,4 +1,4 @@
-//! Real gateways between some of the clients and the nodes, and their faults.
+//! Runs real gateways between some of the clients and the nodes, and injects gateway faults.
 
 mod tap;
 mod wires;
@@ -28,9 +28,11 @@ pub struct Gateways {
 struct Host {
     gateway: Gateway,
     connections: BTreeMap<Socket, Connection>,
-    /// Until these times, no bytes pass between this machine and a node.
+    /// For each node and direction, the time until which no bytes pass between this machine and the
+    /// node.
     cut_until_us: BTreeMap<(NodeId, Way), u64>,
-    /// The longest round of the gateway. In a longer one, more commands share a link.
+    /// The maximum duration of one round of the gateway's event loop. The longer the round, the
+    /// more commands share an upstream connection.
     round_us_max: u64,
     is_in_round: bool,
 }
@@ -45,7 +47,8 @@ impl Simulation {
         }
     }
 
-    /// The gateway gets the addresses of some voters, and has to learn the others.
+    /// Creates a gateway that is seeded with the addresses of some voters and has to discover the
+    /// others.
     fn new_host(&mut self) -> Host {
         let voters = self.checker.configuration().voters().take(*self.chance.pick(&[1, 5, 5]));
         let is_impatient = !self.plan.has_single_faults && self.chance.one_in(3);
@@ -79,7 +82,11 @@ impl Simulation {
     }
 
     fn gateway_receives(&mut self, connection: Connection, bytes: &[u8]) {
-        let wire = self.gateways.wires.get_mut(&connection).expect("the bytes come from it");
+        let wire = self
+            .gateways
+            .wires
+            .get_mut(&connection)
+            .expect("the wire that delivered the bytes exists");
         let Wire { gateway, socket: Some(socket), node, .. } = *wire else { return };
         if node.is_some()
             && let Some(command) = wire.tap.gateway_reads(bytes, &mut self.coverage)
@@ -89,7 +96,7 @@ impl Simulation {
         self.at_gateway(gateway, |gateway, now_us| gateway.received(now_us, socket, bytes));
     }
 
-    /// Gives input to a gateway, and carries out its output.
+    /// Feeds input to a gateway and processes its output.
     fn at_gateway(&mut self, gateway: usize, what: impl FnOnce(&mut Gateway, u64)) {
         what(&mut self.gateways.hosts[gateway].gateway, self.time_us);
         let host = &mut self.gateways.hosts[gateway];
@@ -111,7 +118,7 @@ impl Simulation {
         while let Some(output) = self.gateways.hosts[gateway].gateway.next_output() {
             match output {
                 Output::Connect { socket, address } => {
-                    let node = node_at(&address).expect("it is the address of a member");
+                    let node = node_at(&address).expect("the address belongs to a member");
                     let connection = self.add_wire(gateway, socket, Some(node));
                     if self.process(node).is_none() {
                         self.desert_wire(connection);
@@ -142,7 +149,7 @@ impl Simulation {
         let connections = &mut self.gateways.hosts[gateway].connections;
         let connection = connections.remove(&socket).expect("a socket is closed once");
         if self.plan.has_single_faults && self.gateways.wires[&connection].has_client() {
-            self.checker.fail(format!("a gateway has closed a client: wire {}", connection.0));
+            self.checker.fail(format!("a gateway closed a client: wire {}", connection.0));
         }
         self.close_wire(connection);
     }
@@ -164,11 +171,11 @@ impl Simulation {
         };
         match rare {
             Some(rare) => self.coverage.count(rare),
-            None => self.checker.fail(format!("a gateway has closed a client: {report:?}")),
+            None => self.checker.fail(format!("a gateway closed a client: {report:?}")),
         }
     }
 
-    /// Whether each gateway knows that all members serve, and has a node for each client.
+    /// Whether every gateway sees all members as serving and has no client being rerouted.
     pub(super) fn are_gateways_level(&self) -> bool {
         self.gateways.hosts.iter().all(|Host { gateway, .. }| {
             let serving = gateway.conditions().filter(|(_, condition)| condition.serves());
@@ -177,7 +184,7 @@ impl Simulation {
         })
     }
 
-    /// Whether the gateways keep nothing for clients that have left.
+    /// Whether the gateways hold no state for disconnected clients.
     pub(super) fn are_gateways_tidy(&self) -> bool {
         let kept = self.gateways.hosts.iter().map(|host| host.gateway.stats().client_count);
         kept.sum::<usize>() == self.gateways.wires.values().filter(|wire| wire.has_client()).count()
@@ -185,7 +192,7 @@ impl Simulation {
 
     // ---- faults -------------------------------------------------------------------------------
 
-    /// Replaces a gateway by a new one.
+    /// Replaces a gateway with a new one.
     pub(super) fn crash_gateway(&mut self) {
         let gateway = self.chance.below(self.plan.gateways as u64) as usize;
         let host = self.new_host();
@@ -197,7 +204,8 @@ impl Simulation {
         self.coverage.count(Rare::GatewayCrashed);
     }
 
-    /// Cuts all gateways off a node. Sometimes the node still hears them. Returns for how long.
+    /// Partitions all gateways from a node. Sometimes the node can still receive from them. Returns
+    /// the duration in µs.
     pub(super) fn cut_gateways(&mut self, node: NodeId) -> u64 {
         let cut_us = self.chance.between(100 * MS, 1_500 * MS);
         self.cut_way(node, Way::ToGateway, cut_us);
@@ -224,7 +232,7 @@ impl Simulation {
         }
     }
 
-    /// Lets many connections to nodes break. Returns for how long.
+    /// Makes connections to nodes likely to break for a while. Returns the duration in µs.
     pub(super) fn make_wires_fragile(&mut self) -> u64 {
         let fragile_us = self.chance.between(20 * MS, 500 * MS);
         self.gateways.fragile_until_us = self.time_us + fragile_us;

@@ -1,5 +1,5 @@
-//! Faults that replace the disks of a node: the disks are lost, formatted again, or copied from
-//! another node. Such a node does not start, so it never votes.
+//! Faults that replace a node's disks: they are lost, reformatted, or copied from another node.
+//! Such a node refuses to start, so it never votes.
 
 use std::path::Path;
 
@@ -38,7 +38,7 @@ pub fn incarnation(id: NodeId) -> u64 {
 }
 
 impl Simulation {
-    /// Checks the identity on the disk, as a real node does at its start. Returns an error with the
+    /// Checks the identity on the disk, as a real node does at startup. Returns an error with the
     /// reason if the node must not start.
     pub(super) fn check_identity(&self, node: NodeId) -> Result<(), String> {
         let Some(Formatted { id, incarnation }) = self.machines[&node].identity else {
@@ -57,12 +57,12 @@ impl Simulation {
     }
 
     pub(super) fn refused_identity(&mut self, node: NodeId, text: String) {
-        self.trace(|| format!("{node} does not start: {text}"));
+        self.trace(|| format!("{node} refuses to start: {text}"));
         if !self.spoiled.contains(&node) {
-            return self.checker.fail(format!("{node} does not start: {text}"));
+            return self.checker.fail(format!("{node} refuses to start: {text}"));
         }
         self.coverage.count(Rare::IdentityRefused);
-        self.machines.get_mut(&node).expect("a node").refused = Some(text);
+        self.machines.get_mut(&node).expect("the machine exists").refused = Some(text);
     }
 
     // ---- disk faults --------------------------------------------------------------------------
@@ -72,28 +72,28 @@ impl Simulation {
         if self.spoil(node) {
             self.coverage.count(Rare::DiskLost);
             let keeps_name = self.broken == Some(Broken::LostDiskStarts);
-            let machine = self.machines.get_mut(&node).expect("a node");
+            let machine = self.machines.get_mut(&node).expect("the machine exists");
             machine.wipe(machine.identity.filter(|_| keeps_name));
         }
     }
 
-    /// Deletes everything on the node's disks and formats them again.
+    /// Deletes everything on the node's disks and reformats them.
     pub(super) fn format_again(&mut self, node: NodeId) {
         if self.spoil(node) {
             self.coverage.count(Rare::FormattedAgain);
             let incarnation = self.chance.next() | 1;
-            let machine = self.machines.get_mut(&node).expect("a node");
+            let machine = self.machines.get_mut(&node).expect("the machine exists");
             machine.wipe(Some(Formatted { id: node, incarnation }));
         }
     }
 
-    /// Replaces the data of a node by a copy of another node's data.
+    /// Replaces a node's data with a copy of another node's data.
     pub(super) fn put_foreign_disk(&mut self, node: NodeId, other: NodeId) {
         if other != node && self.spoil(node) {
             self.coverage.count(Rare::ForeignDisk);
             let foreign = self.machines[&other].backup();
             let identity = self.machines[&other].identity;
-            let machine = self.machines.get_mut(&node).expect("a node");
+            let machine = self.machines.get_mut(&node).expect("the machine exists");
             machine.restore(foreign);
             machine.identity = identity;
         }
@@ -140,7 +140,7 @@ impl Machine {
         self.longest_lease_us = backup.longest_lease_us;
     }
 
-    /// Returns a new machine that has only the synced data of this one.
+    /// Returns a new machine that has only this one's fsynced data.
     pub(super) fn after_power_cut(&self) -> Machine {
         let copy = self.copied(self.backup());
         for disk in [&copy.journal, &copy.snapshots] {

@@ -1,5 +1,5 @@
-//! The links of a process, without sockets. The configuration that the process knows decides which
-//! peers it can reach. The code of the real node decides which peers it accepts.
+//! A process's peer connections, simulated without sockets. The process's current configuration
+//! determines which peers it can reach, and the real node's code decides which peers it accepts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,20 +16,20 @@ use super::{MS, broken::Broken};
 
 /// Interval in µs at which a node tells its peers what is durable on its disk.
 const TELL_US: u64 = 500 * MS;
-/// Time in µs that a refused process waits before it connects again.
+/// Time in µs that a rejected process waits before it reconnects.
 const RETRY_US: u64 = 250 * MS;
 
 pub struct Links {
-    /// The handshake message of this node.
+    /// This node's handshake message.
     own: Hello,
     membership: Membership,
-    /// The peers that this node may have links to.
+    /// The peers that this node may connect to.
     reachable: Configuration,
     disks: BTreeMap<(NodeId, u64), DiskHistory>,
     /// The handshake message of each connected peer. The two processes have accepted each other.
     open: BTreeMap<NodeId, Hello>,
     pub fence: Fence,
-    /// The peers that were rejected as stale copies since the last tick.
+    /// The peers that were rejected as stale since the last tick.
     pub stale_peers: BTreeSet<NodeId>,
     pub durable: Remembered,
     told_us: u64,
@@ -67,14 +67,14 @@ impl Links {
         }
     }
 
-    /// Updates the links after each event loop iteration.
+    /// Updates the connections after each event-loop iteration.
     pub fn follow(&mut self, now: Now, known: &Configuration, leader: Option<NodeId>) {
         if self.membership.follow(now, known, leader) {
             self.update(known);
         }
     }
 
-    /// Adds the address of a peer that may know a newer configuration, as an administrator would.
+    /// Adds the address of a peer that may know a newer configuration, as an operator would.
     pub fn introduce(&mut self, known: &Configuration, peer: NodeId, member: Member) {
         self.membership.introduced.insert(peer, member);
         self.update(known);
@@ -93,7 +93,7 @@ impl Links {
         self.open.contains_key(&peer)
     }
 
-    /// Call this when the link to `peer` was closed. The next process of this peer must send a new
+    /// Call this when the connection to `peer` was closed. The peer's next process must send a new
     /// handshake message.
     pub fn closed(&mut self, peer: NodeId) {
         self.open.remove(&peer);
@@ -114,15 +114,15 @@ impl Links {
             incarnation,
             key: None,
             disk,
-            // In this simulator a machine runs only one process at a time. So when a new process of
-            // the peer connects, the earlier one has ended.
+            // In this simulator, a machine runs only one process at a time, so a peer's previous
+            // process has always exited when a new one connects.
             other_process: None,
         });
         admit(&own, known, hello, None, "its address").map(drop)
     }
 
-    /// Returns true if this node would refuse the sender of `hello`, because the sender's disk
-    /// seems to be an older copy.
+    /// Returns true if this node would reject the sender of `hello` because its disk appears to be
+    /// stale.
     pub fn remembers_more(&self, hello: &Hello) -> bool {
         let disk =
             self.disks.get(&(hello.id, hello.incarnation)).filter(|_| self.reaches(hello.id));
@@ -150,8 +150,8 @@ impl Links {
         }
     }
 
-    /// Returns what this node knows about the disks of its peers. It is written to the journal
-    /// together with the next records.
+    /// Returns what this node knows about its peers' disks. It is written to the journal together
+    /// with the next records.
     pub fn disks_for_journal(&self) -> PeerDisks {
         peers::for_journal(self.disks.iter().map(|(key, disk)| (*key, disk)))
     }
@@ -187,13 +187,13 @@ impl Simulation {
             Err(refusal) => {
                 self.refused_until_us.insert((from, to), self.time_us + RETRY_US);
                 self.coverage.refused(&refusal);
-                self.trace(|| format!("{from} to {to} refused: {refusal}"));
+                self.trace(|| format!("{from} to {to} rejected: {refusal}"));
                 false
             }
         }
     }
 
-    /// The handshake of a connection that `from` opens.
+    /// Performs the handshake for a connection opened by `from`.
     pub(super) fn introduce_each_other(&mut self, from: NodeId, to: NodeId) -> Result<(), Refusal> {
         if self.broken != Some(Broken::CopiesAdmitted) {
             self.judge_hello(from, to)?;
@@ -221,7 +221,8 @@ impl Simulation {
         let fence = &mut self.listening(from).links.fence;
         fence.on_refusal(to, &refusal);
         if fence.reason().is_some() && !self.right_folders.contains_key(&from) {
-            self.checker.fail(format!("{from} is fenced, but has forgotten nothing: {refusal}"));
+            self.checker
+                .fail(format!("{from} was fenced although its disk is not stale: {refusal}"));
         }
         Err(refusal)
     }

@@ -1,4 +1,4 @@
-//! How the processes of a machine start, refuse to start, and end.
+//! The process lifecycle on a simulated machine: starting, refusing to start, and exiting.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use super::setup::formatted;
 use super::simulation::{Event, Simulation, TICK_US};
 
 impl Simulation {
-    /// Adds a new machine. Its node is formatted, and joins the cluster later.
+    /// Adds a new machine. Its node is formatted and joins the cluster later.
     pub(super) fn install(&mut self) -> NodeId {
         let last = self.machines.last_key_value().expect("there are machines").0;
         let id = NodeId(last.0 + 1);
@@ -24,7 +24,7 @@ impl Simulation {
     }
 
     pub(super) fn start(&mut self, node: NodeId) {
-        let machine = self.machines.get_mut(&node).expect("a member");
+        let machine = self.machines.get_mut(&node).expect("the machine exists");
         if machine.listening().is_some() || machine.refused.is_some() || machine.has_tombstone {
             return;
         }
@@ -32,7 +32,7 @@ impl Simulation {
             return self.refused_identity(node, text);
         }
         let nonce = self.chance.next() | 1;
-        let machine = self.machines.get_mut(&node).expect("a member");
+        let machine = self.machines.get_mut(&node).expect("the machine exists");
         let initial = self.configuration.clone();
         if self.right_folders.contains_key(&node) {
             if machine.start(self.time_us, nonce, initial, self.broken).is_err() {
@@ -93,23 +93,23 @@ impl Simulation {
         }
     }
 
-    /// A node may refuse to start only if its disk has lost synced data. The error must name the
-    /// damaged file.
+    /// A node may refuse to start only if its disk has lost fsynced data. The error must name the
+    /// corrupt file.
     fn refused(&mut self, node: NodeId, error: &anyhow::Error) {
         let text = format!("{error:#}");
         self.trace(|| format!("{node} refuses to start: {text}"));
         let names_file = text.contains("segment-") || text.contains("no journal file");
         if !error.is::<Damaged>() || !self.spoiled.contains(&node) || !names_file {
-            return self.checker.fail(format!("{node} does not start: {text}"));
+            return self.checker.fail(format!("{node} refuses to start: {text}"));
         }
         self.coverage.count(Rare::RotRefused);
-        self.machines.get_mut(&node).expect("a member").refused = Some(text);
+        self.machines.get_mut(&node).expect("the machine exists").refused = Some(text);
     }
 
-    /// Ends a process that was told to stop. In half of the cases, its machine loses power a moment
-    /// later. The records that the process had handed to the disk must not be lost.
+    /// Shuts down a process that was told to stop. Half of the time, its machine loses power a
+    /// moment later. The records that the process had handed to the disk must not be lost.
     pub(super) fn finish(&mut self, node: NodeId) {
-        let machine = self.machines.get_mut(&node).expect("a member");
+        let machine = self.machines.get_mut(&node).expect("the machine exists");
         let Some(process) = &mut machine.process else { return };
         let finished = process.finish();
         let synced = process.synced();
@@ -125,8 +125,8 @@ impl Simulation {
         }
     }
 
-    /// Handles the end of a process. Its clients see their connections close. The other nodes
-    /// notice the end immediately only if `hints` is set in the plan of the run.
+    /// Handles a process exit. Its clients see their connections close. The other nodes notice
+    /// immediately only if `hints` is set in the run's plan.
     pub(super) fn ended(&mut self, node: NodeId, connections: Vec<Connection>, back_in_us: u64) {
         self.checker.ended(node);
         self.wake(node);

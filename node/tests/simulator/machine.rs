@@ -1,6 +1,6 @@
-//! One simulated machine. It has two disks that may fail, and two clocks that are wrong. While it
-//! is up, it runs a process that consists of the parts of a real node, without sockets and threads.
-//! So event loop iterations, appends, syncs, snapshots and loading run the real code.
+//! One simulated machine, with two disks that may fail and two inaccurate clocks. While it is up,
+//! it runs a process assembled from the parts of a real node, without sockets or threads.
+//! Event-loop iterations, appends, fsyncs, snapshots and loading therefore all run production code.
 
 mod process;
 
@@ -37,11 +37,11 @@ use crate::identities::{Backup, CLUSTER, Formatted, incarnation};
 use crate::links::Links;
 use crate::plan::CHUNK_BYTES;
 
-/// The newest store version that the simulated programs support. It is one higher than the real
-/// newest version, and behaves the same. So the simulated cluster can raise its version.
+/// The newest store version that the simulated binaries support. It is one higher than the real
+/// newest version and behaves the same, which lets the simulated cluster raise its version.
 pub const STORE_VERSION_NEWEST: u32 = store::STORE_VERSION_NEWEST + 1;
 
-/// A client connection, numbered over the whole run.
+/// A client connection, identified by a number that is unique within the run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Connection(pub u64);
 
@@ -55,7 +55,7 @@ pub struct Machine {
     pub block_bytes: usize,
     pub behaviour: Behaviour,
     pub chunk_bytes: usize,
-    /// The identity of the node, as on its disk. `None` if the disk was lost.
+    /// The node's identity as stored on its disk, or `None` if the disk was lost.
     pub identity: Option<Formatted>,
     /// An older copy of the machine's disks.
     pub kept: Option<Backup>,
@@ -65,23 +65,23 @@ pub struct Machine {
     /// this value in a file.
     pub longest_lease_us: u64,
     pub process: Option<Process>,
-    /// A new process that still exchanges only handshakes. It then moves to `process`.
+    /// A new process that is still only exchanging handshakes. It moves to `process` afterward.
     pub asking: Option<Process>,
     pub witness_wait_us: u64,
-    /// The reason why the node refused to start; `None` if it has not refused. A node refuses if
-    /// its disk has lost synced data.
+    /// Why the node refused to start, or `None` if it did not. A node refuses to start if its disk
+    /// has lost fsynced data.
     pub refused: Option<String>,
     /// Whether the node was removed from the cluster. A removed node never starts again.
     pub has_tombstone: bool,
     /// Whether one of the disks will stop during a write. A power failure follows.
     pub doomed: bool,
-    /// Whether one of the next syncs fails.
+    /// Whether one of the next fsyncs will fail.
     pub sync_fails: bool,
-    /// Until this time, every sync is slow.
+    /// Until this time, every fsync is slow.
     pub slow_until_us: u64,
-    /// Time in µs by which the next sync is delayed; `None` if it is not delayed.
+    /// Time in µs by which the next fsync is delayed; `None` if it is not delayed.
     pub slow_sync_us: Option<u64>,
-    /// A copy of the journal's disk from before the last sync, for [`Broken::ForgetsLastSync`].
+    /// A copy of the journal's disk from before the last fsync, for [`Broken::ForgetsLastSync`].
     pub before_sync: Option<FaultyDisk>,
 }
 
@@ -90,7 +90,7 @@ pub struct Machine {
 static METRICS: LazyLock<Arc<Metrics>> =
     LazyLock::new(|| Arc::new(Metrics::new("simulated", "none")));
 
-/// One process of a node, from its start to its end.
+/// One process of a node, from startup to exit.
 pub struct Process {
     /// Distinguishes this process from earlier and later processes of the node.
     pub nonce: u64,
@@ -102,7 +102,7 @@ pub struct Process {
     pub reads: ReadJobs,
     files: Files,
     jobs: Jobs,
-    /// The next job on a snapshot file.
+    /// The next snapshot file task.
     job: Option<Job>,
     leaving: NodeShutdown,
     /// Whether the process was told to stop and is about to do so.
@@ -113,7 +113,7 @@ pub struct Process {
     stops_at_once: bool,
     /// The last leader that this node's heartbeats named (see [`Broken::ContentForEver`]).
     was_happy_with: Option<NodeId>,
-    /// When the process sends its state hashes next.
+    /// When the process next sends its state hashes.
     next_states_us: u64,
     pub snapshots: Snapshots,
     pub links: Links,
@@ -121,19 +121,19 @@ pub struct Process {
     outbox: Outbox,
     effects: Effects,
     synced: Position,
-    /// The next report about this node's disk. The node may send it to its peers when the journal
-    /// is synced up to this position.
+    /// The next report about this node's disk. The node may send it to its peers once the journal
+    /// is fsynced up to this position.
     claim: (Position, Remembered),
-    /// Whether input has arrived and the next event loop iteration is scheduled.
+    /// Whether input has arrived and the next event-loop iteration is scheduled.
     pub gathers: bool,
     /// Whether the data thread has work, and whether its next iteration is scheduled.
     data_is_woken: bool,
     pub data_is_scheduled: bool,
     /// The result of a long read, which the data thread gets in its next iteration.
     served: Option<FinishedJob>,
-    /// Whether appending and syncing is under way.
+    /// Whether an append or fsync is in progress.
     pub writing: bool,
-    /// Whether a job on a snapshot file is under way.
+    /// Whether a snapshot file task is in progress.
     pub filing: bool,
     pub last_write_us: u64,
     sessions: BTreeMap<ClientId, Connection>,
@@ -142,12 +142,12 @@ pub struct Process {
     reads_without_lease: u64,
 }
 
-/// What a start has found on the disks.
+/// What was found on the disks at startup.
 pub struct Loaded {
     pub found: journal::ReplaySummary,
     /// The first slot after the snapshot.
     pub snapshot_below: Slot,
-    /// The names of the damaged files.
+    /// The names of the corrupt files.
     pub damaged: Vec<String>,
 }
 
@@ -157,7 +157,7 @@ struct Client {
     unread: BytesMut,
 }
 
-/// The results of one event loop iteration.
+/// The results of one event-loop iteration.
 #[derive(Default)]
 pub struct Turned {
     pub frames: Vec<Sent>,
@@ -166,14 +166,14 @@ pub struct Turned {
     pub records: Vec<Record>,
     /// The journal position after `records`.
     pub position: Position,
-    /// The journal position up to which all records are synced. `None` if this position has not
+    /// The journal position up to which all records are fsynced. `None` if this position has not
     /// changed in this iteration.
     pub synced: Option<Position>,
     /// The report about its disk that the process sends to all peers in this iteration. The disk
     /// must still hold this data after a restart.
     pub claimed: Option<Remembered>,
     pub notes: Vec<paxos::Note>,
-    /// Whether the next iteration must follow without a pause.
+    /// Whether the next iteration must follow immediately.
     pub more: bool,
     pub counts: consensus::Counts,
     /// Whether the node was removed and no other node needs it.
@@ -183,7 +183,7 @@ pub struct Turned {
     pub records_hash: bool,
     /// Whether writers are throttled to let a peer catch up.
     pub slows: bool,
-    /// Whether the replica has asked for entries from the journal.
+    /// Whether the replica has requested entries from the journal.
     pub reads_journal: bool,
 }
 
@@ -245,7 +245,7 @@ impl Machine {
         let disk = |seed| FaultyDisk::with_block_bytes(seed, block_bytes).owned_by(owner);
         let journal = disk(seed ^ u64::from(id.0));
         let made = Journal::create(Arc::new(journal.clone()), options, &[]);
-        made.expect("an empty disk takes a journal");
+        made.expect("a journal can be created on an empty disk");
         Machine {
             id,
             clock: Clock::TRUE,
@@ -280,7 +280,7 @@ impl Machine {
         self.process.as_ref().map(|process| process.nonce)
     }
 
-    /// Returns the process that answers handshakes.
+    /// Returns the process that responds to handshakes, whether it is running or still starting.
     pub fn listening(&self) -> Option<&Process> {
         self.process.as_ref().or(self.asking.as_ref())
     }
@@ -297,8 +297,8 @@ impl Machine {
         initial: Configuration,
         broken: Option<Broken>,
     ) -> anyhow::Result<Loaded> {
-        // All nodes of a run share the cache of one thread. So the next node that calls a script loads it,
-        // and the other nodes find it loaded.
+        // All nodes in a run share one thread's script cache. After it is cleared, the next node
+        // that calls a script loads it, and the others find it already loaded.
         store::commands::forget_compiled_scripts();
         let mut former = [0; identity::FORMER_COUNT];
         former[0] = self.started.nonce;
@@ -428,14 +428,14 @@ impl Machine {
     }
 
     /// Returns the first slot that the newest snapshot file does not cover. The file may be
-    /// damaged.
+    /// corrupt.
     pub fn newest_snapshot_file(&self) -> Option<Slot> {
-        let names = self.snapshots.list().expect("the disk is there");
+        let names = self.snapshots.list().expect("the disk is readable");
         let slot = |name: &String| name.strip_prefix("snapshot-")?.parse().ok().map(Slot);
         names.iter().filter_map(slot).max()
     }
 
-    /// Ends the process. The machine stays up. Returns the client connections that close.
+    /// Kills the process. The machine stays up. Returns the client connections that close.
     pub fn kill(&mut self) -> Vec<Connection> {
         self.journal.kill();
         self.snapshots.kill();

@@ -1,11 +1,11 @@
-//! The simulator of whole nodes. In virtual time, it runs the real code of a node: replica,
-//! journal, loading, store, snapshots, wire format and request validation. The simulated disks
-//! lose unsynced data, write blocks only in part, corrupt data and become full. In most runs, some
-//! clients use real gateways.
+//! A deterministic simulator of whole nodes. It runs a node's production code in virtual time:
+//! replica, journal, loading, store, snapshots, wire format and request validation. The simulated
+//! disks lose unsynced data, tear writes, corrupt data and fill up. In most runs, some clients
+//! connect through real gateways.
 //!
-//! `cargo test -p node --test simulator` runs few seeds, so that it is quick. `SEEDS=100000` runs
-//! more seeds on all cores, beginning with seed `FROM=…`. The test shortens a failing run. Then it
-//! prints the command that replays the shortened run and shows its trace.
+//! `cargo test -p node --test simulator` runs only a few seeds, to stay fast. `SEEDS=100000` runs
+//! more seeds on all cores, starting at seed `FROM=…`. When a run fails, the test shrinks it and
+//! prints a command that replays the shrunk run and shows its trace.
 
 #![allow(unreachable_pub, reason = "modules of a test target, not of a library")]
 
@@ -65,10 +65,11 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 pub const MS: u64 = 1_000;
 pub const SECOND: u64 = 1_000_000;
 
-/// `make test` runs few seeds, so that it is quick. `cargo xtask sim` and `cargo xtask test-long` run many.
+/// `make test` runs only a few seeds, to stay fast. `cargo xtask sim` and `cargo xtask test-long`
+/// run many.
 const SEEDS_QUICK: u64 = 100;
-/// With this number of seeds or more, every kind of event must happen at least once. The rarest ones
-/// happen in about one of 500 runs, but then often several times.
+/// With at least this many seeds, every kind of event must occur at least once. The rarest ones
+/// occur in about 1 in 500 runs, though often several times within such a run.
 const SEEDS_OF_FULL_COVERAGE: u64 = 20_000;
 /// With this seed, `log_time_mutant_is_detected` finds the broken rule immediately. Without it, the
 /// test would have to try many seeds.
@@ -92,7 +93,8 @@ fn seeds() {
     SIMULATOR.check_seeds(SEEDS_QUICK, SEEDS_OF_FULL_COVERAGE);
 }
 
-/// Each of these seeds has failed in a long run. A change of the simulator may give it another course.
+/// Each of these seeds once failed in a long run. Changing the simulator may change the scenario
+/// that a seed produces.
 #[test]
 #[ignore = "slow"]
 fn rare_runs_pass() {
@@ -101,9 +103,12 @@ fn rare_runs_pass() {
         (179_877_006_826_155, "a peer trims the slot that a candidate prepares"),
         (179_877_006_859_313, "only a removed member knows the configuration"),
         (179_877_006_865_460, "the peers trim a slot that a new leader proposes again"),
-        (179_877_006_886_951, "the client that must delete still waits at a full node"),
-        (27_010_603, "a segment goes to another node, and must not return as a foreign one"),
-        (9_700_998, "a new member catches up hardly faster than the log grows"),
+        (
+            179_877_006_886_951,
+            "the client that must delete is still waiting on a node with a full disk",
+        ),
+        (27_010_603, "a segment is copied to another node and must not come back as a foreign one"),
+        (9_700_998, "a new member catches up barely faster than the log grows"),
     ] {
         assert_eq!(run(Run { seed, ..Run::default() }).violation, None, "seed {seed}: {course}");
     }
@@ -121,12 +126,13 @@ fn every_command_has_an_effect() {
     }
 }
 
-/// After a change of the prices, the simulator and the nemesis must still have a postponed script.
+/// If the step costs change, the simulator and the nemesis must still have a script that gets
+/// postponed.
 #[test]
 fn long_script_of_the_clients_needs_more_than_brief_steps() {
     let command = proof::commands::command(&proof::encodings::LONG.into(), &Action::Incr);
     let words = Vec::from_iter(command.iter().map(|word| &word[..]));
-    // A little more than `BRIEF_STEPS` of the store, after which a write is postponed.
+    // A little more than the store's `BRIEF_STEPS`, the limit beyond which a write is postponed.
     let steps_max = 4_500_000;
     let mut store = Store::new();
     store.set_version(STORE_VERSION_NEWEST);
@@ -137,12 +143,12 @@ fn long_script_of_the_clients_needs_more_than_brief_steps() {
 
 /// Returns short runs with blocked clients, subscribers and many snapshots, each with its seed.
 fn runs_with_actors() -> impl Iterator<Item = (u64, Outcome)> {
-    let less = Less::parse("without=experiment,gateways").expect("it is valid");
+    let less = Less::parse("without=experiment,gateways").expect("the options are valid");
     let seeds = (0..).filter(|seed| plan::favours_snapshots(*seed)).take(SEEDS_MAX as usize);
     seeds.map(move |seed| (seed, run(Run { seed, less: less.clone(), ..Run::default() })))
 }
 
-/// A few seeds are enough to reach all events of blocked clients and subscribers.
+/// A few seeds are enough to cover all blocked-client and subscriber events.
 #[test]
 #[ignore = "slow"]
 fn waiters_and_subscribers_have_an_effect() {
@@ -164,25 +170,27 @@ fn runs_with_single_faults() -> impl Iterator<Item = (u64, Outcome)> {
     seeds.map(|seed| (seed, run(Run { seed, ..Run::default() })))
 }
 
-/// A few seeds are enough to reach the rare cases of a move.
+/// A few seeds are enough to cover the rare cases of a reroute.
 #[test]
 #[ignore = "slow"]
 fn clients_of_gateways_notice_no_single_fault() {
     expect_events(runs_with_single_faults(), &OF_GATEWAYS);
 }
 
-/// A few seeds are enough to reach each kind of repair.
+/// A few seeds are enough to cover each kind of repair.
 #[test]
 #[ignore = "slow"]
 fn damaged_disks_are_repaired() {
-    let less = Less::parse("without=experiment,gateways,actors,types").expect("it is valid");
+    let less =
+        Less::parse("without=experiment,gateways,actors,types").expect("the options are valid");
     let life = |seed| (seed, run(Run { seed, less: less.clone(), ..Run::default() }));
     expect_events((0..SEEDS_MAX).map(life), &OF_DAMAGE);
 }
 
 /// Returns the runs in which nodes often lose their newest records, each with its seed.
 fn runs_with_forgetful_nodes() -> impl Iterator<Item = (u64, Outcome)> {
-    let less = Less::parse("without=experiment,gateways,actors,types").expect("it is valid");
+    let less =
+        Less::parse("without=experiment,gateways,actors,types").expect("the options are valid");
     let seeds = (0..).filter(|seed| plan::favours_forgetting(*seed)).take(SEEDS_MAX as usize);
     seeds.map(move |seed| (seed, run(Run { seed, less: less.clone(), ..Run::default() })))
 }
@@ -199,9 +207,9 @@ fn one_witness_fences_a_forgetful_node() {
 fn mutants_of_fencing_are_detected() {
     use node::Rule::*;
     for (rule, harm) in [
-        (AllWitnessesAreAsked, "know that it has forgotten"),
-        (OneWitnessFences, "know that it has forgotten"),
-        (OnlyActiveProcessIsRemembered, "has forgotten nothing"),
+        (AllWitnessesAreAsked, "know that its disk is stale"),
+        (OneWitnessFences, "know that its disk is stale"),
+        (OnlyActiveProcessIsRemembered, "its disk is not stale"),
     ] {
         node::break_rules(&[rule]);
         expect_harm(runs_with_forgetful_nodes(), rule, harm);
@@ -209,7 +217,8 @@ fn mutants_of_fencing_are_detected() {
     }
 }
 
-/// Expects that one of the runs shows this harm of the broken `rule`.
+/// Expects one of the runs to fail with a violation that contains `harm`, caused by the broken
+/// `rule`.
 #[expect(clippy::print_stderr, reason = "`cargo xtask mutants` shows these lines as a table")]
 fn expect_harm(
     mut runs: impl Iterator<Item = (u64, Outcome)>,
@@ -220,7 +229,7 @@ fn expect_harm(
         let text = life.violation?;
         check(&text).contains(harm).then_some((seed, text))
     });
-    let (seed, text) = found.unwrap_or_else(|| panic!("{rule:?} is not found"));
+    let (seed, text) = found.unwrap_or_else(|| panic!("{rule:?} was not detected"));
     let (name, text) = (format!("{rule:?} (whole node)"), text.chars().take(110));
     eprintln!("mutant: {name:36} seed {seed}: {}", String::from_iter(text));
 }
@@ -230,8 +239,8 @@ fn replay() {
     SIMULATOR.replay(TRACE_LINES);
 }
 
-/// Breaks the rule `LogTimeNeverCatchesUp`: the log time runs faster after a time without a leader,
-/// so new keys expire too early. The simulator must detect this.
+/// Breaks the rule `LogTimeNeverCatchesUp`: log time runs faster after a leaderless period, so new
+/// keys expire too early. The simulator must detect this.
 #[cfg(debug_assertions)]
 #[test]
 #[ignore = "slow"]
@@ -242,19 +251,19 @@ fn log_time_mutant_is_detected() {
         Some((seed, text))
     });
     node::break_rules(&[]);
-    let (seed, text) = found.expect("it is found within so many seeds");
+    let (seed, text) = found.expect("the mutant is detected within the seed limit");
     eprintln!("mutant: {:36} seed {seed}: {text}", "LogTimeNeverCatchesUp (whole node)");
-    assert!(text.contains("was to live for") && text.contains("was gone within"), "{text}");
+    assert!(text.contains("had a TTL of") && text.contains("expired within"), "{text}");
 }
 
-/// Breaks the rules by which every node serves its own clients. The simulator must detect the harm.
-/// The seeds only save time.
+/// Breaks the rules that let every node serve its own clients by forwarding. The simulator must
+/// detect a violation. The seeds only save time.
 #[cfg(debug_assertions)]
 #[test]
 #[ignore = "slow"]
 fn every_mutant_of_forwarding_is_detected() {
     use node::Rule::*;
-    let less = Less::parse("without=experiment,gateways").expect("it is valid");
+    let less = Less::parse("without=experiment,gateways").expect("the options are valid");
     for (rule, known) in [
         (BatchIsExecutedOnce, 9),
         (NoBatchIsSkipped, 7),
@@ -267,14 +276,15 @@ fn every_mutant_of_forwarding_is_detected() {
             Some((seed, run(Run { seed, less: less.clone(), ..Run::default() }).violation?))
         });
         node::break_rules(&[]);
-        let (seed, text) = found.unwrap_or_else(|| panic!("{rule:?} is not found"));
+        let (seed, text) = found.unwrap_or_else(|| panic!("{rule:?} was not detected"));
         let (name, text) = (format!("{rule:?} (whole node)"), text.chars().take(110));
         eprintln!("mutant: {name:36} seed {seed}: {}", String::from_iter(text));
     }
 }
 
-/// Breaks rules of blocked clients and subscribers. The simulator must detect the expected harm. Many
-/// seeds show each harm. `broken_rules.rs` has a scenario for each of these rules, and for rarer ones.
+/// Breaks rules for blocked clients and subscribers. The simulator must detect the expected
+/// violation, which many seeds expose. `broken_rules.rs` has a scenario for each of these rules,
+/// and for rarer ones.
 #[cfg(debug_assertions)]
 #[test]
 #[ignore = "slow"]
@@ -283,8 +293,8 @@ fn mutants_of_waiters_and_subscribers_are_detected() {
     for (rule, harm) in [
         (OnlySleepersTimeOut, "an element was lost"),
         (PopWithoutElementSleepsAgain, "a pop timed out too early"),
-        (KeysAreCheckedAfterSnapshot, "sleeps beside a filled queue"),
-        (LeftElementWakesNextWaiter, "sleeps beside a filled queue"),
+        (KeysAreCheckedAfterSnapshot, "blocked on a non-empty queue"),
+        (LeftElementWakesNextWaiter, "blocked on a non-empty queue"),
         (SubscriptionBeginsAtApply, "subscriber"),
         (SnapshotClosesSubscribers, "a gap"),
     ] {
@@ -294,7 +304,7 @@ fn mutants_of_waiters_and_subscribers_are_detected() {
     }
 }
 
-/// Breaks rules of the gateway. The simulator must detect the expected harm. `broken_rules.rs` has a
+/// Breaks gateway rules. The simulator must detect the expected violation. `broken_rules.rs` has a
 /// scenario for each rule.
 #[cfg(debug_assertions)]
 #[test]
@@ -304,9 +314,9 @@ fn every_mutant_of_moves_is_detected() {
     for (rule, harm) in [
         (ChunkIsSettledBeforeItIsRepeated, "doubled"),
         (MoveBreaksWatch, "not linearizable"),
-        (MoveInvalidatesCache, "a client stays behind"),
-        (BlockedCommandKeepsItsIds, "a reader has not got the next entry"),
-        (ResumptionSkipsSeenFrames, "a gap or a double"),
+        (MoveInvalidatesCache, "a feed client did not catch up"),
+        (BlockedCommandKeepsItsIds, "a reader did not get the next entry"),
+        (ResumptionSkipsSeenFrames, "a gap or a duplicate"),
     ] {
         gateway_core::break_rules(&[rule]);
         expect_harm(runs_with_single_faults(), rule, harm);
@@ -314,7 +324,7 @@ fn every_mutant_of_moves_is_detected() {
     }
 }
 
-/// Proves that the checks can fail: they find every defect that is built in on purpose.
+/// Shows that the checks can fail: they catch every deliberately injected bug.
 #[test]
 #[ignore = "slow"]
 fn every_mutant_of_nodes_disks_and_clients_is_detected() {
@@ -339,21 +349,20 @@ fn every_mutant_of_nodes_disks_and_clients_is_detected() {
         }
     });
     let missed = missed.into_inner().expect("no panics inside");
-    assert!(missed.is_empty(), "not found within {SEEDS_MAX} seeds: {missed:?}");
+    assert!(missed.is_empty(), "not detected within {SEEDS_MAX} seeds: {missed:?}");
 }
 
 /// Only `cargo xtask test-long` runs these tests.
 mod long_runs {
     use super::*;
 
-    /// A failing run is shortened. The shorter run must fail the same check, even if it is started from
-    /// the printed command. Each of its faults must be necessary: without this fault, the run no longer
-    /// fails.
+    /// A failing run is shrunk. The shrunk run must fail the same check, even when started from the
+    /// printed command. Each of its faults must be necessary: without it, the run no longer fails.
     #[test]
     #[ignore = "long run"]
     fn failing_run_is_shortened_and_still_fails() {
-        // A run with the last of these defects has many faults, so it takes minutes to shorten it. Only
-        // `cargo xtask mutants` does this.
+        // A run with the last of these bugs has many faults and takes minutes to shrink, so only
+        // `cargo xtask mutants` includes it.
         let defects = [Broken::ForgetsLastSync, Broken::WatchesNothing, Broken::ResendsBlindly];
         let count = if std::env::var_os("ALL_PROOFS").is_some() { 3 } else { 2 };
         for broken in defects.into_iter().take(count) {
@@ -364,13 +373,15 @@ mod long_runs {
                 let life = life(seed, &Less::default());
                 Some((seed, life.strikes.len(), check(life.violation.as_ref()?)))
             });
-            let (seed, strikes, wanted) = failing.expect("it is found within so many seeds");
-            let (less, short) = shrink(&TRAITS, |less| life(seed, less)).expect("it fails");
+            let (seed, strikes, wanted) =
+                failing.expect("the mutant is detected within the seed limit");
+            let (less, short) = shrink(&TRAITS, |less| life(seed, less)).expect("the run fails");
             eprintln!(
                 "{broken:?}, from {strikes} faults: {}",
                 describe("node", seed, &less, &short)
             );
-            let read_back = Less::parse(&less.to_string()).expect("its own text");
+            let read_back =
+                Less::parse(&less.to_string()).expect("the printed options can be parsed");
             assert_eq!(read_back, less);
             let again = life(seed, &read_back);
             assert_eq!(again.violation, short.violation);

@@ -1,5 +1,5 @@
-//! The plan of one simulator run: the kind of cluster, its clients, and its faults. All values are
-//! random numbers that depend only on the seed of the run.
+//! The plan for one simulator run: the shape of the cluster, its clients, and its faults. All
+//! values are derived pseudorandomly from the run's seed.
 
 use config::{Behaviour, Election, Reads};
 use journal::Options;
@@ -14,8 +14,8 @@ pub struct Plan {
     pub nodes: u32,
     /// Number of formatted nodes that are not members at first. Configuration changes may add them.
     pub spares: u32,
-    /// Average interval of configuration changes in µs; 0 for no changes. Without spare nodes, only
-    /// the cluster settings change.
+    /// Average interval between configuration changes in µs; 0 for no changes. Without spare nodes,
+    /// only the cluster settings change.
     pub change_every_us: u64,
     pub behaviour: Behaviour,
     pub options: Options,
@@ -24,7 +24,7 @@ pub struct Plan {
     pub block_bytes: usize,
     /// Whether the clocks run at different speeds.
     pub drift: bool,
-    /// Whether one wall clock is wrong by up to a year.
+    /// Whether one wall clock is off by up to a year.
     pub wild_wall_clock: bool,
     pub faults_us: u64,
     pub faults: Vec<Fault>,
@@ -33,21 +33,21 @@ pub struct Plan {
     pub duplicate_ppm: u64,
     pub delay_us: (u64, u64),
     pub in_order: bool,
-    /// Maximum speed of a link for bulk data, in bytes per second; 0 means no limit. Bulk data are
-    /// snapshots, and log entries for a peer that catches up.
+    /// Maximum bandwidth of a link for bulk data, in bytes per second; 0 means no limit. Bulk data
+    /// means snapshots, and log entries for a peer that is catching up.
     pub bulk_bytes_per_s: u64,
     /// Whether peers notice immediately that a connection was closed.
     pub hints: bool,
     pub sync_us: (u64, u64),
     pub stall_ppm: u64,
-    /// Time in µs for which a node collects input before it runs one event loop iteration. With 0,
+    /// Time in µs for which a node collects input before it runs one event-loop iteration. With 0,
     /// each event has its own iteration.
     pub gather_us: u64,
-    /// The journal segments of every second node are larger by this factor.
+    /// Every other node's journal segments are larger by this factor.
     pub larger_segments: u64,
     /// Maximum number of log bytes that a node sends to a peer in one piece.
     pub chunk_bytes: usize,
-    /// Minimum and maximum time of one job on a snapshot file, in µs.
+    /// Minimum and maximum duration of one snapshot file task, in µs.
     pub file_us: (u64, u64),
     pub clients: u32,
     pub pipeline: u64,
@@ -58,9 +58,10 @@ pub struct Plan {
     pub transactions: bool,
     pub keys: u64,
     pub value_bytes: u64,
-    /// Whether some clients often change their node.
+    /// Whether some clients frequently switch nodes.
     pub roaming: bool,
-    /// If set, the clients use all types and scripts. The number selects the encodings of the keys.
+    /// If set, the clients use all data types and scripts. The number selects the encodings of the
+    /// keys.
     pub types: Option<u64>,
     /// Whether blocked clients and subscribers take part (`actors.rs`).
     pub has_actors: bool,
@@ -87,8 +88,8 @@ pub enum Fault {
     Chain,
     /// One node stays connected to all others. All links between the other nodes are cut.
     QuorumLoss,
-    /// Like `QuorumLoss`, but the node that stays connected has first lost its links to the leader
-    /// for a while. So its log is behind.
+    /// Like `QuorumLoss`, but the node that stays connected is first partitioned from the leader
+    /// for a while, so its log is behind.
     ConstrainedElection,
     HealLinks,
     Pause,
@@ -100,17 +101,18 @@ pub enum Fault {
     WallClockJumps,
     FullDisk,
     FullDiskLeader,
-    /// For some seconds every sync takes 50 ms to 2 s.
+    /// For a few seconds, every fsync takes 50 ms to 2 s.
     SlowDisk,
     SlowDiskLeader,
-    /// The next sync takes 25 ms to 5 s.
+    /// The next fsync takes 25 ms to 5 s.
     SlowSync,
     FailSync,
-    /// Files of one or several nodes are changed, cut, removed, unreadable or foreign (`damage.rs`).
+    /// Files on one or more nodes are modified, truncated, removed, made unreadable or replaced
+    /// with foreign ones (`damage.rs`).
     Damage,
     RotSnapshot,
-    /// Everything on the node's disks is lost. With `FormatAgain`, the disks are then formatted
-    /// again. With `ForeignDisk`, they hold the data of another node.
+    /// Everything on the node's disks is lost. With `FormatAgain`, the disks are then reformatted.
+    /// With `ForeignDisk`, they hold the data of another node.
     LoseDisk,
     FormatAgain,
     ForeignDisk,
@@ -121,8 +123,8 @@ pub enum Fault {
     BreakWires,
     /// For a while, no bytes pass between the gateways and the leader.
     CutOffGateways,
-    /// For a while, the gateways hear no node. Then all nodes restart, and lack the replies and the
-    /// messages that their snapshots cover.
+    /// For a while, the gateways receive nothing from any node. All nodes then restart, losing the
+    /// replies and Pub/Sub messages that their snapshots cover.
     ForgetReplies,
     CrashGateway,
 }
@@ -168,8 +170,8 @@ const FAULTS: [Fault; 35] = [
 /// The value of `chunk_bytes` in a real node.
 pub const CHUNK_BYTES: usize = 256 << 10;
 
-/// Properties of a run, such as lost messages or clock drift. When a failing run is shortened, each
-/// of them is switched off if the run still fails without it.
+/// Properties of a run, such as lost messages or clock drift. When a failing run is shrunk, each
+/// one is disabled if the run still fails without it.
 pub const TRAITS: [&str; 16] = [
     "loss",
     "changes",
@@ -192,8 +194,8 @@ pub const TRAITS: [&str; 16] = [
 impl Plan {
     pub fn of(seed: u64, broken: Option<Broken>, less: &Less, chance: &mut Chance) -> Plan {
         let mut plan = Plan::draw(chance);
-        // These values do not come from `chance`, because an additional draw would change the runs
-        // of all seeds.
+        // These values do not come from `chance`, because an extra draw would change the run for
+        // every seed.
         plan.gather_us = [0, 0, 0, 50, 0, 0, 1_000, 0][seed as usize % 8];
         plan.larger_segments = [1, 1, 4, 1, 1, 16, 1, 1][seed as usize % 8];
         if matches!(seed % 8, 1 | 6) {
@@ -217,8 +219,8 @@ impl Plan {
         if plan.gateways > 0 {
             plan.add_faults_of_gateways();
         }
-        // The simulation of these three defects can handle only one open request of each client. So
-        // clients must wait for each reply, and must not send pipelines.
+        // These three bugs can only be simulated with one pending request per client, so clients
+        // must wait for each reply instead of pipelining.
         if matches!(
             broken,
             Some(Broken::RepliesBeforeApply | Broken::ReadsWithoutRound | Broken::StaleTakenForNew)
@@ -253,8 +255,9 @@ impl Plan {
         self.clients = less.clients.unwrap_or(self.clients);
     }
 
-    /// Changes the plan so that running nodes often fall behind, and get a snapshot while they have
-    /// waiters and subscribers. Other runs do this rarely, because a restart ends all connections.
+    /// Adjusts the plan so that running nodes often fall behind and receive a snapshot while they
+    /// have waiters and subscribers. This is rare in other runs, because a restart closes all
+    /// connections.
     fn favour_snapshots(&mut self) {
         self.nodes = self.nodes.max(3);
         self.faults = vec![Fault::Isolate, Fault::OneWay, Fault::HealLinks, Fault::HealLinks];
@@ -268,7 +271,8 @@ impl Plan {
         self.think_us = 40 * MS;
     }
 
-    /// Changes the plan so that nodes often lose their newest records, while few peers know of them.
+    /// Adjusts the plan so that nodes often lose their newest records when only a few peers have
+    /// seen them.
     fn favour_forgetting(&mut self, seed: u64) {
         self.nodes = [3, 5][seed as usize % 2];
         self.faults = vec![Fault::OlderCopy; 3];
@@ -277,7 +281,7 @@ impl Plan {
         self.faults_us = 6 * SECOND;
     }
 
-    /// Removes all that could be a second fault, and lets each kind of client take part.
+    /// Removes everything that could act as a second fault, and enables every kind of client.
     fn keep_faults_single(&mut self) {
         self.has_single_faults = true;
         self.gateways = self.gateways.max(1);
@@ -298,7 +302,7 @@ impl Plan {
         self.patience_us = 5 * SECOND;
     }
 
-    /// Lets about a quarter of the faults hit the gateways.
+    /// Makes about a quarter of the faults target the gateways.
     fn add_faults_of_gateways(&mut self) {
         let kinds = [
             Fault::ForgetReplies,
@@ -364,17 +368,17 @@ impl Plan {
             plan.faults.extend([Fault::Isolate, Fault::Isolate, Fault::PowerCut, Fault::Kill]);
         }
         if plan.value_bytes >= 20_000 && plan.keys > 2 {
-            // The batches are then so short that these values are sent in parts.
+            // This makes batches so small that these values are sent in parts.
             plan.behaviour.window_bytes = 128 << 10;
         }
         if chance.one_in(3) {
             plan.spares = chance.between(1, 3) as u32;
             plan.change_every_us = *chance.pick(&[80 * MS, 300 * MS, 800 * MS]);
             // A configuration change may leave the node with the wrong wall clock as the only
-            // voter. The log time is then wrong too, and the checks would report it as an error. So
-            // a run with such changes has no wrong wall clock.
+            // voter. Log time would then be wrong too, and the checks would report a violation.
+            // Runs with such changes therefore have no wrong wall clock.
             plan.wild_wall_clock = false;
-            // A client of a spare node always waits until it is refused.
+            // A spare node's client always waits until its request is rejected.
             plan.behaviour.hold_ms = 1_000;
         } else if chance.one_in(4) {
             plan.change_every_us = *chance.pick(&[300 * MS, 800 * MS]);
@@ -383,7 +387,7 @@ impl Plan {
     }
 }
 
-/// Returns [`Plan::types`] for a seed. The other runs use only strings, because they are faster.
+/// Returns [`Plan::types`] for a seed. The other runs use only strings, which is faster.
 pub fn types_of(seed: u64) -> Option<u64> {
     (seed % 3 == 2).then_some(seed / 3)
 }
@@ -436,7 +440,7 @@ fn draw_behaviour(chance: &mut Chance, segment_bytes: u64) -> Behaviour {
         // A configuration change may later make the lease longer or shorter.
         lease_ms: *chance.pick(&[100, 100, 70]),
         redirect: chance.one_in(10),
-        // With the long waiting time, the faults of a run end before any request may be refused.
+        // With the long timeout, a run's faults end before any request may be rejected.
         hold_ms: *chance.pick(&[1_000, 1_000, 30_000]),
         ..Behaviour::default()
     }

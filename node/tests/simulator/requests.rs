@@ -1,4 +1,4 @@
-//! Requests and replies between clients and nodes, and the next step of each client.
+//! Carries requests and replies between clients and nodes, and drives each client's next step.
 
 use bytes::{Bytes, BytesMut};
 use paxos::NodeId;
@@ -15,7 +15,8 @@ use super::machine::Connection;
 use super::simulation::{Event, Simulation};
 use super::{MS, SECOND};
 
-/// Longer than the way of a request, so that the end of a connection does not overtake it.
+/// Delay before a node sees a client disconnect. It exceeds a request's transit time, so the
+/// disconnect never overtakes a request.
 pub const HANG_UP_US: u64 = 500;
 
 impl Simulation {
@@ -31,7 +32,8 @@ impl Simulation {
         }
     }
 
-    /// Lets some clients hang up during a long script. Only such a script draws random numbers here.
+    /// Makes some clients disconnect during a long script. Random numbers are drawn only for such a
+    /// script.
     fn shorten_patience(&mut self, client: usize) {
         let allows_faults = !self.plan.has_single_faults && self.time_us < self.plan.faults_us;
         if !allows_faults || !self.clients.may_leave_long_script(client) {
@@ -96,7 +98,7 @@ impl Simulation {
         }
     }
 
-    /// Sends requests to the process of a node, or else to the gateway of the connection.
+    /// Sends requests to a node's process, or to the connection's gateway if `to` is `None`.
     pub(super) fn transmit(
         &mut self,
         to: Option<(NodeId, u64)>,
@@ -110,7 +112,7 @@ impl Simulation {
         self.after(delay_us, Event::Request { node, nonce, connection, bytes });
     }
 
-    /// Like `transmit`, for the end of a connection.
+    /// Like `transmit`, but closes the connection.
     pub(super) fn hang_up(&mut self, to: Option<(NodeId, u64)>, connection: Connection) {
         match to {
             Some((node, nonce)) => {
@@ -166,8 +168,8 @@ impl Simulation {
         }
     }
 
-    /// No write in doubt: a running node closes a connection only after the waiting time, or when
-    /// it has installed a snapshot.
+    /// Checks that no write is needlessly left in doubt: a running node may close a connection only
+    /// after the timeout, or after installing a snapshot.
     pub(super) fn check_closing(&mut self, connection: Connection, has_installed: bool) {
         let Some(client) = self.client_of(connection) else {
             return self.check_closed_actor(connection);
@@ -176,7 +178,7 @@ impl Simulation {
         if has_installed {
             self.coverage.count(Rare::ClosedForSnapshot);
         } else if !self.clients.has_waited(asked_us, self.time_us, 10 * SECOND) {
-            self.checker.fail(format!("client {client} is left in doubt before its waiting time"));
+            self.checker.fail(format!("client {client} was left in doubt before its timeout"));
         }
     }
 
@@ -187,24 +189,24 @@ impl Simulation {
         }
     }
 
-    /// If the client waits for a reply, it closes its connection and turns to a random node.
+    /// If the client is waiting for a reply, closes its connection and switches to a random node.
     pub(super) fn give_up(&mut self, client: usize) {
         if !self.clients.waits(client) {
             return;
         }
         let server = self.clients.all[client].server;
-        self.trace(|| format!("client {client} gives up on {server:?}"));
+        self.trace(|| format!("client {client} times out on {server:?}"));
         self.coverage.count(Rare::ClientGaveUp);
         if self.plan.has_single_faults {
-            self.checker.fail(format!("a client of a gateway is stuck: client {client}"));
+            self.checker.fail(format!("a gateway client is stuck: client {client}"));
         }
         self.client_hangs_up(client);
         self.lose(client);
         self.turn_to(client, None);
     }
 
-    /// Closes every connection that the node no longer knows, for example after a restart. So the
-    /// client notices this at once, and does not have to wait for its timeout.
+    /// Closes every connection that its node no longer has, for example after a restart, so that
+    /// the client notices immediately instead of waiting for its timeout.
     pub(super) fn close_dead_connections(&mut self) {
         for client in 0..self.clients.all.len() {
             if let Client { server: Server::Node(node), connection: Some(connection), .. } =
@@ -235,8 +237,8 @@ impl Simulation {
     fn turn_to(&mut self, client: usize, node: Option<NodeId>) {
         let server = node.map_or_else(|| self.draw_server(), Server::Node);
         self.move_to(client, server);
-        // The client waits a little. Otherwise it would send requests without a pause while there
-        // is no leader.
+        // Back off briefly. Otherwise the client would retry in a tight loop while there is no
+        // leader.
         let delay_us = self.chance.between(MS, 20 * MS);
         self.after(delay_us, Event::Act { client });
     }
@@ -270,9 +272,9 @@ impl Simulation {
         self.after(100, Event::Request { node, nonce, connection, bytes });
     }
 
-    /// Simulates the defects `RepliesBeforeApply` and `ReadsWithoutRound` of a leader, and
-    /// `StaleTakenForNew` of a follower. Returns true
-    /// if this function has sent the only reply, and the node must not get the request.
+    /// Simulates the leader bugs `RepliesBeforeApply` and `ReadsWithoutRound`, and the follower bug
+    /// `StaleTakenForNew`. Returns true if this function sent the only reply, in which case the
+    /// node must not receive the request.
     fn lies_to(&mut self, node: NodeId, connection: Connection) -> bool {
         let Some(process) = self.process(node) else { return false };
         let Some(client) = self.client_of(connection) else { return false };

@@ -1,7 +1,8 @@
-//! The simulation of one cluster from one seed, in virtual time. Whole nodes run on disks that
-//! fail, clients send requests, and faults of every kind happen. Then a quiet phase follows.
+//! Simulates one cluster from one seed, in virtual time. Whole nodes run on faulty disks while
+//! clients send requests and faults of every kind are injected. A fault-free recovery phase
+//! follows.
 //!
-//! All random choices come from the seed. So a seed that failed fails again, step by step.
+//! All random choices derive from the seed, so a failing seed fails the same way every time.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -51,7 +52,7 @@ pub enum Event {
         node: NodeId,
         nonce: u64,
     },
-    /// Appends the waiting records. A `Sync` event follows. If the disk has no space, both events
+    /// Appends the pending records. A `Sync` event follows. If the disk has no space, both events
     /// are repeated later.
     Append {
         node: NodeId,
@@ -115,16 +116,16 @@ pub enum Event {
     ActorLeaves {
         connection: Connection,
     },
-    /// Lets the clients of `feed.rs` send.
+    /// Lets the feed clients (`feed.rs`) send their next commands.
     Feed,
-    /// The round of a gateway ends.
+    /// Ends a gateway's current event-loop round.
     GatewayFlush {
         gateway: usize,
     },
     GatewayTick {
         gateway: usize,
     },
-    /// Bytes arrive on a connection of a gateway.
+    /// Bytes arrive on one of a gateway's connections.
     Flow {
         connection: Connection,
         way: Way,
@@ -139,9 +140,9 @@ pub enum Event {
     Constrain {
         hub: NodeId,
     },
-    /// An administrator changes the members or the cluster settings.
+    /// An operator changes the members or the cluster settings.
     Change,
-    /// An administrator gives the address of a current voter to nodes that do not know the newest
+    /// An operator gives the address of a current voter to nodes that do not have the latest
     /// configuration.
     Introduce,
     PowerCut {
@@ -163,7 +164,7 @@ pub enum Event {
     SpaceAgain {
         node: NodeId,
     },
-    /// A new process tries its handshakes again.
+    /// A new process retries its handshakes.
     Ask {
         node: NodeId,
         nonce: u64,
@@ -191,7 +192,7 @@ pub struct Simulation {
     pub(super) plan: Plan,
     pub(super) broken: Option<Broken>,
     pub(super) less: Less,
-    /// Number of faults drawn so far. `strikes` holds the faults that really happened.
+    /// Number of faults drawn so far. `strikes` holds the faults that were actually injected.
     pub(super) faults_drawn: u64,
     pub(super) strikes: Vec<Strike>,
     pub(super) chance: Chance,
@@ -211,25 +212,26 @@ pub struct Simulation {
     pub(super) paused_until_us: BTreeMap<NodeId, u64>,
     /// The paused nodes that also lose the messages sent to them.
     pub(super) suspended: BTreeSet<NodeId>,
-    /// Nodes that have lost synced data. The other voters are always a quorum without them.
+    /// Nodes that have lost fsynced data. The remaining voters always form a quorum without them.
     pub(super) spoiled: BTreeSet<NodeId>,
-    /// Nodes with files that were damaged at some time. They may be a majority.
+    /// Nodes whose files were corrupted at some point. They may be a majority.
     pub(super) damaged: BTreeSet<NodeId>,
     /// Configuration changes that were requested from leaders. Each item has the new configuration,
-    /// and the event that the statistics must count if this configuration is chosen.
+    /// and the coverage event to count if it is chosen.
     pub(super) asked: Vec<(Configuration, Option<Rare>)>,
     /// The nodes whose disks have lost their newest records, each with its disks from before the loss.
     pub(super) right_folders: BTreeMap<NodeId, Backup>,
-    /// When the second node begins to answer the handshakes of a new process of the first one.
+    /// For each pair of nodes: when the second starts replying to handshakes from the first node's
+    /// new process.
     pub(super) answers_from_us: BTreeMap<(NodeId, NodeId), u64>,
-    /// For each pair of nodes: the time until which the first node does not connect again, because
-    /// the second node has refused it.
+    /// For each pair of nodes: the time until which the first does not reconnect, because the
+    /// second rejected it.
     pub(super) refused_until_us: BTreeMap<(NodeId, NodeId), u64>,
-    /// Whether the next node that installs a snapshot loses its power.
+    /// Whether the next node that installs a snapshot loses power.
     pub(super) cut_next_install: bool,
-    /// Whether the next node that has dropped its store to install a snapshot loses its power.
+    /// Whether the next node that has dropped its store to install a snapshot loses power.
     pub(super) cut_next_storeless: bool,
-    /// Whether to damage the next snapshot file that a node checks before sending it to a peer.
+    /// Whether to corrupt the next snapshot file that a node checks before sending it to a peer.
     pub(super) rot_next_checked: bool,
     pub(super) spoiled_files: BTreeSet<(NodeId, String)>,
     pub(super) calm: bool,
@@ -240,11 +242,11 @@ pub struct Simulation {
     steps: u64,
     pub(super) connections: u64,
     pub(super) last_reply_us: BTreeMap<Connection, u64>,
-    /// Connections on which a node that is broken on purpose has already answered the current
-    /// request too early. The later, correct reply to this request is not delivered.
+    /// Connections on which a deliberately buggy node has already replied to the current request
+    /// too early. The later, correct reply is not delivered.
     pub(super) muted: BTreeSet<Connection>,
-    /// Commands with an unknown outcome that a client will send again. A correct client never does
-    /// this. It is one of the defects that the checks must find.
+    /// Commands with an unknown outcome that a client will resend. A correct client never does
+    /// this; it is one of the injected bugs that the checks must catch.
     pub(super) resends: Vec<Vec<Vec<u8>>>,
     trace: VecDeque<String>,
     trace_lines_max: usize,
@@ -275,7 +277,8 @@ pub fn run(run: Run) -> Outcome {
     }
 }
 
-/// Runs a seed, and names the encodings and the random commands that had no effect in this run.
+/// Runs a seed and returns the names of the encodings and random commands that had no effect in the
+/// run.
 pub fn missing_commands(seed: u64) -> BTreeSet<String> {
     let mut simulation = Simulation::new(Run { seed, ..Run::default() });
     simulation.live();
@@ -301,7 +304,7 @@ impl Simulation {
         let mut plan = Plan::of(run.seed, run.broken, &run.less, &mut chance);
         change(&mut plan);
         let mut configuration = configuration(plan.nodes);
-        // These runs begin like a cluster whose update is not finished.
+        // These runs start like a cluster whose upgrade has not been finished.
         if run.seed % 11 < 3 {
             configuration.store_version = store::STORE_VERSION_OLDEST;
         }
@@ -380,24 +383,26 @@ impl Simulation {
             self.come_to_rest();
         }
         self.count_what_was_chosen();
-        // The history is checked even if the run ended early, because even a short history can show
-        // an error.
+        // The history is checked even if the run ended early, because even a short history can
+        // reveal a violation.
         self.judge_history();
     }
 
     fn judge_history(&mut self) {
         let operations = std::mem::take(&mut self.clients.history);
         let history = History { operations };
-        // The result of a seed must not depend on the load of the machine. So the number of states
-        // limits the search, and the time practically does not.
+        // A seed's result must not depend on machine load, so the search is bounded by the number
+        // of states and the time limit is effectively infinite.
         let time = std::time::Duration::from_secs(3_600);
         let limits = Limits { ok_min: 1, time, ..Limits::default() };
         match linearizable(&history, limits) {
             Verdict::Holds => {}
             Verdict::Violated(text) => self.checker.fail(format!("not linearizable: {text}")),
-            // The linearizability checker could not decide. This is an error only after the quiet
-            // phase, because then enough operations have succeeded for a decision.
-            Verdict::Unknown(text) if self.calm => self.checker.fail(format!("unclear: {text}")),
+            // The linearizability check was inconclusive. That is an error only after the recovery
+            // phase, because by then enough operations have succeeded to reach a verdict.
+            Verdict::Unknown(text) if self.calm => {
+                self.checker.fail(format!("inconclusive: {text}"))
+            }
             Verdict::Unknown(_) => {}
         }
         self.clients.history = history.operations;
@@ -448,7 +453,8 @@ impl Simulation {
                 Event::DataTurn { .. } | Event::Request { .. } | Event::HangUp { .. }
             );
             self.handle(event);
-            // A defect that is built in on purpose must be detected by its harm.
+            // An injected bug must be caught by its observable effect, not by an internal
+            // assertion.
             if self.broken.is_none()
                 && let Some(process) = node.and_then(|node| self.process(node))
             {
@@ -463,9 +469,9 @@ impl Simulation {
         }
     }
 
-    /// Returns the time until the next tick of a node. With every second seed, nodes sleep until
-    /// something is due, like real nodes. The other seeds show that more frequent ticks are correct
-    /// too.
+    /// Returns the time until a node's next tick. With every other seed, nodes sleep until their
+    /// next deadline, as real nodes do. The remaining seeds show that more frequent ticks are also
+    /// correct.
     fn tick_pause_us(&self, node: NodeId) -> u64 {
         let now = self.now(node);
         match self.process(node).filter(|_| self.seed % 2 == 1) {
@@ -584,8 +590,8 @@ impl Event {
         }
     }
 
-    /// Returns the node and the process (`nonce`) that handle this event. If the process has ended,
-    /// the event is ignored.
+    /// Returns the node and the process (`nonce`) that handle this event. If the process has
+    /// exited, the event is ignored.
     fn life(&self) -> Option<(NodeId, u64)> {
         match self {
             Event::Tick { node, nonce }

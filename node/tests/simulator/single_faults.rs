@@ -1,5 +1,6 @@
-//! Runs with one fault at a time. The cluster recovers before the next one. All clients use gateways, and
-//! must see only pauses: no error, no closed connection, and so no unknown outcome.
+//! Runs with one fault at a time, in which the cluster recovers before the next fault. All clients
+//! use gateways and must see nothing but pauses: no errors, no closed connections, and therefore no
+//! unknown outcomes.
 
 use paxos::{Change, NodeId};
 
@@ -11,7 +12,7 @@ use super::simulation::Simulation;
 use super::{MS, SECOND};
 
 const FAULT_COUNT: u64 = 3;
-/// Time between two looks at a recovering cluster.
+/// Interval at which a recovering cluster is polled.
 const LOOK_US: u64 = 100 * MS;
 const RECOVERED_WITHIN_US: u64 = 15 * SECOND;
 
@@ -51,7 +52,7 @@ impl Simulation {
             if self.is_broken() || !self.less.lets_strike(number, &kind) {
                 continue;
             }
-            // Gateways prefer the leader, but subscribers and waiters stay at their nodes.
+            // Gateways prefer the leader, but subscribers and waiters stay on their nodes.
             let voters = Vec::from_iter(self.checker.configuration().voters());
             let victim = match self.chance.one_in(4) {
                 true => *self.chance.pick(&voters),
@@ -95,7 +96,7 @@ impl Simulation {
         self.heal_links();
     }
 
-    /// Waits until all members run and keep up, and the gateways know it.
+    /// Waits until all members are running and caught up, and the gateways have noticed.
     fn recover(&mut self) {
         let end_us = self.time_us + RECOVERED_WITHIN_US;
         while !self.is_broken() {
@@ -114,7 +115,9 @@ impl Simulation {
                 return;
             }
             if self.time_us > end_us {
-                self.fail_with_stand("the cluster or a gateway has not recovered from one fault");
+                self.fail_with_stand(
+                    "the cluster or a gateway did not recover from a single fault",
+                );
             }
         }
     }

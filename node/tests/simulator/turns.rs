@@ -1,5 +1,5 @@
-//! The event loop iterations of a process, and their results: frames to send, disk work to start,
-//! replies to deliver.
+//! Runs a process's event-loop iterations and acts on their results: frames to send, disk I/O to
+//! start, and replies to deliver.
 
 use bytes::Bytes;
 use node::log::time::LogTimeSample;
@@ -13,12 +13,12 @@ use super::simulation::{Event, Simulation};
 use super::{MS, SECOND};
 
 impl Simulation {
-    /// Calls `what` to give input to a process, then runs an event loop iteration. If `gather_us`
-    /// is set in the plan, the iteration runs after this time, and handles all input that has
-    /// arrived until then.
+    /// Calls `what` to feed input to a process, then runs an event-loop iteration. If the plan sets
+    /// `gather_us`, the iteration runs after that delay and handles all input that has arrived by
+    /// then.
     pub(super) fn at(&mut self, node: NodeId, what: impl FnOnce(&mut Process, Now)) {
         let time_us = self.time_us;
-        let machine = self.machines.get_mut(&node).expect("a member");
+        let machine = self.machines.get_mut(&node).expect("the machine exists");
         let now = machine.now(time_us);
         let Some(process) = &mut machine.process else { return };
         what(process, now);
@@ -33,7 +33,7 @@ impl Simulation {
 
     pub(super) fn turn(&mut self, node: NodeId) {
         let time_us = self.time_us;
-        let machine = self.machines.get_mut(&node).expect("a member");
+        let machine = self.machines.get_mut(&node).expect("the machine exists");
         let now = machine.now(time_us);
         let Some(process) = &mut machine.process else { return };
         process.gathers = false;
@@ -59,13 +59,13 @@ impl Simulation {
             self.checker.synced(node, position);
         }
         if runs_twice {
-            self.checker.fail(format!("{node} believes that it runs twice"));
+            self.checker.fail(format!("{node} believes that a second copy of it is running"));
         }
         if let Some(differs) = differs {
             self.checker.fail(format!("{node} stops: {differs}"));
         }
         if is_outvoted {
-            self.checker.fail(format!("{node} is outvoted"));
+            self.checker.fail(format!("{node} has diverged"));
         }
         self.checker.said(node, &turned.said, turned.claimed);
         if turned.more {
@@ -94,8 +94,8 @@ impl Simulation {
         self.carry_out(node, nonce, turned);
     }
 
-    /// Schedules an iteration of the data thread, if it has work. Sometimes this thread is late by
-    /// seconds, as behind a long command.
+    /// Schedules a data thread iteration if that thread has work. Occasionally the iteration is
+    /// delayed by seconds, as it would be during a long command.
     fn wake_data(&mut self, node: NodeId) {
         let now = self.now(node);
         let process = self.machines.get_mut(&node).and_then(|machine| machine.process.as_mut());
@@ -110,14 +110,14 @@ impl Simulation {
         }
     }
 
-    /// Returns the time that one thread of a node needs to wake the other one.
+    /// Returns how long one of a node's threads takes to wake the other.
     fn hop_us(&mut self) -> u64 {
         self.chance.between(5, 20 + if self.calm { 0 } else { self.plan.gather_us })
     }
 
     pub(super) fn turn_data(&mut self, node: NodeId) {
         let now = self.now(node);
-        let machine = self.machines.get_mut(&node).expect("a member");
+        let machine = self.machines.get_mut(&node).expect("the machine exists");
         let Some(process) = &mut machine.process else { return };
         process.data_is_scheduled = false;
         let (turned, nonce) = (process.turn_data(now), process.nonce);
@@ -225,8 +225,8 @@ impl Simulation {
                 + frame.len() as u64 * SECOND / self.plan.bulk_bytes_per_s;
             arrival_us = arrival_us.max(*free_us);
         }
-        // Progress needs forwarded batches in order, as their TCP connection delivers them. Safety
-        // does not, so they may overtake each other until the faults end.
+        // Liveness requires forwarded batches to arrive in order, as they do over TCP. Safety does
+        // not, so they may be reordered until the faults end.
         let is_in_order = self.plan.in_order || (self.calm && is_bulk);
         if is_in_order && !is_slow {
             let last_us = self.last_arrival_us.entry((from, to)).or_default();
@@ -252,7 +252,7 @@ impl Simulation {
     }
 }
 
-/// Returns a message as text, cut to one line.
+/// Formats a frame as text, truncated to one line.
 pub(super) fn describe(from: NodeId, to: NodeId, frame: &Bytes) -> String {
     let mut decoder = FrameDecoder::new(FRAME_BYTES_MAX);
     decoder.spare().extend_from_slice(frame);

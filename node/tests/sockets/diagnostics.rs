@@ -1,4 +1,4 @@
-//! The commands with which tools watch and control the clients of a node.
+//! Tests the commands that tools use to monitor and manage a node's clients.
 
 use std::io::{Read, Write};
 
@@ -18,7 +18,7 @@ fn monitor_at_a_follower_shows_all_writes_and_its_own_reads_but_no_password() {
     assert!(read_line(&mut monitor).starts_with("-ERR a monitor cannot run 'get'"));
 
     text(cluster.leader_address(), "GET elsewhere\r\nSET k 1");
-    // The second read runs twice: to measure it, and in the batch of the write.
+    // The second read runs twice: once to measure it, and once in the write's batch.
     for requests in ["GET k", "INCR k\r\nGET k", "AUTH app secret", "MULTI\r\nDISCARD"] {
         text(follower, requests);
     }
@@ -43,7 +43,7 @@ fn monitor_that_does_not_read_is_closed() {
         text(leader, &echoes);
         text(leader, "INFO stats").contains("evicted_clients:1")
     });
-    monitor.read_to_end(&mut Vec::new()).expect("the connection ends");
+    monitor.read_to_end(&mut Vec::new()).expect("the connection is closed");
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn client_reply_leaves_out_replies_and_client_kill_closes_connections() {
     assert_eq!(ask(follower, kill.as_bytes()).unwrap(), ":1\r\n");
     assert_eq!(read_line(&mut victim), "");
     assert_eq!(ask(follower, kill.as_bytes()).unwrap(), ":0\r\n");
-    // A client that closes itself gets its reply first.
+    // A client that kills its own connection gets its reply first.
     let replies = text(follower, "CLIENT KILL TYPE normal SKIPME no\r\nPING");
     assert!(replies.starts_with(':') && !replies.contains("PONG"), "{replies}");
 }

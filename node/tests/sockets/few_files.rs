@@ -1,4 +1,4 @@
-//! Nodes that may open only a few files, as under cron or in many shells.
+//! Tests nodes with a low open file limit, as under cron or in many shells.
 
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
@@ -7,7 +7,7 @@ use super::{Cluster, connect, read_line, wait_for_leader};
 use crate::processes::Site;
 use test_support::wait::blocking::until;
 
-/// The limit of open files: the 384 that a node reserves for itself, and one for each client.
+/// The open file limit: the 384 descriptors that a node reserves for itself, plus one per client.
 const FILES: u32 = 384 + CLIENTS_MAX as u32;
 const CLIENTS_MAX: usize = 200;
 const ATTEMPTS: usize = 4_000;
@@ -16,13 +16,14 @@ const AT_ONCE: usize = 200;
 
 /// Sends one command, and returns the first line of the reply.
 fn exchange(client: &mut TcpStream, command: &[u8]) -> String {
-    // Ignore an error: a refused client can still read why.
+    // Ignore errors: a rejected client can still read the reason.
     let _ = client.write_all(command);
     read_line(client)
 }
 
-/// Far more clients connect than the nodes may have open connections. The first clients must notice
-/// nothing, the others must get an error, and the nodes must be able to open new journal files.
+/// Far more clients connect than the nodes' connection limit allows. The first clients must be
+/// unaffected, the others must get an error, and the nodes must still be able to open new journal
+/// files.
 #[test]
 #[ignore = "slow"]
 fn too_many_clients_are_refused_and_the_others_are_served() {
@@ -54,7 +55,7 @@ fn too_many_clients_are_refused_and_the_others_are_served() {
             assert_eq!(exchange(client, &set), "+OK\r\n");
         }
     }
-    assert_eq!(accepted.len() + served.len(), 3 * CLIENTS_MAX, "{refused} clients were refused");
+    assert_eq!(accepted.len() + served.len(), 3 * CLIENTS_MAX, "{refused} clients were rejected");
     for client in accepted.iter_mut().chain(&mut served) {
         assert_eq!(exchange(client, b"PING\r\n"), "+PONG\r\n");
     }
@@ -63,8 +64,8 @@ fn too_many_clients_are_refused_and_the_others_are_served() {
     }
 }
 
-/// The reserve of 384 files is enough for 8 peers. Otherwise clients could take the files that the
-/// connections to many learners need.
+/// The reserve of 384 descriptors is enough for 8 peers, and grows beyond that. Otherwise clients
+/// could use up the descriptors needed for connections to many learners.
 #[test]
 #[ignore = "slow"]
 fn each_further_member_takes_places_from_the_clients() {
@@ -78,7 +79,7 @@ fn each_further_member_takes_places_from_the_clients() {
             let leader = wait_for_leader(&cluster.site);
             let said = cluster.site.ask(leader, &Vec::from_iter(add.split(' ')));
             let error = String::from_utf8_lossy(&said.stderr);
-            let is_added = said.status.success() || error.contains("a member already");
+            let is_added = said.status.success() || error.contains("already a member");
             assert!(
                 is_added || ["try again", "lead", "quorum"].iter().any(|it| error.contains(it)),
                 "{error}"

@@ -1,4 +1,4 @@
-//! Clients that close their sending side right after the request, like `nc -N`.
+//! Tests clients that half-close their connection right after the request, like `nc -N`.
 
 use std::io::Write;
 use std::net::Shutdown;
@@ -48,8 +48,8 @@ fn half_closed_client_gets_the_replies_of_redis() {
     assert_eq!(text(&cluster.half_closed(b"GET half\r\n")), "$-1\r\n");
 }
 
-/// The replies are much larger than the buffer of the socket. So the node must continue to send
-/// them after the client has closed its sending side.
+/// The replies are much larger than the socket buffer, so the node must keep sending them after the
+/// client has half-closed the connection.
 #[test]
 #[ignore = "slow"]
 fn half_closed_client_gets_long_replies_completely() {
@@ -61,7 +61,7 @@ fn half_closed_client_gets_long_replies_completely() {
     assert!(answer == format!("$900000\r\n{value}\r\n").repeat(40).as_bytes(), "{}", answer.len());
 }
 
-/// A half-closed connection must not stay open for ever if the client does not read, or if no node
+/// A half-closed connection must not stay open forever if the client does not read, or if no node
 /// can execute its request.
 #[test]
 #[ignore = "slow"]
@@ -80,14 +80,14 @@ fn half_closed_connection_does_not_stay_open() {
     let mut silent = connect(address);
     silent.write_all(&b"GET big\r\n".repeat(40)).unwrap();
     silent.shutdown(Shutdown::Write).unwrap();
-    until("the end of a client that does not read", || clients(address) == 1);
+    until("the client that does not read to be disconnected", || clients(address) == 1);
     assert!(began.elapsed() > Duration::from_secs(5), "a slow client needs time to read");
 
-    // Stops the other nodes, so that there is no quorum.
+    // Stop the other nodes, so that there is no quorum.
     let others: Vec<u32> = (1..=3).filter(|id| *id != follower).collect();
     others.iter().for_each(|id| drop(cluster.nodes[*id as usize - 1].take()));
     let address = cluster.client_address(follower);
-    until("a refusal", || {
+    until("a rejection", || {
         ask(address, b"INCR n\r\n").is_some_and(|reply| reply.starts_with("-CLUSTERDOWN"))
     });
     let mut pipeline = connect(address);
@@ -96,6 +96,6 @@ fn half_closed_connection_does_not_stay_open() {
     let refusal = read_line(&mut pipeline);
     assert!(refusal.starts_with("-CLUSTERDOWN"), "{refusal}");
     assert_eq!(read_line(&mut pipeline), "+PONG\r\n");
-    assert_eq!(read_line(&mut pipeline), "", "the connection has ended");
+    assert_eq!(read_line(&mut pipeline), "", "the connection is closed");
     until("no client but this one", || clients(address) == 1);
 }

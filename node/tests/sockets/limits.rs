@@ -1,10 +1,12 @@
-//! If a client exceeds a limit, the error names the limit and the setting that changes it.
+//! Tests that when a client exceeds a limit, the error names the limit and the setting that changes
+//! it.
 
 use super::Cluster;
 use crate::processes::Site;
 
-/// The client sends everything before it reads, like redis-py. The node stops executing its requests at
-/// 8 MiB of unread replies, and the sockets cannot hold the other ones.
+/// The client sends everything before it reads, like redis-py. The node stops executing its
+/// requests at 8 MiB of unread replies, and the remaining requests do not fit in the socket
+/// buffers.
 #[test]
 #[ignore = "slow"]
 fn long_pipeline_is_read_although_its_replies_wait() {
@@ -17,7 +19,8 @@ fn long_pipeline_is_read_although_its_replies_wait() {
     assert!(Cluster::start(site).half_closed(pipeline.as_bytes()) == bulk.repeat(1_200).as_bytes());
 }
 
-/// After a protocol error, the node resets the connection if the client pauses for 200 ms.
+/// These tests are timing-sensitive: after a protocol error, the node resets the connection if the
+/// client pauses for 200 ms.
 mod alone_on_machine {
     use super::*;
 

@@ -1,4 +1,5 @@
-//! A node reserves its ports before it reads its disk, and accepts clients only afterwards.
+//! Tests that a node reserves its ports before it loads its data, and accepts clients only
+//! afterward.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -33,7 +34,7 @@ fn node_that_reads_its_disk_refuses_clients_and_says_why_on_its_pages() {
     let address = site.configs[0].listen.client;
     let nodes = [1, 2, 3].map(|id| site.start(id, &[]));
     let admin = || String::from_utf8(site.ask(1, &["admin", "status"]).stderr).unwrap();
-    until("the node reads its disk", || admin().contains("this node is loading for "));
+    until("the node to start loading", || admin().contains("this node is loading for "));
 
     assert_eq!(TcpStream::connect(address).unwrap_err().kind(), ErrorKind::ConnectionRefused);
     let page = |page: &str| {

@@ -1,4 +1,4 @@
-//! Nodes that are told to stop while their clients write.
+//! Tests graceful shutdown of nodes while their clients are writing.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -15,7 +15,7 @@ const CLIENTS: u64 = 8;
 fn increment(mut stream: TcpStream, key: u64, replies: &AtomicU64) -> u64 {
     let mut value = 0;
     loop {
-        // Ignore an error, because the read below finds the end of the connection too.
+        // Ignore errors, because the read below also detects the closed connection.
         let _ = stream.write_all(format!("INCR {key}\r\n").as_bytes());
         let reply = read_line(&mut stream);
         if reply.is_empty() {
@@ -49,7 +49,7 @@ fn stop_under_load(mut cluster: Cluster, id: u32) {
     }
 }
 
-/// A stopping node waits only one second for the writes in flight.
+/// These tests are timing-sensitive: a stopping node waits only one second for in-flight writes.
 mod alone_on_machine {
     use super::*;
 

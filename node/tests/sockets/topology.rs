@@ -1,4 +1,4 @@
-//! What nodes tell clients about themselves and about the leader.
+//! Tests what nodes report to clients about themselves and the leader.
 
 use std::net::{Ipv6Addr, SocketAddr, TcpListener};
 use std::process::Command;
@@ -14,7 +14,8 @@ fn free_addresses() -> Option<Vec<SocketAddr>> {
     Some(listeners.iter().map(|listener| listener.local_addr().unwrap()).collect())
 }
 
-/// Libraries load a script once, call it in transactions, and ask for a replica after they take a lock.
+/// Client libraries load a script once, call it in transactions, and wait for a replica after
+/// taking a lock.
 #[test]
 #[ignore = "slow"]
 fn script_is_known_at_every_node_after_the_loss_of_the_leader_and_wait_finds_a_replica() {
@@ -30,8 +31,8 @@ fn script_is_known_at_every_node_after_the_loss_of_the_leader_and_wait_finds_a_r
     assert_eq!(text(follower, requests), "+OK\r\n+QUEUED\r\n*1\r\n:2\r\n");
 }
 
-/// A node was restarted with other ports in `node.toml`, so the other nodes cannot reach it. The
-/// node logs a warning, and `member move` tells the others the new ports.
+/// A node was restarted with different ports in `node.toml`, so the other nodes cannot reach it.
+/// The node logs a warning, and `member move` announces the new ports to the others.
 #[test]
 #[ignore = "slow"]
 fn node_with_new_ports_logs_a_warning_until_it_is_moved() {
@@ -77,12 +78,12 @@ fn node_with_new_ports_logs_a_warning_until_it_is_moved() {
     until("the new port as the master", || text(other, "CLUSTER NODES").contains(&expect));
 }
 
-/// These tests need the same leader throughout, but one slow sync moves the leadership. Other tests
-/// could also take the free ports on `::1`.
+/// These tests need the same leader throughout, but one slow fsync can cause a leader change. Other
+/// tests could also take the free ports on `::1`.
 mod alone_on_machine {
     use super::*;
 
-    /// Each node must look like a master to plain clients and Sentinel clients, and must name the
+    /// Each node must look like a master to plain clients and Sentinel clients, and must report the
     /// leader to cluster clients and Sentinel clients.
     #[test]
     #[ignore = "needs an idle machine"]
@@ -120,9 +121,9 @@ mod alone_on_machine {
         until("no master", || master() == "*-1\r\n");
     }
 
-    /// With the setting `redirect`, a follower names the leader instead of serving a client. In a
-    /// redirection, Redis writes IPv6 addresses without brackets, such as `MOVED 12182 ::1:6379`.
-    /// Clients split the address at the last colon.
+    /// With the `redirect` setting, a follower redirects clients to the leader instead of serving
+    /// them. In a redirection, Redis writes IPv6 addresses without brackets, such as
+    /// `MOVED 12182 ::1:6379`. Clients split the address at the last colon.
     #[test]
     #[ignore = "needs an idle machine"]
     fn ipv6_addresses_have_no_brackets_in_redirections() {
@@ -141,7 +142,7 @@ mod alone_on_machine {
         let args = ["-c", "-h", "::1", "-p", &follower_port, "SET", "foo", "bar"];
         match Command::new("redis-cli").args(args).output() {
             Ok(output) => assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), "OK"),
-            Err(error) => eprintln!("skipped: redis-cli cannot be started: {error}"),
+            Err(error) => eprintln!("skipped: cannot run redis-cli: {error}"),
         }
     }
 }

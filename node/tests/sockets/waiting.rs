@@ -1,4 +1,4 @@
-//! Blocked clients and subscribers behind real sockets.
+//! Tests blocked clients and subscribers over real sockets.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -13,7 +13,7 @@ fn until_info(address: SocketAddr, line: &str) {
     until(line, || text(address, "INFO").contains(&format!("{line}\r\n")));
 }
 
-/// Waits until a series of the follower has this value.
+/// Waits until one of the follower's metric series has this value.
 fn until_metric(cluster: &Cluster, series: &str, value: usize) {
     let address = cluster.site.configs[cluster.follower() as usize - 1].listen.http;
     until(&format!("{series} is {value}"), || {
@@ -39,7 +39,7 @@ fn subscribe(address: SocketAddr) -> TcpStream {
     subscriber
 }
 
-/// Publishes a message at the leader, and checks that the readers get it. Returns the reply.
+/// Publishes a message on the leader, and checks that the readers receive it. Returns the reply.
 fn publish(cluster: &Cluster, payload: &str, readers: &mut [TcpStream]) -> String {
     let end = format!("$1\r\nc\r\n${}\r\n{payload}\r\n", payload.len());
     let reply = text(cluster.leader_address(), &format!("*3\r\n$7\r\nPUBLISH\r\n{end}"));
@@ -90,14 +90,14 @@ fn subscriber_that_does_not_read_is_closed_and_another_gets_every_message() {
     let follower = cluster.client_address(cluster.follower());
     let (mut lazy, mut eager) = (subscribe(follower), [subscribe(follower)]);
     until_metric(&cluster, "paxos_subscribers", 2);
-    // These messages have less than 32 MiB, which is the limit for one subscriber.
+    // These messages total less than 32 MiB, which is the limit for one subscriber.
     let is_closed = (1..500).any(|number| {
         let count = publish(&cluster, &format!("{number:60000}"), &mut eager);
         assert_eq!(text(follower, "INCR n"), format!(":{number}\r\n"), "another client is served");
         count == ":1\r\n"
     });
     assert!(is_closed);
-    lazy.read_to_end(&mut Vec::new()).expect("the connection ends");
+    lazy.read_to_end(&mut Vec::new()).expect("the connection is closed");
     until_metric(&cluster, "paxos_subscribers", 1);
     until_metric(&cluster, "paxos_subscribers_closed_total{reason=\"memory\"}", 1);
 }
@@ -138,7 +138,7 @@ fn invalidations_are_redirected_only_to_a_connection_of_the_same_node() {
     assert_eq!(message, "*3\r\n$7\r\nmessage\r\n$20\r\n__redis__:invalidate\r\n*1\r\n$1\r\nk\r\n");
 }
 
-/// Reads the bytes of `expected`, in which a space stands for a line end.
+/// Reads a reply and compares it with `expected`, in which a space stands for a line ending.
 #[track_caller]
 fn expect(stream: &mut TcpStream, expected: &str) {
     let lines = Vec::from_iter(expected.split(' ').map(|_| read_line(stream)));
@@ -195,7 +195,7 @@ fn application_switches_events_on_at_a_follower_and_learns_of_an_expired_key() {
     assert!(values.contains("\r\ngxE\r\n") && !values.contains("\r\n7\r\n"), "{values}");
 }
 
-/// ioredis closes only its sending side, and then waits until the server closes the connection.
+/// ioredis only half-closes the connection, and then waits for the server to close it.
 #[test]
 #[ignore = "slow"]
 fn connection_of_a_blocked_client_ends_when_it_closes_its_sending_side() {
@@ -206,12 +206,12 @@ fn connection_of_a_blocked_client_ends_when_it_closes_its_sending_side() {
     until_info(follower, "blocked_clients:1");
     worker.shutdown(Shutdown::Write).unwrap();
     let mut rest = String::new();
-    worker.read_to_string(&mut rest).expect("the connection ends");
+    worker.read_to_string(&mut rest).expect("the connection is closed");
     assert_eq!(rest, "*-1\r\n");
     assert_eq!(text(follower, "RPUSH jobs a\r\nLLEN jobs"), ":1\r\n:1\r\n");
 }
 
-/// An error instead of the end of the connection would end the workers of Celery and RQ.
+/// Celery and RQ workers would exit if they got an error instead of a closed connection.
 #[test]
 #[ignore = "slow"]
 fn stopping_leader_closes_its_blocked_client_and_a_client_of_another_node_gets_the_element() {
@@ -225,7 +225,7 @@ fn stopping_leader_closes_its_blocked_client_and_a_client_of_another_node_gets_t
     });
     let leader = cluster.nodes[cluster.leader as usize - 1].take().unwrap();
     leader.signal("TERM");
-    assert_eq!(at_leader.read(&mut [0]).expect("the connection ends"), 0);
+    assert_eq!(at_leader.read(&mut [0]).expect("the connection is closed"), 0);
     until("a new leader", || text(follower, "LPUSH jobs a") == ":1\r\n");
     expect(&mut at_follower, "*2 $4 jobs $1 a");
 }

@@ -1,5 +1,5 @@
-//! One client and its link. [`Client::advance`] decides what to send, and [`Client::on_frame`] handles the
-//! answers. `lib.rs` lists the rules.
+//! The state machine for one client and its upstream connection. [`Client::advance`] decides what
+//! to send, and [`Client::on_frame`] handles the node's replies. The rules are listed in `lib.rs`.
 
 mod sending;
 mod sharing;
@@ -21,13 +21,14 @@ use crate::sessions::Sessions;
 use crate::sockets::{Role, Socket, Sockets};
 use crate::state::{Effect, State, is_error};
 
-/// The gateway stops reading from a client with this many bytes of unanswered commands. It stops
-/// reading from the link if the client has this many bytes of unread replies.
+/// Backpressure threshold. The gateway stops reading from a client that has this many bytes of
+/// pending commands, and stops reading from the upstream connection if the client has this many
+/// bytes of unread replies.
 const PAUSE_BYTES: usize = 1 << 20;
-/// Maximum length of a command, until the first node has reported the limit of the cluster.
+/// Maximum command length until a node has reported the cluster's limit.
 const FIRST_COMMAND_BYTES_MAX: u64 = 512 << 20;
 
-/// The parts of a gateway that all its clients use.
+/// Gateway state that all clients share.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) sockets: Sockets,
@@ -35,12 +36,12 @@ pub(crate) struct Shared {
     pub(crate) sessions: Sessions,
     pub(crate) now_us: u64,
     pub(crate) stall: Stall,
-    /// Whether the clients use less than half of their memory.
+    /// Whether memory usage is below half of the limit.
     pub(crate) has_spare_memory: bool,
-    /// The commands that clients have offered to the shared links since the last flush.
+    /// The offers that clients have made to the shared upstream connections since the last flush.
     pub(crate) offers: Vec<(Key, Socket)>,
     pub(crate) answered_count: u64,
-    /// The number of commands that were sent on shared links.
+    /// Number of commands sent on shared upstream connections.
     pub(crate) shared_count: u64,
 }
 
@@ -51,24 +52,26 @@ pub(crate) struct Client {
     requests: Requests,
     state: State,
     link: Option<Link>,
-    /// The sent chunk whose outcome is not known yet. It stays if the link breaks, so that the next
-    /// link can settle it.
+    /// The in-flight chunk, whose outcome is not known yet. It outlives a broken upstream
+    /// connection, so that the next one can settle it.
     chunk: Option<SentChunk>,
-    /// When the oldest unanswered command was first sent in a chunk.
+    /// When the oldest pending command was first sent in a chunk.
     first_sent_us: Option<u64>,
-    /// Maximum number of commands behind the first one in the next chunk. It shrinks when a node
-    /// ends a chunk early, because the gateway must then send the rest again.
+    /// Maximum number of commands after the first one in the next chunk. It shrinks when a node
+    /// ends a chunk early, because the gateway then has to resend the rest.
     further_count_max: usize,
     sharing: Sharing,
-    /// The client offers no command before this time.
+    /// The client does not use shared upstream connections before this time.
     shares_from_us: u64,
-    /// Whether the last blocking pop has waited. The next one is not offered, because it will probably wait too.
+    /// Whether the last blocking pop blocked. If so, the next one will probably block too, and is
+    /// not offered to a shared upstream connection.
     has_waited: bool,
-    /// Whether a node has declined the oldest transaction. Its commands are then queued one by one.
+    /// Whether a node declined to run the oldest transaction as one chunk. Its commands are then
+    /// sent and queued individually.
     is_declined: bool,
     search: Search,
     patience: Patience,
-    /// The error reply to invalid bytes from the client. It is sent after the replies to all
+    /// The error reply for invalid input from the client. It is sent after the replies to all
     /// earlier commands.
     protocol_error: Vec<u8>,
 }
@@ -76,12 +79,13 @@ pub(crate) struct Client {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Phase {
     Open,
-    /// The gateway takes no further commands, but still executes those that have arrived.
+    /// The gateway accepts no new commands, but still executes those it has received.
     Draining,
-    /// The gateway sends no further commands, and only settles the open chunk. Otherwise an
-    /// unreachable node could still pop a job for a client that is gone.
+    /// The gateway sends no more commands and only settles the in-flight chunk. Without settling,
+    /// an unreachable node could still pop a job for a client that is gone.
     Leaving,
-    /// The link is closed. The gateway sends the remaining replies, and then closes the client.
+    /// The upstream connection is closed. The gateway flushes the remaining replies and then closes
+    /// the client.
     Closing,
 }
 
@@ -106,7 +110,7 @@ impl Client {
         }
     }
 
-    /// Parses bytes from the client. Returns how many bytes of `input` the caller may drop.
+    /// Parses input from the client. Returns the number of bytes of `input` consumed.
     pub(crate) fn on_input(&mut self, input: &[u8], shared: &Shared) -> usize {
         self.patience.note_input(shared.now_us);
         if self.phase != Phase::Open {
@@ -128,7 +132,7 @@ impl Client {
         self.phase = self.phase.max(Phase::Draining);
     }
 
-    /// Call this if the client has closed its side.
+    /// Call this when the client has closed its end of the connection.
     pub(crate) fn hang_up(&mut self, shared: &mut Shared) {
         self.patience.note_hang_up(shared.now_us, &shared.stall, &mut shared.sockets);
         self.end_input();
@@ -151,8 +155,8 @@ impl Client {
     pub(crate) fn leave_lost_node(&mut self, shared: &mut Shared) {
         let is_urgent = self.is_urgent() && self.state.can_move();
         let Some(link) = &self.link else { return };
-        // Keep a link that still delivers the replies to a chunk, also if its node stops. These
-        // replies may be too long for the other nodes to keep.
+        // Keep a connection that is still delivering a chunk's replies, even if its node is
+        // shutting down. The replies may be too large for the other nodes to cache.
         let is_active = link.input_tick.is_some_and(|tick| tick + 1 >= shared.nodes.current_tick());
         let gets_replies = is_active && self.chunk.is_some();
         if !gets_replies && self.search.suspect(link.node, is_urgent, &shared.nodes) {
@@ -160,14 +164,14 @@ impl Client {
         }
     }
 
-    /// Opens a link, sends commands or closes the client, as far as possible now. Call this after
-    /// each other method. Returns false if the client is closed.
+    /// Makes as much progress as possible: opens an upstream connection, sends commands, or closes
+    /// the client. Call this after every other method. Returns false once the client is closed.
     pub(crate) fn advance(&mut self, shared: &mut Shared) -> bool {
         let is_blocked = self.delay() == Some(Delay::Blocked);
         let is_postponed = self.delay() == Some(Delay::Postponed);
         let is_idle = self.requests.is_empty() && self.chunk.is_none();
-        // After its timeout, a client may send newer writes on another connection. So the gateway
-        // drops its old commands, which would run when a node serves again, or after a dry run.
+        // A client that timed out may send newer writes on another connection. Drop its old
+        // commands, which would otherwise run once a node is serving again or a dry run completes.
         let is_too_late = (self.patience.has_timed_out() && self.lacks_node(&shared.nodes))
             || (rule!(HangUpVoidsPostponedChunk, is_postponed)
                 && self.patience.has_left_while_waiting());
@@ -190,23 +194,25 @@ impl Client {
             shared.sockets.close(self.socket);
             return false;
         }
-        // Keep reading from a client with many unread replies. Many libraries send a whole pipeline
-        // before they read its first reply, and would wait for ever.
+        // Keep reading from a client with many unread replies. Many libraries write a whole
+        // pipeline before they read the first reply, and would deadlock.
         let has_room =
             self.requests.unanswered_bytes() < PAUSE_BYTES || unread_bytes >= PAUSE_BYTES;
-        // A hang-up arrives only behind all bytes of the client.
+        // Read ahead to detect a disconnect, which is visible only after all of the client's input
+        // has been read.
         let reads_ahead = rule!(PostponedClientIsRead, is_postponed && shared.has_spare_memory);
         shared.sockets.set_may_read(self.socket, has_room || reads_ahead);
         self.patience.note_reading(has_room || reads_ahead, shared.now_us);
         if let Some(link) = &self.link {
-            // Always read the replies to a chunk, because nodes keep them only for a short time.
+            // Always read a chunk's replies, because nodes cache them only briefly.
             let may_read = unread_bytes < PAUSE_BYTES || self.chunk.is_some();
             shared.sockets.set_may_read(link.socket, may_read);
         }
         true
     }
 
-    /// Opens a link if the client needs one. Closes the client if it has waited too long.
+    /// Opens an upstream connection if the client needs one. Closes the client if it has waited too
+    /// long for a node.
     fn choose_link(&mut self, shared: &mut Shared) {
         if let Some(link) = &self.link {
             let is_at_rest = link.awaited.is_empty()
@@ -223,7 +229,8 @@ impl Client {
             return;
         }
         if self.search.is_overdue(&shared.nodes) {
-            // Libraries connect again if Redis closes. An error reply would end some of their workers.
+            // Close without an error. Libraries reconnect when Redis closes a connection, but an
+            // error reply would terminate some of their workers.
             return self.give_up(b"", Reason::NoService, shared);
         }
         let avoids = |node| self.search.avoids(node);
@@ -250,17 +257,19 @@ impl Client {
             (Some(Awaited::Plain), Frame::Reply(reply)) => {
                 assert!(
                     required!(ChunkWaitsForEarlierReplies, self.chunk.is_none()),
-                    "a chunk was sent before the reply to an earlier command had arrived"
+                    "a chunk was sent before the reply to an earlier command arrived"
                 );
                 self.answer(reply, shared);
             }
-            // The node declines the whole chunk. It cannot do so after it has executed a part.
+            // The node declined the whole chunk, which it can do only before executing any part of
+            // it.
             (Some(Awaited::Chunk(Form::Blocks)), Frame::Reply(_))
                 if self.chunk.as_ref().is_some_and(|chunk| !chunk.was_executed()) =>
             {
-                shared.sessions.put_back(self.chunk.take().expect("a chunk is awaited").id);
+                shared.sessions.put_back(self.chunk.take().expect("a chunk is in flight").id);
                 self.is_declined = true;
-                // On a shared link, such a transaction would end the chunk of other clients.
+                // On a shared upstream connection, such a transaction would cut short a chunk that
+                // other clients are part of.
                 self.stop_sharing(shared);
             }
             (Some(Awaited::Chunk(Form::Command)), Frame::Reply(reply)) => {
@@ -285,8 +294,8 @@ impl Client {
             (Some(Awaited::Repeated { has_failed }), Frame::Reply(reply))
                 if is_error(reply) == has_failed =>
             {
-                // The new link has missed the invalidations before its `CLIENT TRACKING`. So the
-                // client must empty its cache when the link has the whole state.
+                // The new connection missed any invalidations before its `CLIENT TRACKING`, so the
+                // client must flush its cache once the state is fully restored.
                 let is_last = !matches!(link.awaited.front(), Some(Awaited::Repeated { .. }));
                 if is_last && link.has_state {
                     shared.sockets.send(self.socket, self.state.invalidate_cache());
@@ -318,9 +327,10 @@ impl Client {
         }
     }
 
-    /// Passes on the reply to the oldest command.
+    /// Forwards the reply to the oldest pending command.
     fn answer(&mut self, reply: &[u8], shared: &mut Shared) {
-        let command = self.requests.remove_first().expect("a sent command is kept until its reply");
+        let command =
+            self.requests.remove_first().expect("a sent command is kept until its reply arrives");
         shared.sockets.send(self.socket, reply);
         shared.answered_count += 1;
         self.patience.begin_wait(shared.now_us);
@@ -336,7 +346,7 @@ impl Client {
     }
 
     fn on_executed(&mut self, reply: &[u8], shared: &mut Shared) {
-        match self.chunk.as_mut().expect("a chunk is awaited").note_reply() {
+        match self.chunk.as_mut().expect("a chunk is in flight").note_reply() {
             Receipt::New => {
                 self.patience.note_write(shared.now_us, &mut shared.sockets);
                 self.answer(reply, shared);
@@ -347,24 +357,25 @@ impl Client {
     }
 
     pub(crate) fn note_delay(&mut self, delay: Delay) {
-        self.chunk.as_mut().expect("a chunk is awaited").delay = Some(delay);
+        self.chunk.as_mut().expect("a chunk is in flight").delay = Some(delay);
     }
 
     fn delay(&self) -> Option<Delay> {
         self.chunk.as_ref()?.delay
     }
 
-    /// Ends the open chunk. Its commands without a reply were not executed, so the gateway may send
-    /// them again.
+    /// Completes the in-flight chunk. Any of its commands that got no reply were not executed, so
+    /// they can be resent.
     fn end_chunk(&mut self, is_settled: bool, shared: &mut Shared) {
         let Some(chunk) = self.chunk.take() else { return };
         let was_executed = chunk.was_executed();
         if is_settled {
             shared.sockets.report(Event::Settled { was_executed });
         } else if !was_executed {
-            // The store has removed this session, and so probably the older ones too.
+            // The store evicted this session, and probably the older ones too.
             shared.sessions.forget_all();
-            // The `EXEC` has ended the transaction at the node. A new link gets its commands again.
+            // The `EXEC` ended the transaction on the node. Reconnect, so that the queued commands
+            // are replayed.
             if rule!(VoidTransactionIsQueuedAgain, self.state.is_in_transaction()) {
                 self.lose_link(shared);
             }
@@ -377,7 +388,7 @@ impl Client {
         self.further_count_max = chunk.next_further_count_max(self.further_count_max);
     }
 
-    /// Call this if the link has broken.
+    /// Call this when the upstream connection has broken.
     pub(crate) fn lose_link(&mut self, shared: &mut Shared) {
         let Some(node) = self.drop_link(shared) else { return };
         shared.sockets.report(Event::LinkLost);
@@ -390,9 +401,10 @@ impl Client {
         }
     }
 
-    /// Leaves a node that cannot help this client. Gives up if no other node is left.
+    /// Leaves a node that cannot serve this client. Closes the client if there is no other node to
+    /// try.
     fn try_other_node(&mut self, error: &[u8], reason: Reason, shared: &mut Shared) {
-        let node = self.link.as_ref().expect("the node has answered on the link").node;
+        let node = self.link.as_ref().expect("the node replied on the upstream connection").node;
         self.lose_link(shared);
         if !self.search.rule_out(node, reason, &shared.nodes) {
             self.give_up(error, reason, shared);
@@ -400,7 +412,7 @@ impl Client {
     }
 
     fn drop_link(&mut self, shared: &mut Shared) -> Option<NodeKey> {
-        // A shared link at this node has probably failed too, so the command goes on without it.
+        // A shared connection to the same node has probably failed too, so stop waiting for it.
         if self.is_sharing() {
             self.sharing = Sharing::Returned;
         }
@@ -409,8 +421,8 @@ impl Client {
         Some(link.node)
     }
 
-    /// Closes the client, and sends `error` if a command waits. A command in a chunk gets no error,
-    /// because it may have been executed, and an error means "not executed".
+    /// Closes the client, and sends `error` if a command is pending. A command in a chunk gets no
+    /// error: it may have been executed, and an error reply means "not executed".
     fn give_up(&mut self, error: &[u8], reason: Reason, shared: &mut Shared) {
         if self.chunk.is_none() && !self.requests.is_empty() {
             shared.sockets.send(self.socket, error);
@@ -421,7 +433,8 @@ impl Client {
         self.close(Some(reason), shared);
     }
 
-    /// Drops the link, and sends no further command of this client. An open chunk is still settled.
+    /// Closes the upstream connection and stops sending this client's commands. An in-flight chunk
+    /// is still settled.
     pub(crate) fn leave(&mut self, shared: &mut Shared) {
         if let (Some(node), Phase::Leaving) = (self.drop_link(shared), self.phase) {
             self.search.note_broken_link(node, &shared.nodes);
@@ -441,8 +454,8 @@ impl Client {
         self.search.is_active()
     }
 
-    /// Whether a program waits for this client, so that its timeout may end. A blocked command or a
-    /// subscriber expects to wait.
+    /// Whether the application is waiting for a reply and could time out. Blocked commands and
+    /// subscribers expect to wait, so they are not urgent.
     pub(crate) fn is_urgent(&self) -> bool {
         !self.requests.is_empty() && self.delay() != Some(Delay::Blocked)
     }
@@ -456,14 +469,16 @@ impl Client {
         self.is_searching() || self.link.as_ref().is_some_and(|link| !nodes.serves(link.node))
     }
 
-    /// Whether this client must give up its link to a node that still serves.
+    /// Whether this client must be rerouted even though its node is still serving.
     fn is_left_behind(&self, nodes: &Nodes) -> bool {
         let Some(link) = &self.link else { return false };
-        // Both connections of a `REDIRECT` need the same node, and new connections go to the preferred one.
+        // Both connections of a `CLIENT TRACKING … REDIRECT` must use the same node, and new
+        // connections go to the preferred node.
         if link.has_better_node(nodes) && self.state.takes_part_in_redirect() {
             return link.awaited.is_empty();
         }
-        // A write first gets its reply, which may be too long for the other nodes to keep.
+        // An in-flight write waits for its reply first, because the reply may be too large for the
+        // other nodes to cache.
         rule!(WaitingClientLeavesLossyPath, link.has_become_lossy(nodes))
             && (self.chunk.is_none() || self.delay() == Some(Delay::Blocked))
             && self.state.can_move()

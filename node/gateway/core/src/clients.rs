@@ -1,4 +1,4 @@
-//! All clients of a gateway, and the sum of their memory.
+//! The gateway's table of clients, and their total memory usage.
 
 use rustc_hash::FxHashMap;
 
@@ -14,7 +14,7 @@ pub(crate) struct Clients {
 #[derive(Debug)]
 struct CountedClient {
     client: Client,
-    /// The memory of this client, as last added to [`Clients::memory_bytes`].
+    /// This client's current contribution to [`Clients::memory_bytes`].
     bytes: usize,
 }
 
@@ -27,7 +27,8 @@ impl Clients {
         self.by_socket.get(&socket).map(|counted| &counted.client)
     }
 
-    /// For a change after which the client has nothing to do. Otherwise use [`Clients::change`].
+    /// Use this only for changes that give the client no new work. Otherwise use
+    /// [`Clients::change`].
     pub(crate) fn get_mut(&mut self, socket: Socket) -> Option<&mut Client> {
         self.by_socket.get_mut(&socket).map(|counted| &mut counted.client)
     }
@@ -36,7 +37,7 @@ impl Clients {
         self.by_socket.values().map(|counted| &counted.client)
     }
 
-    /// Changes a client, lets it advance, and counts its memory.
+    /// Applies `change` to a client, advances it, and updates the memory accounting.
     pub(crate) fn change(
         &mut self,
         socket: Socket,
@@ -54,7 +55,7 @@ impl Clients {
         }
     }
 
-    /// Returns the sockets of the wanted clients, the oldest first.
+    /// Returns the sockets of the matching clients, oldest first.
     pub(crate) fn sockets_where(&self, is_wanted: impl Fn(&Client) -> bool) -> Vec<Socket> {
         let wanted = self.by_socket.iter().filter(|(_, counted)| is_wanted(&counted.client));
         let mut sockets = Vec::from_iter(wanted.map(|(socket, _)| *socket));
@@ -66,7 +67,7 @@ impl Clients {
         self.memory_bytes
     }
 
-    /// Returns the memory and the socket of the client that has the most.
+    /// Returns the memory usage and socket of the client that uses the most memory.
     pub(crate) fn largest(&self) -> Option<(usize, Socket)> {
         self.by_socket.iter().map(|(socket, counted)| (counted.bytes, *socket)).max()
     }

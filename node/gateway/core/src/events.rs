@@ -1,4 +1,4 @@
-//! What a gateway reports for its log and its metrics.
+//! Events that the gateway reports for logging and metrics.
 
 use std::fmt;
 
@@ -8,43 +8,45 @@ pub enum Event {
         address: String,
         condition: Condition,
     },
-    /// The path to this node has begun or has stopped to lose far more packets than another path.
+    /// The network path to this node became lossy (it drops far more packets than another path), or
+    /// recovered.
     PathChanged {
         address: String,
         is_lossy: bool,
     },
-    /// The link of a client has broken, or its node is lost.
+    /// A client's upstream connection broke, or its node is considered lost.
     LinkLost,
     Settled {
         was_executed: bool,
     },
     ClientClosed(Reason),
-    /// A client has given up its wait, and its write was executed or may have been. Its library may repeat it.
+    /// A client stopped waiting for a write that was, or may have been, executed. Its library may
+    /// retry the write.
     LeftInDoubt,
-    /// The cluster has a new uuid, as after `paxosctl restore`.
+    /// The cluster has a new UUID, for example after `paxosctl restore`.
     ClusterReplaced,
 }
 
-/// The state of the node at an address, as its heartbeats show it.
+/// The state of the node at an address, according to its heartbeats.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Condition {
-    /// The first heartbeat is on its way.
+    /// The first heartbeat is still in flight.
     Unknown,
     Leads,
     Follows,
     CannotServe,
     Silent,
-    /// The connection has failed or ended, for this reason.
+    /// The connection failed or was closed. The string is the reason.
     Unreachable(String),
-    /// The server is not a node, or refuses this gateway. The reason may come from the network, and
-    /// is not trusted.
+    /// The server is not a node, or it rejects this gateway. The reason may come from the network
+    /// and is untrusted.
     Refuses(String),
     OtherCluster {
         name: String,
     },
 }
 
-/// Why the gateway has closed a client that wanted to stay.
+/// Why the gateway closed a client connection on its own initiative.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
     UnknownOutcome,
@@ -69,13 +71,13 @@ impl Condition {
 impl fmt::Display for Condition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Condition::Unknown => write!(f, "has not answered yet"),
-            Condition::Leads => write!(f, "serves as the leader"),
-            Condition::Follows => write!(f, "serves as a follower"),
-            Condition::CannotServe => write!(f, "runs, but cannot serve"),
-            Condition::Silent => write!(f, "does not answer"),
+            Condition::Unknown => write!(f, "has not responded yet"),
+            Condition::Leads => write!(f, "is serving as the leader"),
+            Condition::Follows => write!(f, "is serving as a follower"),
+            Condition::CannotServe => write!(f, "is running but cannot serve"),
+            Condition::Silent => write!(f, "is not responding"),
             Condition::Unreachable(why) => write!(f, "is not reachable: {why}"),
-            Condition::Refuses(why) => write!(f, "does not take the gateway: {why}"),
+            Condition::Refuses(why) => write!(f, "rejects the gateway: {why}"),
             Condition::OtherCluster { name } => write!(f, "belongs to another cluster, {name:?}"),
         }
     }
@@ -108,13 +110,17 @@ impl Reason {
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Reason::UnknownOutcome => "no node could tell the outcome of its write",
-            Reason::MissedMessages => "no node has the messages that it has missed",
-            Reason::NoService => "no node has served it in time",
-            Reason::CannotMove => "MONITOR, CLIENT REPLY and REDIRECT cannot move to another node",
-            Reason::Refused => "a node has refused its connection, its login or its settings",
-            Reason::Memory => "the memory for clients is full, and it had the largest part",
-            Reason::ClusterReplaced => "the cluster was restored or created again",
+            Reason::UnknownOutcome => "no node could determine the outcome of its write",
+            Reason::MissedMessages => "no node still has the Pub/Sub messages that it missed",
+            Reason::NoService => "no node served it in time",
+            Reason::CannotMove => {
+                "connections that use MONITOR, CLIENT REPLY or REDIRECT cannot be rerouted"
+            }
+            Reason::Refused => "a node rejected its connection, credentials or settings",
+            Reason::Memory => {
+                "the memory limit for clients was reached and it used the most memory"
+            }
+            Reason::ClusterReplaced => "the cluster was restored or recreated",
         })
     }
 }

@@ -1,4 +1,5 @@
-//! Passes the events of sockets to the clients and the nodes, and keeps the memory within its limit.
+//! The gateway's public interface. Dispatches socket events to the clients and nodes, and enforces
+//! the memory limit.
 
 use std::net::SocketAddr;
 
@@ -13,46 +14,49 @@ use crate::sessions::Sessions;
 use crate::shared_links::SharedLinks;
 use crate::sockets::{Buffer, Output, Role, Socket, Sockets};
 
-/// Maximum length of the answer to a heartbeat. A server that sends more is not a node.
+/// Maximum length of a heartbeat reply. A server that sends more is not a node.
 const STATUS_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The `host:port` of some nodes. The gateway learns the other members from them.
+    /// `host:port` addresses of some of the nodes. The gateway discovers the other members through
+    /// them.
     pub seeds: Vec<String>,
     /// How long a client waits for a node that can serve.
     pub hold_us: u64,
-    /// The limit for the commands and replies of all clients. Above it, the largest client is closed.
+    /// Memory limit for the buffered commands and replies of all clients. When it is exceeded, the
+    /// client that uses the most memory is closed.
     pub memory_bytes_max: usize,
-    /// A random number that nobody can guess, new at each start. The ids of sessions count up from it.
+    /// An unguessable random number, generated at every startup. Session ids count up from it.
     pub secret: u128,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stats {
     pub client_count: usize,
-    /// The number of clients that are looking for a node.
+    /// Number of clients that are waiting to be rerouted.
     pub moving_count: usize,
     pub memory_bytes: usize,
-    /// The number of commands that were answered since the start.
+    /// Number of commands that received a reply since startup.
     pub answered_count: u64,
-    /// The number of commands that were sent on shared links since the start.
+    /// Number of commands sent on shared upstream connections since startup.
     pub shared_count: u64,
     pub shared_link_count: usize,
 }
 
-/// A gateway. Its caller owns the sockets and the clock:
+/// The gateway state machine. The caller owns the sockets and the clock, and drives it as follows:
 ///
-/// 1. Call [`Gateway::tick`] at the start, and then each [`TICK_US`](crate::TICK_US). Skip missed ticks.
+/// 1. Call [`Gateway::tick`] at startup and then every [`TICK_US`](crate::TICK_US). Skip missed
+///    ticks.
 /// 2. Call [`Gateway::accept`] for each new client.
-/// 3. Read from each socket while [`Gateway::may_read`] allows it, and call [`Gateway::received`]. At the
-///    end of its input, call [`Gateway::ended`] once. After an error, call [`Gateway::failed`].
+/// 3. Read from each socket while [`Gateway::may_read`] allows it, and call [`Gateway::received`].
+///    On EOF, call [`Gateway::ended`] once. On error, call [`Gateway::failed`].
 /// 4. Write [`Gateway::unsent`] to each socket, and call [`Gateway::sent`].
-/// 5. Call [`Gateway::flush`] before each wait for sockets. The commands that have arrived since the last
-///    call can share a link.
-/// 6. After each call, do what [`Gateway::next_output`] says.
+/// 5. Call [`Gateway::flush`] before each poll for socket events. Commands that arrived since the
+///    previous call can share an upstream connection.
+/// 6. After every call, carry out the actions that [`Gateway::next_output`] returns.
 ///
-/// `now_us` is the time of a monotonic clock.
+/// `now_us` must come from a monotonic clock.
 #[derive(Debug)]
 pub struct Gateway {
     shared: Shared,
@@ -96,17 +100,17 @@ impl Gateway {
         }
     }
 
-    /// Replaces [`Settings::seeds`]. No client moves because of this.
+    /// Replaces [`Settings::seeds`]. This does not reroute any client.
     pub fn set_seeds(&mut self, seeds: Vec<String>) {
         self.shared.nodes.set_seeds(seeds);
     }
 
-    /// Sends the commands that have waited for others, so that they can share a link.
+    /// Sends the commands that were held back to be batched on a shared upstream connection.
     pub fn flush(&mut self) {
         self.shared_links.flush(&mut self.clients, &mut self.shared);
     }
 
-    /// Whether new commands wait for [`Gateway::flush`].
+    /// Whether any new commands are waiting for [`Gateway::flush`].
     pub fn needs_flush(&self) -> bool {
         !self.shared.offers.is_empty()
     }
@@ -117,20 +121,22 @@ impl Gateway {
         socket
     }
 
-    /// Like [`Gateway::accept`], for a client with an address. The nodes show it in `CLIENT LIST`.
+    /// Like [`Gateway::accept`], for a client with a known address. Nodes show the address in
+    /// `CLIENT LIST`.
     pub fn accept_from(&mut self, address: SocketAddr) -> Socket {
         let socket = self.accept();
         self.shared.sockets.set_address(socket, address);
         socket
     }
 
-    /// Whether the socket carries heartbeats. Each address has one such socket, which is opened
-    /// before any link to this address.
+    /// Whether this is a heartbeat socket. There is one per address, and it is opened before any
+    /// upstream connection to that address.
     pub fn is_heartbeat(&self, socket: Socket) -> bool {
         matches!(self.shared.sockets.role(socket), Some(Role::Heartbeat))
     }
 
-    /// Whether a program waits for this link. The caller should connect it before other new links.
+    /// Whether an application is waiting on this upstream connection. The caller should connect it
+    /// before other new upstream connections.
     pub fn is_urgent(&self, socket: Socket) -> bool {
         match self.shared.sockets.role(socket) {
             Some(Role::Link { client }) => self.clients.get(client).is_some_and(Client::is_urgent),
@@ -156,7 +162,7 @@ impl Gateway {
                 {
                     client.lose_link(shared);
                 } else if client.skips_next_reply() {
-                    // Otherwise each client of the chunk would collect the same long reply.
+                    // Otherwise every client of the shared chunk would buffer the same large reply.
                     shared.sockets.drop_partial_reply(socket);
                 }
             }),
@@ -176,7 +182,8 @@ impl Gateway {
         self.limit_memory();
     }
 
-    /// Call this when a socket for heartbeats has input, if TCP has sent a packet again since its last input.
+    /// Call this when a heartbeat socket has input and TCP has retransmitted a packet since its
+    /// previous input.
     pub fn retransmitted(&mut self, socket: Socket) {
         self.shared.nodes.note_loss(socket);
     }
@@ -202,16 +209,16 @@ impl Gateway {
         }
     }
 
-    /// Call this when the peer has closed its sending side. A client still gets its replies.
+    /// Call this when the peer has shut down its sending side. A client still receives its replies.
     pub fn ended(&mut self, now_us: u64, socket: Socket) {
         self.set_time(now_us);
         match self.shared.sockets.role(socket) {
             Some(Role::Client) => self.change(socket, Client::hang_up),
-            _ => self.failed(now_us, socket, "it has closed the connection"),
+            _ => self.failed(now_us, socket, "it closed the connection"),
         }
     }
 
-    /// Call this if the socket could not connect, read or write. For a heartbeat, `why` becomes a
+    /// Call this when a connect, read or write failed. For a heartbeat socket, `why` is reported in
     /// [`Condition::Unreachable`].
     pub fn failed(&mut self, now_us: u64, socket: Socket, why: &str) {
         self.set_time(now_us);
@@ -236,7 +243,7 @@ impl Gateway {
         self.shared.sockets.unsent(socket)
     }
 
-    /// Call this when the first `count` bytes of [`Gateway::unsent`] were written to the socket.
+    /// Call this after writing the first `count` bytes of [`Gateway::unsent`] to the socket.
     pub fn sent(&mut self, socket: Socket, count: usize) {
         self.shared.sockets.sent(socket, count);
         match self.shared.sockets.role(socket) {
@@ -250,36 +257,36 @@ impl Gateway {
         self.shared.sockets.next_output()
     }
 
-    /// Begins a stop: the gateway answers the commands that have arrived, ends blocking commands,
-    /// and closes each client. The caller must accept no more clients, and continue until
-    /// [`Stats::client_count`] is 0.
+    /// Starts a graceful shutdown: the gateway replies to the commands it has received, cancels
+    /// blocking commands, and closes each client. The caller must stop accepting clients, and keep
+    /// driving the gateway until [`Stats::client_count`] is 0.
     pub fn stop(&mut self) {
         for socket in self.clients.sockets_where(|_| true) {
             self.change(socket, |client, _| client.end_input());
         }
     }
 
-    /// Whether a node can serve.
+    /// Whether at least one node can serve.
     pub fn is_ready(&self) -> bool {
         self.shared.nodes.any_serves()
     }
 
-    /// Returns the name of the cluster, or `None` until a node has served.
+    /// Returns the cluster name, or `None` until a serving node has been seen.
     pub fn cluster_name(&self) -> Option<&str> {
         self.shared.nodes.cluster().map(|cluster| &cluster.cluster_name[..])
     }
 
-    /// Returns each address with its condition: first the seeds, and then the learned addresses.
+    /// Returns each address with its condition: seeds first, then discovered addresses.
     pub fn conditions(&self) -> impl Iterator<Item = (&str, &Condition)> {
         self.shared.nodes.conditions()
     }
 
-    /// Returns the addresses of the nodes that serve. New clients go to the first one.
+    /// Returns the addresses of the serving nodes. New clients go to the first one.
     pub fn serving_nodes(&self) -> Vec<String> {
         self.shared.nodes.serving_addresses()
     }
 
-    /// Returns the addresses that clients avoid, because the paths to them lose packets.
+    /// Returns the addresses that clients avoid because of packet loss.
     pub fn lossy_nodes(&self) -> impl Iterator<Item = &str> {
         self.shared.nodes.lossy_addresses()
     }

@@ -1,23 +1,29 @@
-//! The logic of a gateway, without I/O, clocks and threads. `paxosctl gateway` and the simulator both run it.
+//! The gateway's logic, free of I/O, clocks and threads. Both `paxosctl gateway` and the simulator
+//! run it.
 //!
-//! A gateway stands between unchanged Redis clients and the nodes. Each client has its own *link* to a node
-//! ([`resp::gateway`]). If the link breaks, the client *moves* to another node, and sees only a pause:
+//! A gateway is a proxy between unmodified Redis clients and the nodes. Each client has its own
+//! *upstream connection* to a node ([`resp::gateway`]). If that connection breaks, the client is
+//! *rerouted* to another node and notices only a pause:
 //!
-//! 1. A command that never writes is sent *plainly*, without a number. After a move, it is sent
-//!    again.
-//! 2. Any other command begins a *chunk*, which has a session and a number. A chunk waits for all earlier
-//!    replies, because a repeated read must not see a later write. The commands behind it join the chunk.
-//!    A transaction that has arrived as a whole begins a chunk too.
-//! 3. After a move, the gateway *settles* the chunk: it asks through the log whether the chunk was
-//!    executed. If so, it gets the replies. Otherwise the number becomes void, and the gateway
-//!    sends the commands again with a new number.
-//! 4. The new link gets the login, the settings, the open transaction and the subscriptions of the client.
-//! 5. The gateway closes the client if it cannot learn the outcome of a chunk, or if a subscriber
-//!    would miss messages.
-//! 6. If a client gives up while its chunk is blocked or postponed, the gateway settles the chunk at once.
+//! 1. A command that never writes is sent as a *plain* command, without a sequence number. After a
+//!    reroute it is simply resent.
+//! 2. Any other command starts a *chunk*, which is identified by a session and a sequence number. A
+//!    chunk waits for all earlier replies, because a retried read must not observe a later write.
+//!    Commands pipelined after it join the chunk. A transaction that has arrived in full also
+//!    starts a chunk.
+//! 3. After a reroute, the gateway *settles* the chunk: it determines through the log whether the
+//!    chunk was executed. If so, it receives the replies. Otherwise the sequence number is voided,
+//!    and the gateway resends the commands under a new one.
+//! 4. The client's authentication, settings, open transaction and subscriptions are restored on the
+//!    new connection.
+//! 5. The gateway closes the client if it cannot determine the outcome of a chunk, or if a
+//!    subscriber would miss messages.
+//! 6. If a client disconnects while its chunk is blocked or postponed, the gateway settles the
+//!    chunk immediately.
 //!
-//! `client.rs` has these rules, and `nodes.rs` decides which node to use. Under load, short commands of many
-//! clients travel together (`shared_links.rs`). [`Gateway`] is the interface.
+//! `client.rs` implements these rules, and `nodes.rs` decides which node to use. Under load, short
+//! commands from many clients are batched together (`shared_links.rs`). [`Gateway`] is the entry
+//! point.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! The connection of one client to a node, and the answers that the gateway expects on it.
+//! One client's upstream connection to a node, and the replies that the gateway expects on it.
 
 use std::collections::VecDeque;
 
@@ -15,16 +15,19 @@ use crate::state::State;
 pub(crate) struct Link {
     pub(crate) socket: Socket,
     pub(crate) node: NodeKey,
-    /// The preferred node when this link was opened. The client moves to each new one only once.
+    /// The preferred node at the time this connection was opened. It ensures that the client is
+    /// rerouted only once per change of the preferred node.
     preferred: Option<NodeKey>,
-    /// Whether the path was lossy when this link was opened. The client then had no better node.
+    /// Whether the path was already lossy when this connection was opened, which means that there
+    /// was no better node.
     was_lossy: bool,
-    /// The answers that the gateway expects from the node, oldest first.
+    /// The replies that the gateway expects from the node, oldest first.
     pub(crate) awaited: VecDeque<Awaited>,
     pub(crate) has_state: bool,
-    /// When bytes have last arrived. `None` until the node has answered on this link.
+    /// The tick at which input last arrived. `None` until the node has replied on this connection.
     pub(crate) input_tick: Option<u64>,
-    /// Whether the link is inside `MULTI` after all sent commands, assuming that they succeed.
+    /// Whether the connection will be inside `MULTI` after all commands sent so far, assuming that
+    /// they succeed.
     pub(crate) queues: bool,
 }
 
@@ -34,8 +37,8 @@ pub(crate) enum Awaited {
     Chunk(Form),
     Settle,
     Open(SessionId),
-    /// The reply to a command that restores the [`State`]. The client does not get this reply
-    /// again.
+    /// The reply to a command that was replayed to restore the [`State`]. It is not forwarded to
+    /// the client.
     Repeated {
         has_failed: bool,
     },
@@ -56,7 +59,7 @@ impl Link {
         }
     }
 
-    /// Whether another node is preferred, which this client has not tried yet.
+    /// Whether there is a new preferred node that this client has not tried yet.
     pub(crate) fn has_better_node(&self, nodes: &Nodes) -> bool {
         nodes.preferred().is_some_and(|node| node != self.node && Some(node) != self.preferred)
     }
@@ -80,7 +83,7 @@ impl Link {
         self.awaited.extend(awaited);
     }
 
-    /// Sends the commands that give this new link the state of the client's connection.
+    /// Sends the commands that restore the client's state on this new connection.
     pub(crate) fn restore(&mut self, state: &State, sockets: &mut Sockets) {
         self.has_state = true;
         if rule!(MoveBreaksWatch, state.is_watching()) {

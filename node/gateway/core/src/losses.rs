@@ -1,21 +1,24 @@
-//! Decides whether the path to a node is *lossy*: it loses far more packets than the path to another node.
+//! Detects whether the network path to a node is *lossy*, meaning that it drops far more packets
+//! than the path to another node.
 //!
-//! A *loss* is a heartbeat that was answered only after TCP had sent it again. A busy, frozen or distant node
-//! causes none, because its kernel still acknowledges each packet. A cut causes at most one.
+//! A *loss* is a heartbeat that got its reply only after a TCP retransmission. A busy, frozen or
+//! distant node causes none, because its kernel still acknowledges every packet. A network
+//! partition causes at most one.
 
 use std::collections::VecDeque;
 
 use rules::rule;
 
-/// A path becomes lossy with this many losses in [`RECENT_TICKS`], if another path has none.
+/// A path becomes lossy after this many losses within [`RECENT_TICKS`], if another path has none.
 const LOSSES_MIN: usize = 4;
 const RECENT_TICKS: u64 = 100;
-/// A loss counts for this long. So clients return a minute after the last one.
+/// How long a loss is remembered. Clients therefore return to a path one minute after its last
+/// loss.
 const KEPT_TICKS: u64 = 600;
 
 #[derive(Debug, Default)]
 pub(crate) struct Losses {
-    /// When each loss was noted, oldest first.
+    /// The tick of each loss, oldest first.
     ticks: VecDeque<u64>,
     is_lossy: bool,
 }
@@ -39,7 +42,8 @@ impl Losses {
         self.is_lossy
     }
 
-    /// `best_count` is the lowest [`Losses::count`] of all paths. Returns true if the verdict has changed.
+    /// Reevaluates whether the path is lossy, and returns true if that changed. `best_count` is the
+    /// lowest [`Losses::count`] of all paths.
     pub(crate) fn judge(&mut self, best_count: usize, tick: u64) -> bool {
         let best_count = rule!(LossOnAllPathsMovesNobody, best_count);
         let was_lossy = self.is_lossy;

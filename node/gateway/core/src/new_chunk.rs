@@ -1,4 +1,5 @@
-//! Chooses and writes the commands of a chunk, for own and shared links. The node may still end it earlier.
+//! Selects and encodes the commands of a chunk, for both per-client and shared upstream
+//! connections. The node may still end the chunk early.
 
 use bytes::BytesMut;
 use resp::Command;
@@ -9,19 +10,20 @@ use crate::state::Effect;
 /// The request that carries a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
-    /// [`Request::Chunk`]: the first command may wait at the node, or be refused.
+    /// [`Request::Chunk`]: the node may delay or reject the first command.
     Command,
     /// [`Request::Blocks`]: the node may decline the chunk.
     Blocks,
 }
 
-/// The length of a command in [`Chunk::further`].
+/// The encoded length of a command in [`Chunk::further`].
 pub(crate) fn further_bytes(command: Command<'_>) -> usize {
     size_of::<u32>() + command.encoded().len()
 }
 
-/// Returns how many of the `unsent` commands can be further commands. A transaction joins as a whole or not
-/// at all. Of the other commands that change the connection, only `SELECT` joins.
+/// Returns how many of the `unsent` commands can go into [`Chunk::further`]. A transaction is
+/// included entirely or not at all. Of the other commands that change connection state, only
+/// `SELECT` is allowed.
 pub(crate) fn further_count<'a>(
     unsent: impl Iterator<Item = Command<'a>>,
     bytes_max: usize,
@@ -46,7 +48,7 @@ pub(crate) fn further_count<'a>(
     whole_count
 }
 
-/// Writes the empty `chunk` with these commands.
+/// Fills the empty `chunk` with `commands` and writes it to `out`.
 pub(crate) fn put<'a>(
     out: &mut BytesMut,
     form: Form,

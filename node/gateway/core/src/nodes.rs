@@ -1,7 +1,8 @@
-//! Watches the nodes with heartbeats, follows changes of the members, and chooses the node for a link.
+//! Monitors the nodes with heartbeats, tracks membership changes, and chooses the node for each
+//! upstream connection.
 //!
-//! Suspecting a healthy node is harmless: its clients only move to another node. Times are counted
-//! in ticks, so that a pause of the gateway does not look like a silent node.
+//! Wrongly suspecting a healthy node is safe: its clients are just rerouted. Time is measured in
+//! ticks, so that a pause of the gateway is not mistaken for an unresponsive node.
 
 use std::collections::BTreeMap;
 
@@ -15,47 +16,49 @@ use crate::events::{Condition, Event};
 use crate::losses::Losses;
 use crate::sockets::{Role, Socket, Sockets};
 
-/// Time between two calls of [`Gateway::tick`](crate::Gateway::tick), and between two heartbeats.
+/// Interval between calls to [`Gateway::tick`](crate::Gateway::tick), which is also the heartbeat
+/// interval.
 pub const TICK_US: u64 = 100_000;
 const SILENT_TICKS: u64 = 4;
-/// Clients leave a node that has not served for this many ticks while another node has served. They
-/// do not leave at once, because followers serve a little later than a new leader.
+/// Clients leave a node that has not been serving for this many ticks while another node has. They
+/// do not leave immediately, because followers start serving slightly later than a new leader.
 const LOST_TICKS: u64 = 3;
-/// Like [`LOST_TICKS`], for a client whose program waits for a reply. Some libraries repeat a write after
-/// one second. These clients also get their new links before the crowd of idle ones.
+/// Like [`LOST_TICKS`], for a client whose application is waiting for a reply. Some libraries retry
+/// a write after one second. The shorter delay also lets these clients reconnect ahead of the many
+/// idle ones.
 const URGENT_LOST_TICKS: u64 = 1;
-/// How long a client waits for the return of a failed node, if no other node has its replies or
-/// messages.
+/// How long a client waits for a failed node to come back if no other node has its replies or
+/// Pub/Sub messages.
 const RETURN_TICKS: u64 = 20;
-/// A connection with an unanswered heartbeat is replaced after this time. A new one recovers
-/// sooner, because TCP doubles the pause before each retransmission.
+/// A heartbeat connection is replaced after this long without a reply. A new connection recovers
+/// sooner, because TCP doubles its timeout after each retransmission.
 const REPLACE_TICKS: u64 = 30;
-/// Time between two failed attempts to connect.
+/// Delay before retrying a failed connection attempt.
 const RETRY_TICKS: u64 = 3;
-/// Maximum length of `command|subcommand`. A command with a longer name is not repeatable.
+/// Maximum length of `command|subcommand`. A command with a longer name is treated as not
+/// repeatable.
 const NAME_BYTES_MAX: usize = 48;
 
-/// Names an address in [`Nodes`]. Unlike the id of a node, it is known before the first answer.
+/// Identifies an address in [`Nodes`]. Unlike the node id, it is known before the first reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct NodeKey(u64);
 
 #[derive(Debug)]
 struct Node {
     address: String,
-    /// Whether the user has named this address. The gateway keeps such an address, even if no
-    /// member has it.
+    /// Whether the user configured this address. A seed is kept even if it belongs to no member.
     is_seed: bool,
-    /// Whether an operator has named this address while the gateway ran.
+    /// Whether an operator added this seed while the gateway was running.
     is_new_seed: bool,
-    /// The id of the member that last answered at this address.
+    /// The id of the member that last replied at this address.
     id: Option<u32>,
     abilities: Abilities,
     condition: Condition,
     socket: Option<Socket>,
     connects_at_tick: u64,
-    /// When the unanswered heartbeat was sent.
+    /// When the outstanding heartbeat was sent.
     asked_at_tick: Option<u64>,
-    /// The number of ticks in which this node has not served while another node has. See
+    /// Number of ticks during which this node was not serving while another node was. See
     /// [`LOST_TICKS`].
     lost_ticks: u64,
     losses: Losses,
@@ -65,7 +68,8 @@ struct Node {
 pub(crate) struct Nodes {
     by_key: BTreeMap<NodeKey, Node>,
     last_key: u64,
-    /// The latest status of a serving node. The first one decides which cluster this gateway serves.
+    /// The latest status from a serving node. The first such status determines which cluster this
+    /// gateway serves.
     cluster: Option<Status>,
     repeatable: FxHashSet<Vec<u8>>,
     shareable: FxHashSet<Vec<u8>>,
@@ -145,7 +149,7 @@ impl Nodes {
     fn judge_paths(&mut self, sockets: &mut Sockets) {
         let answering = self.by_key.values().filter(|node| node.condition.answers());
         let counts = Vec::from_iter(answering.map(|node| node.losses.count()));
-        // A single path has no other to be compared with.
+        // With only one path there is nothing to compare against.
         let Some(best_count) = counts.iter().min().filter(|_| counts.len() > 1) else { return };
         for Node { address, losses, .. } in self.by_key.values_mut() {
             if losses.judge(*best_count, self.tick) {
@@ -164,8 +168,8 @@ impl Nodes {
     fn follow_members(&mut self, sockets: &mut Sockets) {
         let Some(Status { members, .. }) = &self.cluster else { return };
         self.by_key.retain(|_, node| {
-            // A serving node stays even if `members` lacks it, because the list may come from a
-            // follower that does not know a new member yet.
+            // Keep a serving node even if it is missing from `members`, because the list may come
+            // from a follower that does not know about a new member yet.
             let stays = node.is_seed
                 || node.condition.serves()
                 || members.iter().any(|(_, address)| *address == node.address);
@@ -174,8 +178,8 @@ impl Nodes {
             }
             stays
         });
-        // Add no second address for a member that answers at a known one. The address in `members`
-        // may be unreachable from this machine.
+        // Do not add a second address for a member that already responds at a known one. The
+        // address in `members` may be unreachable from this machine.
         let is_known = |(id, address): &(u32, String)| {
             self.by_key.values().any(|node| {
                 node.address == *address || (node.id == Some(*id) && node.condition.answers())
@@ -219,8 +223,8 @@ impl Nodes {
             (true, false) => Condition::Follows,
             (false, _) => Condition::CannotServe,
         };
-        // The node that has most recently begun to lead counts as the leader. A frozen former
-        // leader may still have the condition `Leads`.
+        // The node that most recently became leader wins. A frozen previous leader may still have
+        // the condition `Leads`.
         if condition == Condition::Leads && (node.condition != condition || self.leader.is_none()) {
             self.leader = Some(*key);
         }
@@ -233,8 +237,9 @@ impl Nodes {
         self.forget_former_leader();
     }
 
-    /// Stops waiting for a former leader that owes a heartbeat, as soon as another node leads. The cluster
-    /// has then found it silent too. Returns true if there is such a node.
+    /// Marks a previous leader with an overdue heartbeat as unresponsive as soon as another node
+    /// leads, because the cluster has evidently lost contact with it too. Returns true if there was
+    /// such a node.
     pub(crate) fn suspect_deposed_leader(&mut self, sockets: &mut Sockets) -> bool {
         let Some(leader) = self.leader else { return false };
         let mut has_found = false;
@@ -267,16 +272,16 @@ impl Nodes {
         self.leader = self.leader.filter(leads);
     }
 
-    /// Forgets the cluster if it is down, and its addresses now lead to another cluster with the
-    /// same name. Returns true in this case.
+    /// Forgets the cluster if it is down and its addresses now belong to another cluster with the
+    /// same name. Returns true if so.
     pub(crate) fn forget_replaced_cluster(&mut self) -> bool {
         let Some(ours) = self.cluster.as_ref().filter(|_| self.is_down()) else { return false };
         let successor = Condition::OtherCluster { name: ours.cluster_name.clone() };
         let mut answering = self.by_key.values().filter(|node| {
             node.condition.answers() || matches!(node.condition, Condition::OtherCluster { .. })
         });
-        // At least one of these addresses must have had our cluster before, or must be new. Otherwise
-        // the user may just have named a wrong address at the start.
+        // At least one of these addresses must have belonged to our cluster, or be a newly added
+        // seed. Otherwise the user may simply have passed a wrong address at startup.
         let is_replaced = answering.clone().any(|node| node.id.is_some() || node.is_new_seed)
             && answering.all(|node| node.condition == successor);
         if is_replaced {
@@ -285,7 +290,7 @@ impl Nodes {
         is_replaced
     }
 
-    /// Opens a link to the serving node with the lowest [`Nodes::rank`].
+    /// Opens an upstream connection to the serving node with the lowest [`Nodes::rank`].
     pub(crate) fn link(
         &self,
         role: Role,
@@ -309,12 +314,13 @@ impl Nodes {
         self.by_key.iter().filter(|(_, node)| node.condition.serves()).map(|(key, _)| *key)
     }
 
-    /// Nodes behind lossy paths come last. Otherwise the leader comes first.
+    /// Sort key for nodes: those with lossy paths come last, and otherwise the leader comes first.
     fn rank(&self, key: NodeKey) -> (bool, bool) {
         (self.is_lossy(key), Some(key) != self.leader)
     }
 
-    /// Returns the node to which clients move between their commands. Without a leader, they stay.
+    /// Returns the node that clients switch to between commands. Without a leader there is none,
+    /// and clients stay where they are.
     pub(crate) fn preferred(&self) -> Option<NodeKey> {
         match self.leader? {
             leader if self.is_lossy(leader) => self.serving().min_by_key(|key| self.rank(*key)),
@@ -340,7 +346,7 @@ impl Nodes {
         self.by_key.values().any(|node| node.condition.serves())
     }
 
-    /// Whether a node outside `keys` serves, or has failed less than [`RETURN_TICKS`] ago.
+    /// Whether any node not in `keys` is serving, or failed less than [`RETURN_TICKS`] ago.
     pub(crate) fn any_may_return_except(&self, keys: &[NodeKey]) -> bool {
         self.by_key.iter().any(|(key, node)| node.lost_ticks < RETURN_TICKS && !keys.contains(key))
     }
@@ -349,7 +355,8 @@ impl Nodes {
         self.by_key.iter().any(|(key, node)| node.condition.answers() && !keys.contains(key))
     }
 
-    /// Whether no node has served for longer than `hold_ticks`, the time limit of waiting clients.
+    /// Whether no node has been serving for more than `hold_ticks`, the timeout for waiting
+    /// clients.
     pub(crate) fn is_down(&self) -> bool {
         self.is_overdue(self.served_at_tick)
     }
@@ -366,7 +373,7 @@ impl Nodes {
         self.by_key.get(&key).is_some_and(|node| node.condition.serves())
     }
 
-    /// Whether this node has announced these abilities in its last status.
+    /// Whether the node advertised these capabilities in its last status.
     pub(crate) fn has(&self, key: NodeKey, abilities: Abilities) -> bool {
         self.by_key.get(&key).is_some_and(|node| node.abilities >= abilities)
     }
@@ -375,8 +382,8 @@ impl Nodes {
         self.by_key.get(&key).is_some_and(|node| node.condition == Condition::Silent)
     }
 
-    /// Whether a client must leave this node. The client waits four times as long for each node
-    /// that it has left before. Its own slow command may be the reason why nodes do not answer.
+    /// Whether a client must leave this node. The timeout quadruples for each node that the client
+    /// has already left, because its own slow command may be what makes the nodes unresponsive.
     pub(crate) fn is_lost(&self, key: NodeKey, suspicion_count: u32, is_urgent: bool) -> bool {
         let ticks = match suspicion_count {
             0 if is_urgent => URGENT_LOST_TICKS,
@@ -389,8 +396,8 @@ impl Nodes {
         self.cluster.as_ref()
     }
 
-    /// Returns the limit for the further commands of a chunk. They travel as one argument of a command, so
-    /// they must stay below the nodes' limit for commands.
+    /// Returns the size limit for a chunk's further commands. They are sent as a single argument,
+    /// so they must stay below the nodes' maximum command length.
     pub(crate) fn further_bytes_max(&self) -> usize {
         let half_command_bytes = self.cluster.as_ref().map_or(0, |it| it.command_bytes_max / 2);
         FURTHER_BYTES_MAX.min(half_command_bytes as usize)
@@ -400,8 +407,8 @@ impl Nodes {
         self.by_key.values().map(|node| (&node.address[..], &node.condition))
     }
 
-    /// Whether the command never writes and never blocks, so that it needs no chunk. See
-    /// [`Status::repeatable`].
+    /// Whether the command never writes or blocks, and is therefore safe to retry without a chunk.
+    /// See [`Status::repeatable`].
     pub(crate) fn is_repeatable(&self, command: Command<'_>) -> bool {
         is_named(command, &self.repeatable)
     }
@@ -417,7 +424,7 @@ impl Nodes {
     }
 }
 
-/// Whether `names` has the name of the command, or `command|subcommand`.
+/// Whether `names` contains the command's name or its `command|subcommand`.
 fn is_named(command: Command<'_>, names: &FxHashSet<Vec<u8>>) -> bool {
     let mut name = [b'|'; NAME_BYTES_MAX];
     let mut start = 0;
@@ -435,7 +442,7 @@ fn is_named(command: Command<'_>, names: &FxHashSet<Vec<u8>>) -> bool {
 }
 
 impl Node {
-    /// Sends the next heartbeat, or notes that the last one has no answer.
+    /// Sends the next heartbeat, or marks the node as unresponsive if the previous one is overdue.
     fn beat(&mut self, tick: u64, sockets: &mut Sockets) {
         if let (Some(socket), Some(asked_at_tick)) = (self.socket, self.asked_at_tick) {
             if tick >= asked_at_tick + SILENT_TICKS {

@@ -1,4 +1,5 @@
-//! Which commands of clients may travel together on a shared link (`shared_links.rs`).
+//! Decides which client commands can be batched on a shared upstream connection (see
+//! `shared_links.rs`).
 
 use std::sync::Arc;
 
@@ -9,16 +10,16 @@ use crate::nodes::{NodeKey, Nodes};
 use crate::requests::Requests;
 use crate::state::{Effect, Mode};
 
-/// The limits of an offer. A longer pipeline is worth a message of its own.
+/// Size limits for an offer. A longer pipeline is large enough to be sent on its own.
 const BYTES_MAX: usize = 4 << 10;
 const COUNT_MAX: usize = 32;
-/// A longer reply delays the other clients of its batch.
+/// Replies above this size noticeably delay the other clients in the batch.
 pub(crate) const REPLY_BYTES_MAX: usize = 64 << 10;
 
-/// What must be equal for all commands on a shared link.
+/// The properties that all commands on a shared connection must have in common.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Key {
-    /// The node of the clients' own links.
+    /// The node that the clients' own upstream connections go to.
     pub(crate) node: NodeKey,
     pub(crate) kind: Kind,
     pub(crate) mode: Arc<Mode>,
@@ -26,26 +27,29 @@ pub(crate) struct Key {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
-    /// One read. It does not share a link with writes, because it would wait for their sync.
+    /// A single read. Reads are not batched with writes, because they would have to wait for the
+    /// writes' fsync.
     Read,
-    /// A write or a transaction, with the commands behind it.
+    /// A write or transaction, and the commands pipelined after it.
     Write,
-    /// One blocking pop. It does not share a link with writes, because an empty key ends its chunk.
+    /// A single blocking pop. Pops are not batched with writes, because a pop on an empty key ends
+    /// the chunk.
     Pop,
 }
 
-/// The oldest commands of a client, which may join the next batch.
+/// A client's oldest pending commands, which are eligible for the next batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Offer {
     pub(crate) kind: Kind,
-    /// The form of a chunk that begins with these commands.
+    /// The form of a chunk that starts with these commands.
     pub(crate) form: Form,
     pub(crate) count: usize,
     pub(crate) bytes: usize,
 }
 
 impl Offer {
-    /// Returns `None` unless all unanswered commands of a client can share a link to this node.
+    /// Returns `None` unless all of the client's pending commands can be sent on a shared
+    /// connection to this node.
     pub(crate) fn of(requests: &Requests, node: NodeKey, nodes: &Nodes) -> Option<Offer> {
         let (first, count) = (requests.get(0)?, requests.count());
         if count > COUNT_MAX {

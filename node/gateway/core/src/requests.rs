@@ -1,13 +1,13 @@
-//! The commands of one client, from their arrival until their replies.
+//! A client's pending commands: those that have been received but have no reply yet.
 
 use std::collections::VecDeque;
 
 use resp::gateway::NAME;
 use resp::{Command, CommandBuf, ProtocolError, RequestLimits, RequestParser};
 
-/// The parser of an idle client keeps at most this much memory.
+/// Maximum memory that the parser of an idle client retains.
 const PARSER_BYTES_KEPT: usize = 1 << 10;
-/// The queue of an idle client keeps room for this many commands.
+/// Queue capacity, in commands, that an idle client retains.
 const PLACES_KEPT: usize = 16;
 
 #[derive(Debug, Default)]
@@ -17,14 +17,13 @@ pub(crate) struct Requests {
     unanswered_bytes: usize,
 }
 
-/// The memory of a kept command.
+/// The memory that a buffered command uses.
 pub(crate) fn command_bytes(command: &CommandBuf) -> usize {
     command.memory_bytes() + 2 * size_of::<CommandBuf>()
 }
 
 impl Requests {
-    /// Queues the complete commands in `input`. Returns how many bytes of `input` the caller may
-    /// drop.
+    /// Queues the complete commands in `input`. Returns the number of bytes consumed.
     pub(crate) fn parse(&mut self, input: &[u8], bytes_max: usize) -> Result<usize, ProtocolError> {
         let limits = RequestLimits::authenticated(bytes_max);
         let mut used = 0;
@@ -33,8 +32,8 @@ impl Requests {
             if request.command.is_empty() {
                 continue;
             }
-            // Only the gateway may send `GATEWAY` requests. So remove the argument from a client's
-            // request, and the node answers it with an error.
+            // Only the gateway may send `GATEWAY` requests. If a client sends one, strip its
+            // arguments so that the node replies with an error.
             let command = match request.command.name().eq_ignore_ascii_case(NAME) {
                 true => CommandBuf::of([NAME]),
                 false => request.command.to_buf(),

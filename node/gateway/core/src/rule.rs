@@ -1,4 +1,4 @@
-//! The rules of the gateway that tests can break. `ctl/e2e/rules.md` explains each of them.
+//! The gateway rules that tests can break on purpose. Each one is explained in `ctl/e2e/rules.md`.
 
 rules::names! {
     ChunkIsSettledBeforeItIsRepeated,

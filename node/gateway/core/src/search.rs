@@ -1,26 +1,29 @@
-//! The search of a client for a node that can serve it. It ends when the client makes progress.
+//! Tracks a client's search for a node that can serve it. The search ends when the client makes
+//! progress.
 
 use crate::events::Reason;
 use crate::nodes::{NodeKey, Nodes};
 
-/// In a long outage, a client is closed after this many ticks. Closing it at once would cause thousands of
-/// connections per second, because redis-rb repeats a blocking command without a pause.
+/// During a long outage, a client is closed after this many ticks. Closing it immediately would
+/// cause thousands of connections per second, because redis-rb retries a blocking command without
+/// backoff.
 const OUTAGE_TICKS: u64 = 3;
 
 #[derive(Debug, Default)]
 pub(crate) struct Search {
-    /// `None` while the client does not search.
+    /// The tick at which the search started. `None` if the client is not searching.
     since_tick: Option<u64>,
-    /// The nodes whose links have broken since the last tick.
+    /// The nodes whose upstream connections broke since the last tick.
     broken: Vec<NodeKey>,
-    /// The nodes that have refused the link, or lack the replies or messages that the client needs.
+    /// The nodes that rejected the connection, or do not have the replies or messages that the
+    /// client needs.
     useless: Vec<NodeKey>,
-    /// How often the client has left a node that seemed lost.
+    /// How many times the client has left a node that it suspected of being lost.
     suspicion_count: u32,
 }
 
 impl Search {
-    /// Does nothing if the search has begun.
+    /// Starts the search, unless it is already active.
     pub(crate) fn begin(&mut self, nodes: &Nodes) {
         self.since_tick.get_or_insert(nodes.current_tick());
     }
@@ -33,7 +36,8 @@ impl Search {
         self.since_tick.is_some()
     }
 
-    /// A client that does not read its replies delays itself, so its time limit begins again.
+    /// Restarts the timeout while the client is not reading its replies, because the delay is then
+    /// its own doing.
     pub(crate) fn tick(&mut self, has_unread_replies: bool, nodes: &Nodes) {
         self.broken.clear();
         if self.is_active() && has_unread_replies {
@@ -55,14 +59,15 @@ impl Search {
         self.broken.push(node);
     }
 
-    /// Returns true if the client must leave this node, because it seems lost.
+    /// Returns true if the client must leave this node because it appears to be lost.
     pub(crate) fn suspect(&mut self, node: NodeKey, is_urgent: bool, nodes: &Nodes) -> bool {
         let is_lost = nodes.is_lost(node, self.suspicion_count, is_urgent);
         self.suspicion_count += u32::from(is_lost);
         is_lost
     }
 
-    /// Notes that this node cannot help the client. Returns false if no other node is left.
+    /// Records that this node cannot serve the client. Returns false if there is no other node to
+    /// try.
     pub(crate) fn rule_out(&mut self, node: NodeKey, reason: Reason, nodes: &Nodes) -> bool {
         self.useless.push(node);
         if nodes.any_answers_except(&self.useless) {
@@ -70,7 +75,7 @@ impl Search {
         }
         let may_wait = reason != Reason::Refused && nodes.any_may_return_except(&self.useless);
         if may_wait {
-            // The client asks this node again after the next tick, and then decides again.
+            // Retry this node after the next tick, and reevaluate then.
             self.useless.pop();
         }
         may_wait

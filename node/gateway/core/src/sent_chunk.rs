@@ -1,4 +1,5 @@
-//! A client's chunk whose outcome is not known yet. It decides which replies the client gets.
+//! A client's in-flight chunk, whose outcome is not known yet. Tracks which of its replies must be
+//! forwarded to the client.
 
 use std::ops::Range;
 
@@ -8,14 +9,15 @@ use rules::rule;
 #[derive(Debug)]
 pub(crate) struct SentChunk {
     pub(crate) id: ChunkId,
-    /// Why the first command has no reply yet, if the node has said so.
+    /// Why the first command has no reply yet, if the node reported a reason.
     pub(crate) delay: Option<Delay>,
-    /// The number of commands, up to the last one of this client.
+    /// Number of commands in the chunk, up to and including this client's last one.
     command_count: usize,
-    /// How many replies to this chunk the client does not need: it has got them, or they belong to the
-    /// clients before it in a shared chunk.
+    /// Number of leading replies that the client does not need: it already has them, or they belong
+    /// to earlier clients in a shared chunk.
     answered_count: usize,
-    /// The index of the command whose reply comes next. A new link gets the replies again.
+    /// Index of the command whose reply comes next. It is rewound when settling, because the node
+    /// resends the replies.
     next_index: usize,
     was_executed: bool,
     is_shared: bool,
@@ -27,14 +29,14 @@ pub(crate) enum Delay {
     Postponed,
 }
 
-/// What a reply means for the client.
+/// What to do with a reply to the chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Receipt {
-    /// It answers the oldest command.
+    /// It is the reply to the client's oldest pending command.
     New,
-    /// The client has it already, or it belongs to another client.
+    /// The client already has it, or it belongs to another client.
     Needless,
-    /// The node has sent more replies than the chunk has commands.
+    /// The node sent more replies than the chunk has commands.
     Invalid,
 }
 
@@ -51,7 +53,7 @@ impl SentChunk {
         }
     }
 
-    /// The commands of the client have these indexes in a chunk of several clients.
+    /// A chunk shared by several clients, in which this client's commands are at `indexes`.
     pub(crate) fn shared(id: ChunkId, indexes: Range<usize>) -> SentChunk {
         let Range { start, end } = indexes;
         SentChunk {
@@ -76,7 +78,7 @@ impl SentChunk {
     pub(crate) fn note_reply(&mut self) -> Receipt {
         assert!(
             self.next_index <= self.answered_count || self.is_shared,
-            "the gateway has received a reply to a chunk, but has not passed it on to the client"
+            "the gateway received a reply to a chunk but did not forward it to the client"
         );
         self.delay = None;
         self.was_executed = true;
@@ -91,7 +93,7 @@ impl SentChunk {
         Receipt::New
     }
 
-    /// Whether the next reply belongs to another client. A node of release 0.2 sends such replies.
+    /// Whether the next reply belongs to another client. Nodes of release 0.2 send such replies.
     pub(crate) fn skips_next_reply(&self) -> bool {
         self.is_shared && !(self.answered_count..self.command_count).contains(&self.next_index)
     }
@@ -106,12 +108,14 @@ impl SentChunk {
         self.was_executed
     }
 
-    /// Whether the chunk was sent on a shared link. Other clients may settle it too.
+    /// Whether the chunk was sent on a shared upstream connection, in which case other clients may
+    /// settle it too.
     pub(crate) fn is_shared(&self) -> bool {
         self.is_shared
     }
 
-    /// Returns the limit for the further commands of the next chunk. This ended chunk had `count_max`.
+    /// Returns the maximum number of further commands for the next chunk, given that this completed
+    /// chunk had the limit `count_max`.
     pub(crate) fn next_further_count_max(&self, count_max: usize) -> usize {
         let is_cut = self.answered_count < self.command_count;
         let count = if is_cut { self.answered_count } else { count_max };

@@ -4,7 +4,7 @@ use resp::gateway::{ChunkId, SessionId};
 
 #[derive(Debug)]
 pub(crate) struct Sessions {
-    /// For each free session: its id, and the number for its next chunk.
+    /// The id and next chunk number of each free session.
     free: Vec<ChunkId>,
     last_id: u128,
 }
@@ -19,14 +19,14 @@ impl Sessions {
         SessionId(self.last_id)
     }
 
-    /// Takes the most recently used session, because a full store removes the least recently used
+    /// Takes the most recently used session, because a full store evicts the least recently used
     /// ones.
     pub(crate) fn take(&mut self) -> Option<ChunkId> {
         self.free.pop()
     }
 
-    /// Returns a session to the pool. Call this only when the outcome of the chunk `last` is known.
-    /// For a new session, `last` has the number 0.
+    /// Returns a session to the pool. Call this only once the outcome of chunk `last` is known. For
+    /// a new session, `last` has number 0.
     pub(crate) fn put_back(&mut self, last: ChunkId) {
         self.free.push(ChunkId { number: last.number + 1, ..last });
     }

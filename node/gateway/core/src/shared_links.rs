@@ -1,17 +1,19 @@
-//! Links that clients share. A node needs much less time for one message with many commands than for
-//! many messages with one.
+//! Upstream connections that clients share. A node processes one message with many commands much
+//! faster than many messages with one command each.
 //!
-//! 1. A client *offers* its unanswered commands if they are few and short (`offers.rs`). It sends nothing else
-//!    until their replies, so its order holds.
-//! 2. [`SharedLinks::flush`] sends all offers with the same [`Key`] as one *batch*: writes as one chunk,
-//!    and reads plainly. A shared link has at most one batch in flight.
-//! 3. **A shared link never repeats a command, and never moves.** If anything is unusual, each command without
-//!    a reply goes back to its client. If it may have been executed, the client first settles the chunk on its
-//!    own link, and takes only its own replies.
-//! 4. A postponed write keeps its link for itself, so that it need not begin again. The other commands go back
-//!    to their clients, and no offer waits for this link.
+//! 1. A client *offers* its pending commands if they are few and short (`offers.rs`). It sends
+//!    nothing else until their replies arrive, which preserves its command order.
+//! 2. [`SharedLinks::flush`] sends all offers with the same [`Key`] as one *batch*: writes as a
+//!    single chunk, reads as plain commands. A shared connection has at most one batch in flight.
+//! 3. **A shared connection never retries a command and is never rerouted.** If anything unexpected
+//!    happens, each command without a reply is returned to its client. If the command may have been
+//!    executed, the client first settles the chunk on its own connection, and takes only its own
+//!    replies.
+//! 4. A postponed write keeps the connection to itself, so that it does not have to start over. The
+//!    other commands are returned to their clients, and no offer waits for this connection.
 //!
-//! Each client keeps its own link too. So the node checks its login, lists it, and can close it.
+//! Each client also keeps its own upstream connection, so the node can still authenticate it, list
+//! it and close it.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -26,26 +28,28 @@ use crate::sent_chunk::Delay;
 use crate::sockets::{Role, Socket};
 use crate::state::{Mode, is_error};
 
-/// Maximum number of links with the same key. If all are busy, offers wait for the next free one.
+/// Maximum number of shared connections per key. If all are busy, offers wait for one to become
+/// free.
 const LINKS_OF_KEY_MAX: usize = 4;
-/// Maximum number of all shared links of a gateway.
+/// Maximum number of shared upstream connections per gateway.
 pub const SHARED_LINKS_MAX: usize = 64;
-/// The limits of a batch. They are below those at which a node ends a chunk.
+/// Batch size limits. They are below the limits at which a node ends a chunk early.
 const BATCH_COUNT_MAX: usize = 256;
 const BATCH_BYTES_MAX: usize = 48 << 10;
-/// A link is closed after this many ticks without input, if it waits for some.
+/// A connection that is waiting for input is closed after this many ticks without any.
 const STALLED_TICKS: u64 = 3;
-/// A link is closed after this many ticks without work.
+/// An idle connection is closed after this many ticks.
 const IDLE_TICKS: u64 = 20;
-/// After a link has failed, the gateway opens no other with its key for this many ticks.
+/// After a connection fails, no new one is opened for its key for this many ticks.
 const PAUSE_TICKS: u64 = 2;
 
 #[derive(Debug, Default)]
 pub(crate) struct SharedLinks {
     links: BTreeMap<Socket, SharedLink>,
-    /// The clients that have offered a command, oldest first. A client may have withdrawn its offer since.
+    /// The clients that have offered commands, oldest first. Some may have withdrawn their offer
+    /// since.
     offers: BTreeMap<Key, VecDeque<Socket>>,
-    /// The keys whose link has failed, each with the tick at which its pause ends.
+    /// The keys whose connection failed, each with the tick at which its backoff ends.
     paused: BTreeMap<Key, u64>,
     memory_bytes: usize,
 }
@@ -54,11 +58,11 @@ pub(crate) struct SharedLinks {
 struct SharedLink {
     key: Key,
     work: Work,
-    /// The clients of the batch that still lack a reply, in the order of their commands.
+    /// The clients in the batch that are still waiting for a reply, in command order.
     clients: VecDeque<Lender>,
-    /// When the link has last received bytes, or has begun its work.
+    /// When the connection last received input or started its current work.
     active_at_tick: u64,
-    /// The part of [`SharedLinks::memory_bytes`] that its buffers take.
+    /// This connection's contribution to [`SharedLinks::memory_bytes`].
     bytes: usize,
 }
 
@@ -71,7 +75,8 @@ struct Lender {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Work {
-    /// The link waits for this many replies to its login and its settings.
+    /// The connection is waiting for this many replies to its handshake (authentication and
+    /// settings).
     Greeting(usize),
     Idle,
     Open(SessionId),
@@ -80,16 +85,17 @@ enum Work {
         id: ChunkId,
         form: Form,
         was_executed: bool,
-        /// Whether a client settles this chunk by itself. The session must then stay at this number.
+        /// Whether a client is settling this chunk on its own. If so, the session must not advance
+        /// past this number.
         is_settled: bool,
         is_postponed: bool,
     },
 }
 
 impl SharedLinks {
-    /// Sends or declines the offers, except those that wait for a busy link.
+    /// Sends or declines all offers, except those that are waiting for a busy connection.
     pub(crate) fn flush(&mut self, clients: &mut Clients, shared: &mut Shared) {
-        // The node cancels a dry run when its link closes.
+        // Close abandoned connections: the node cancels a dry run when its connection closes.
         let abandoned = self
             .links
             .iter()
@@ -112,7 +118,8 @@ impl SharedLinks {
         }
     }
 
-    /// Returns true if the remaining offers must wait. Otherwise they go back to their clients.
+    /// Sends as many offers as possible. Returns true if the rest must wait, and false if they
+    /// should be returned to their clients.
     fn send_offers(
         &mut self,
         key: &Key,
@@ -124,7 +131,7 @@ impl SharedLinks {
             let links =
                 || self.links.iter().filter(|(_, link)| link.key == *key && !link.is_postponed());
             let busy_count = links().filter(|(_, link)| link.has_batch()).count();
-            // A lone command gains nothing.
+            // Sharing does not speed up a single offer.
             if offers.len() == 1 && busy_count == 0 {
                 return false;
             }
@@ -163,7 +170,7 @@ impl SharedLinks {
                 .push([&b"AUTH"[..]].into_iter().chain(login.iter().map(Vec::as_slice)).collect());
         }
         greeting.push(vec![b"HELLO", protocol, b"SETNAME", SHARED_LINK_NAME.as_bytes()]);
-        // A user without the right to `SELECT` is in database 0.
+        // Skip `SELECT 0`: a user without permission to run `SELECT` is always in database 0.
         if db != "0" {
             greeting.push(vec![b"SELECT", db.as_bytes()]);
         }
@@ -193,7 +200,7 @@ impl SharedLinks {
         }
     }
 
-    /// Call this after each input of a link.
+    /// Call this whenever a shared connection has received input.
     pub(crate) fn note_input(
         &mut self,
         socket: Socket,
@@ -210,8 +217,8 @@ impl SharedLinks {
         if link.work == Work::Reads {
             return self.close(socket, clients, shared);
         }
-        // The long reply to a write is read to its end, because it may be too long for nodes to keep. So its
-        // clients must stay at this node meanwhile.
+        // A large reply to a write is read to the end, because it may be too large for the nodes to
+        // cache. Its clients must stay on this node in the meantime.
         for Lender { client, .. } in &link.clients {
             if let Some(client) = clients.get_mut(*client).filter(|it| it.has_lent_to(socket)) {
                 client.note_link_input(shared);
@@ -225,7 +232,8 @@ impl SharedLinks {
         let is_over = |socket: Socket, link: &SharedLink| {
             match link.work {
                 Work::Idle => tick >= link.active_at_tick + IDLE_TICKS,
-                // A write would be no faster on another link. Its clients leave a lost node by themselves.
+                // A write would be no faster on another connection. If the node is lost, the
+                // clients leave it on their own.
                 Work::Chunk { .. } if !link.is_abandoned(socket, clients) => false,
                 _ => tick >= link.active_at_tick + STALLED_TICKS,
             }
@@ -236,14 +244,14 @@ impl SharedLinks {
         }
     }
 
-    /// Call this if a link has broken.
+    /// Call this when a shared connection has broken.
     pub(crate) fn fail(&mut self, socket: Socket, clients: &mut Clients, shared: &mut Shared) {
         let Some(link) = self.links.get(&socket) else { return };
         self.paused.insert(link.key.clone(), shared.nodes.current_tick() + PAUSE_TICKS);
         self.close(socket, clients, shared);
     }
 
-    /// Closes a link, and gives its commands back.
+    /// Closes a shared connection and returns its commands to their clients.
     pub(crate) fn close(&mut self, socket: Socket, clients: &mut Clients, shared: &mut Shared) {
         let Some(link) = self.links.remove(&socket) else { return };
         shared.sockets.close(socket);
@@ -266,7 +274,7 @@ impl SharedLinks {
         self.memory_bytes
     }
 
-    /// Returns the memory and the socket of the link that has the most.
+    /// Returns the memory usage and socket of the connection that uses the most memory.
     pub(crate) fn largest(&self) -> Option<(usize, Socket)> {
         self.links.iter().map(|(socket, link)| (link.bytes, *socket)).max()
     }
@@ -281,14 +289,15 @@ impl SharedLink {
         matches!(self.work, Work::Chunk { is_postponed: true, was_executed: false, .. })
     }
 
-    /// Whether no client waits for a reply on this link.
+    /// Whether no client is waiting for a reply on this connection.
     fn is_abandoned(&self, socket: Socket, clients: &Clients) -> bool {
         let waits =
             |lender: &Lender| clients.get(lender.client).is_some_and(|it| it.has_lent_to(socket));
         !self.clients.iter().any(waits)
     }
 
-    /// Sends the oldest offers. If they are writes and no session is free, only opens one.
+    /// Sends the oldest offers as a batch. If they are writes and no session is free, opens a
+    /// session instead.
     fn send_batch(
         &mut self,
         socket: Socket,
@@ -298,7 +307,7 @@ impl SharedLink {
     ) {
         assert!(
             self.clients.is_empty(),
-            "a shared link gets a batch before its last one has ended"
+            "a shared upstream connection got a new batch before the previous one completed"
         );
         offers.retain(|socket| {
             clients.get(*socket).is_some_and(|it| it.offer_for(&self.key).is_some())
@@ -319,7 +328,7 @@ impl SharedLink {
         let (mut form, mut count, mut bytes) = (Form::Command, 0, 0);
         let bytes_max = BATCH_BYTES_MAX.min(shared.nodes.further_bytes_max());
         while let Some(client) = offers.front().and_then(|socket| clients.get_mut(*socket)) {
-            // A client is in the list twice if it has withdrawn an offer, and has made another.
+            // A client appears twice in the list if it withdrew an offer and then made another.
             if let Some(offer) = client.offer_for(&self.key) {
                 if count == 0 {
                     form = offer.form;
@@ -335,7 +344,7 @@ impl SharedLink {
         }
         shared.shared_count += count as u64;
         let commands = self.clients.iter().flat_map(|lender| {
-            let client = clients.get(lender.client).expect("it has just lent its commands");
+            let client = clients.get(lender.client).expect("the client just joined the batch");
             client.unanswered().take(lender.unanswered_count)
         });
         let Some(id) = chunk_id else {
@@ -352,7 +361,7 @@ impl SharedLink {
         shared.sockets.write(socket, |out| new_chunk::put(out, form, chunk, commands));
     }
 
-    /// Returns false if the link must be closed.
+    /// Handles a frame from the node. Returns false if the connection must be closed.
     fn on_frame(
         &mut self,
         socket: Socket,
@@ -377,7 +386,7 @@ impl SharedLink {
             (Work::Chunk { .. }, Frame::Executed(reply)) if !self.clients.is_empty() => {
                 self.pass_on(socket, Some(reply), clients, shared);
             }
-            // The node has refused or declined the first command, and has not looked at the others.
+            // The node rejected or declined the first command, and ignored the others.
             (Work::Chunk { was_executed: false, form, .. }, Frame::Reply(reply)) => {
                 if form == Form::Command {
                     self.pass_on(socket, Some(reply), clients, shared);
@@ -391,7 +400,7 @@ impl SharedLink {
                 if let Some(next) = self.clients.front().and_then(|it| clients.get_mut(it.client)) {
                     next.note_cut(shared);
                 }
-                // A chunk without a reply may have lost its session.
+                // If the chunk got no replies, its session may have been evicted.
                 self.end_chunk(socket, was_executed, clients, shared);
             }
             _ => return false,
@@ -399,7 +408,8 @@ impl SharedLink {
         true
     }
 
-    /// Gives the next client a reply. Without a reply, its remaining commands were not executed, and go back.
+    /// Forwards a reply to the next client. If `reply` is `None`, that client's remaining commands
+    /// were not executed and are returned to it.
     fn pass_on(
         &mut self,
         socket: Socket,
@@ -427,7 +437,7 @@ impl SharedLink {
         }
     }
 
-    /// Leaves only the first client on this link.
+    /// Removes all clients from the batch except the first, whose write was postponed.
     fn postpone(&mut self, socket: Socket, clients: &mut Clients, shared: &mut Shared) {
         let first = self.clients.pop_front().expect("a chunk without a reply has a client");
         while !self.clients.is_empty() {

@@ -1,4 +1,4 @@
-//! The connections of a gateway with their unsent bytes, and the work for the caller.
+//! The gateway's connections and their buffers, and the queue of I/O actions for the caller.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -9,10 +9,10 @@ use rustc_hash::FxHashMap;
 
 use crate::events::Event;
 
-/// An empty buffer keeps its memory if it has held at most this many bytes.
+/// An empty buffer keeps its allocation if it held at most this many bytes.
 const KEPT_BYTES: usize = 2 << 10;
 
-/// The id of a connection to a client or to a node. A gateway never uses an id twice.
+/// Identifies a connection to a client or a node. A gateway never reuses an id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Socket(pub u64);
 
@@ -23,9 +23,9 @@ pub enum Output {
         socket: Socket,
         address: String,
     },
-    /// The socket had no unsent bytes, and now has some.
+    /// The socket's output buffer went from empty to non-empty.
     Write(Socket),
-    /// Read from this socket again: the gateway has ended its pause.
+    /// Resume reading from this socket, which was paused.
     Read(Socket),
     /// Close the socket. The gateway has forgotten it, and ignores further calls for it.
     Close(Socket),
@@ -40,11 +40,11 @@ pub(crate) enum Role {
     Heartbeat,
 }
 
-/// Bytes that are added at the end, and removed at the start.
+/// A FIFO byte buffer.
 #[derive(Debug, Default)]
 pub(crate) struct Buffer {
     pub(crate) bytes: BytesMut,
-    /// How many removed bytes may still occupy the allocation of `bytes`.
+    /// Upper bound on the removed bytes that still occupy the allocation of `bytes`.
     removed_bytes: usize,
 }
 
@@ -59,8 +59,8 @@ impl Buffer {
         }
     }
 
-    /// Calls `read` with the kept bytes, followed by `received`. `read` returns how many bytes it
-    /// has used, and the buffer keeps the rest.
+    /// Calls `read` with the buffered bytes followed by `received`. `read` returns how many bytes
+    /// it consumed, and the rest stays buffered.
     pub(crate) fn read_with(&mut self, received: &[u8], read: impl FnOnce(&[u8]) -> usize) {
         if self.bytes.is_empty() {
             self.bytes.extend_from_slice(&received[read(received)..]);
@@ -74,7 +74,7 @@ impl Buffer {
 #[derive(Debug)]
 struct Connection {
     role: Role,
-    /// The address of a client that uses TCP.
+    /// The client's address, if it is connected over TCP.
     address: Option<SocketAddr>,
     unsent: Buffer,
     /// The start of an incomplete request or frame.
@@ -125,7 +125,7 @@ impl Sockets {
         }
     }
 
-    /// Lets `put` add unsent bytes, unless the socket is closed.
+    /// Calls `put` to append to the socket's output buffer. Does nothing if the socket is closed.
     pub(crate) fn write(&mut self, socket: Socket, put: impl FnOnce(&mut BytesMut)) {
         let Some(Connection { unsent, .. }) = self.open.get_mut(&socket) else { return };
         let was_empty = unsent.bytes.is_empty();
@@ -155,7 +155,8 @@ impl Sockets {
         }
     }
 
-    /// Drops the received bytes of an incomplete `Frame::Executed`. Its rest arrives as a shorter frame.
+    /// Discards the received part of an incomplete `Frame::Executed`. The remainder is then parsed
+    /// as a shorter frame.
     pub(crate) fn drop_partial_reply(&mut self, socket: Socket) {
         let Some(Connection { unread, .. }) = self.open.get_mut(&socket) else { return };
         if let Some(whole_bytes) = frame_bytes(&unread.bytes)

@@ -1,6 +1,8 @@
-//! The state of a client's connection: its login, settings, transaction and subscriptions. Only
-//! answered commands change it. A new link gets this state by ordinary commands, so the new node
-//! checks the password and the rights again.
+//! The state of a client's connection: authentication, settings, transaction and subscriptions.
+//!
+//! A command changes this state only once it has a reply. The state is restored on a new upstream
+//! connection by replaying ordinary commands, so the new node rechecks the password and
+//! permissions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,11 +13,11 @@ use rules::rule;
 
 use crate::requests::command_bytes;
 
-/// The channel for the invalidations of `CLIENT TRACKING … REDIRECT`. Its messages have no position
-/// in the log, so its subscribers cannot move.
+/// The invalidation channel for `CLIENT TRACKING … REDIRECT`. Its messages have no position in the
+/// log, so its subscribers cannot be rerouted.
 const INVALIDATIONS: &[u8] = b"__redis__:invalidate";
 const INVALIDATE_ALL: &[u8] = b">2\r\n$10\r\ninvalidate\r\n_\r\n";
-/// The memory of a subscription, without its name.
+/// Memory overhead per subscription, excluding its name.
 const NAME_BYTES: usize = 64;
 const DATABASES: i64 = 16;
 
@@ -66,8 +68,8 @@ impl Effect {
     }
 }
 
-/// A setting of a connection. The gateway keeps the last command for each setting, and sends these
-/// commands to a new link in this order.
+/// A connection setting. The gateway keeps the last command for each setting, and replays these
+/// commands on a new upstream connection in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Setting {
     LibraryName,
@@ -80,16 +82,16 @@ enum Setting {
     NoTouch,
 }
 
-/// The settings of a connection on which the replies to commands on data depend.
+/// The connection settings that affect the replies to data commands.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Mode {
-    /// The arguments of `AUTH`. Empty without a login.
+    /// The arguments of `AUTH`. Empty if the client has not authenticated.
     pub(crate) login: Vec<Vec<u8>>,
     pub(crate) db: i64,
     pub(crate) is_resp3: bool,
 }
 
-/// A command that a new link gets again.
+/// A command that is replayed on a new upstream connection.
 #[derive(Debug)]
 struct Repeated {
     command: CommandBuf,
@@ -112,28 +114,28 @@ impl Commands {
 #[derive(Debug, Default)]
 pub(crate) struct State {
     settings: BTreeMap<Setting, CommandBuf>,
-    /// The part of `settings` that a shared link needs.
+    /// The subset of `settings` that a shared upstream connection must match.
     mode: Arc<Mode>,
-    /// Each `CLIENT TRACKING ON` since the last `OFF`. A new link needs all of them, because each
+    /// Every `CLIENT TRACKING ON` since the last `OFF`. All of them must be replayed, because each
     /// can add prefixes.
     tracking: Commands,
     has_redirect: bool,
-    /// Whether the client must empty its cache, and has not been told yet.
+    /// Whether the client must flush its cache and has not been notified yet.
     owes_invalidation: bool,
     /// The `CLIENT CACHING` that applies to the next command.
     caching: Option<Repeated>,
-    /// `MULTI` and the commands behind it.
+    /// `MULTI` and the commands queued after it.
     transaction: Commands,
     is_watching: bool,
     names: [BTreeSet<Vec<u8>>; 3],
     names_bytes: usize,
-    /// The position of the subscriber in the messages, and how many frames it has got at this
+    /// The subscriber's position in the message stream, and how many frames it has received at that
     /// position. See [`Resumption`].
     position: Option<(Position, u32)>,
     is_monitor: bool,
-    /// Whether the last reply was empty, because of `CLIENT REPLY`.
+    /// Whether `CLIENT REPLY` suppressed the last reply.
     is_muted: bool,
-    /// Whether `CLIENT REPLY` has hidden the outcome of a command that changes this state.
+    /// Whether `CLIENT REPLY` hid the outcome of a command that may have changed this state.
     is_uncertain: bool,
 }
 
@@ -141,15 +143,15 @@ pub(crate) fn is_error(reply: &[u8]) -> bool {
     reply.starts_with(b"-")
 }
 
-/// Whether a queued command is a `SELECT` that succeeds. The gateway checks the index itself,
-/// because it does not parse the reply to `EXEC`.
+/// Whether a queued command is a `SELECT` that will succeed. The gateway validates the index
+/// itself, because it does not parse the reply to `EXEC`.
 fn selects_database(command: Command<'_>) -> bool {
     Effect::of(command) == Effect::Select
         && command.words_after(1).integer().is_ok_and(|index| (0..DATABASES).contains(&index))
 }
 
 impl State {
-    /// Call this for each command, when its reply goes to the client.
+    /// Call this for every command when its reply is forwarded to the client.
     pub(crate) fn note(&mut self, command: CommandBuf, reply: &[u8]) -> Effect {
         let (effect, has_failed) = (Effect::of(command.as_command()), is_error(reply));
         let args = command.as_command().words_after(1);
@@ -188,14 +190,15 @@ impl State {
         effect
     }
 
-    /// Handles `RESET`. As in Redis, the name and the version of the client's library stay.
+    /// Handles `RESET`. As in Redis, the client library's name and version are preserved.
     fn reset(&mut self) {
         let mut settings = std::mem::take(&mut self.settings);
         settings.retain(|it, _| matches!(it, Setting::LibraryName | Setting::LibraryVersion));
         *self = State { settings, ..State::default() };
     }
 
-    /// A default value is not repeated, because the user may lose the right to its command.
+    /// Records a setting. A default value is not replayed, because the user may lose permission to
+    /// run the command.
     fn set(&mut self, setting: Setting, command: CommandBuf) {
         let value = command.as_command().words().last().unwrap_or_default();
         let is_default = match setting {
@@ -254,8 +257,8 @@ impl State {
         }
     }
 
-    /// Records the client's name as a `HELLO` command, because the user may lack the right to
-    /// `CLIENT SETNAME`.
+    /// Records the client name as a `HELLO` command, because the user may not have permission to
+    /// run `CLIENT SETNAME`.
     fn set_name(&mut self, name: &[u8]) {
         self.set(Setting::Name, CommandBuf::of([&b"HELLO"[..], b"2", b"SETNAME", name]));
     }
@@ -307,7 +310,8 @@ impl State {
         }
     }
 
-    /// Notes that the client has all messages below `position`, and `count` more frames at it.
+    /// Records that the client has all messages before `position`, plus `count` more frames at
+    /// `position`.
     pub(crate) fn note_position(&mut self, position: Position, count: u32) {
         match &mut self.position {
             Some((known, seen_count)) if *known == position => *seen_count += count,
@@ -327,12 +331,13 @@ impl State {
         !self.tracking.list.is_empty()
     }
 
-    /// Whether the client gets invalidations on this connection.
+    /// Whether the client receives invalidations on this connection.
     fn has_cache(&self) -> bool {
         self.is_tracking() && self.settings.contains_key(&Setting::Resp3)
     }
 
-    /// Call this if the client may miss invalidations. Returns the bytes to send to the client.
+    /// Call this when the client may have missed invalidations. Returns the bytes to send to the
+    /// client.
     pub(crate) fn invalidate_cache(&mut self) -> &'static [u8] {
         let is_needed =
             rule!(InvalidationWaitsForResp3, self.is_tracking(), instead_of = self.has_cache());
@@ -340,7 +345,8 @@ impl State {
         self.take_invalidation().unwrap_or_default()
     }
 
-    /// Returns the invalidation of all keys if it is due. A client in RESP2 gets it behind `HELLO 3`.
+    /// Returns the message that invalidates all keys, if one is pending. A RESP2 client receives it
+    /// after `HELLO 3`.
     pub(crate) fn take_invalidation(&mut self) -> Option<&'static [u8]> {
         (self.has_cache() && std::mem::take(&mut self.owes_invalidation)).then_some(INVALIDATE_ALL)
     }
@@ -349,12 +355,13 @@ impl State {
         self.names_bytes > 0
     }
 
-    /// Whether the client needs a link even while it sends nothing.
+    /// Whether the client needs an upstream connection even while idle.
     pub(crate) fn listens(&self) -> bool {
         self.is_subscriber() || self.has_cache()
     }
 
-    /// Whether the client sends its invalidations to another connection, or can get those of another.
+    /// Whether the client redirects its invalidations to another connection, or can be the target
+    /// of such a redirect.
     pub(crate) fn takes_part_in_redirect(&self) -> bool {
         self.has_redirect || self.names[0].contains(INVALIDATIONS)
     }
@@ -365,7 +372,7 @@ impl State {
         !(self.is_monitor || self.takes_part_in_redirect() || is_unknown)
     }
 
-    /// Whether the client can move without noticing it, except for a new `CLIENT ID`.
+    /// Whether the client can be rerouted without noticing anything but a new `CLIENT ID`.
     pub(crate) fn moves_freely(&self) -> bool {
         // The node tracks reads in RESP2 too, because `HELLO 3` may follow.
         let has_keys = rule!(TrackerUsesItsOwnLink, self.is_tracking()) || self.is_watching;
@@ -376,8 +383,8 @@ impl State {
         self.settings.get(&Setting::Login).map(CommandBuf::as_command)
     }
 
-    /// Returns the first commands for a new link. The login comes last, because `CLIENT SETINFO` needs no
-    /// right before it.
+    /// Returns the first commands for a new upstream connection. `AUTH` comes last, because
+    /// `CLIENT SETINFO` needs no permission before authentication.
     pub(crate) fn greeting(&self) -> impl Iterator<Item = Command<'_>> {
         let order = rule!(
             LibraryIsNamedBeforeLogin,
@@ -387,8 +394,8 @@ impl State {
         order.into_iter().filter_map(|it| self.settings.get(&it)).map(CommandBuf::as_command)
     }
 
-    /// Returns the commands that a new link gets after the login, each with whether it has failed.
-    /// The new node must give the same outcome, or the link is not used.
+    /// Returns the commands to replay after authentication, each with a flag for whether it
+    /// originally failed. If the new node produces a different outcome, the connection is not used.
     pub(crate) fn repeated(&self) -> impl Iterator<Item = (Command<'_>, bool)> {
         let settings = self.settings.range(Setting::Name..).map(|(_, it)| (it.as_command(), false));
         let queued_count = rule!(MoveRepeatsQueuedCommands, usize::MAX, instead_of = 1);

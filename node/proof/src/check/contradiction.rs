@@ -1,5 +1,5 @@
-//! Finds a few operations that show why a history is not linearizable. Such a short list can be
-//! explained to a reader. The whole history of a key can have thousands of operations.
+//! Shrinks a non-linearizable history to a small counterexample. A key's full history can contain
+//! thousands of operations, far too many to explain to a reader.
 
 use std::time::{Duration, Instant};
 
@@ -7,16 +7,16 @@ use super::search::{Bound, Search};
 use super::{Verdict, objects};
 use crate::history::{Action, History, Operation, Outcome};
 
-/// Maximum time for the whole search. With less time, the list is longer than necessary.
+/// Time limit for shrinking. If it runs out, the counterexample is longer than necessary.
 const WITHIN: Duration = Duration::from_secs(5);
 /// Maximum number of search states for one attempt.
 const CONFIGURATIONS_MAX: usize = 20_000;
 
-/// A list of so few operations is easy to explain, so the search ends.
+/// A counterexample this short is easy to explain, so the search stops.
 const FEW: usize = 3;
 
-/// Returns operations whose answers contradict each other, in the order in which they were sent. If
-/// several keys have errors, chooses the shortest list. Returns no operations if none are found.
+/// Returns operations whose responses contradict each other, in invocation order. If several keys
+/// have violations, returns the shortest list. Returns an empty list if there is no violation.
 pub fn contradiction(history: &History) -> Vec<Operation> {
     let deadline = Instant::now() + WITHIN;
     let done = history.operations.iter().filter(|operation| operation.outcome != Outcome::Failed);
@@ -37,11 +37,11 @@ pub fn contradiction(history: &History) -> Vec<Operation> {
     shortest
 }
 
-/// Marks operations as *unknown*, and keeps the marks if the rest is still a violation. An unknown
-/// operation may have happened or not, so the marks cannot cause a violation. Returns the operations
-/// without a mark.
+/// Marks operations as *unknown* for as long as the history remains a violation, and returns the
+/// unmarked ones. An unknown operation may or may not have happened, so marking cannot introduce a
+/// violation.
 fn shorten(mut operations: Vec<Operation>, deadline: Instant) -> Vec<Operation> {
-    // Begin with the reads: without them, many of the unknown writes have the same effect, which
+    // Start with the reads: without them, many of the unknown writes have the same effect, which
     // makes the search fast.
     operations.sort_by_key(|operation| (operation.action != Action::Get, operation.invoked_ns));
     let mut size = operations.len();

@@ -1,4 +1,4 @@
-//! The specification for the linearizability check: the effect and the correct answer of an action.
+//! The sequential model for the linearizability checker: each action's effect and correct response.
 
 use bytes::Bytes;
 
@@ -7,8 +7,8 @@ use crate::history::{Action, Answer};
 /// The value of a key. `None` if the key does not exist.
 pub(super) type Value = Option<Bytes>;
 
-/// Executes an action on a key with the value `old`. Returns the new value and the answer. Returns
-/// `None` if Redis would answer with an error, because the action then changes nothing.
+/// Applies an action to a key whose value is `old`. Returns the new value and the response, or
+/// `None` if Redis would reply with an error, in which case nothing changes.
 pub(super) fn apply(old: &Value, action: &Action) -> Option<(Value, Answer)> {
     Some(match action {
         Action::Set(value) => (Some(value.clone()), Answer::Stored),

@@ -1,18 +1,18 @@
-//! Searches for an order of operations that explains every answer. All operations belong to one
-//! object: a single key, or several keys that transactions connect.
+//! Searches for a linearization: an order of operations that explains every response. All
+//! operations belong to one object, which is a single key or several keys connected by
+//! transactions.
 //!
-//! A *configuration* is a state of the search: the operations that already have a place in the
-//! order, and the values of the keys after them. If operation A returned before operation B was
-//! invoked, A must come before B. The search is depth-first and visits no configuration twice.
-//! Three rules limit the number of visited configurations:
-//! * If an operation changes no value, and its answer matches the current values, the search makes
-//!   it the next operation and tries no alternative. This misses no solution: if a valid order has
-//!   this operation later, the order stays valid when the operation moves to this place.
-//! * A valid order need not contain the operations with an unknown outcome. If several of them have
-//!   the same effect, the search uses the operation that was sent first.
-//! * Operations with an unknown outcome that differ only in values that were never read or compared
-//!   have the same effect. This rule does not apply to keys with INCR or APPEND, because these
-//!   commands build new values from old ones.
+//! A *configuration* is a search state: the operations linearized so far, and the resulting values
+//! of the keys. If operation A returned before operation B was invoked, A must come before B. The
+//! search is depth-first and never visits a configuration twice. Three rules prune it:
+//! * If an operation changes no value and its response matches the current values, it is linearized
+//!   next and no alternative is tried. This loses no solutions: any valid order that has the
+//!   operation later stays valid when it is moved to this position.
+//! * A valid order may omit operations with an unknown outcome. If several of them have the same
+//!   effect, the search uses the one invoked first.
+//! * Operations with an unknown outcome have the same effect if they differ only in values that
+//!   were never read or compared. This does not apply to keys used with INCR or APPEND, because
+//!   those commands derive new values from old ones.
 
 use std::collections::{BTreeMap, HashSet};
 use std::time::Instant;
@@ -36,27 +36,27 @@ type Step = (usize, Action);
 struct Definite<'a> {
     operation: &'a Operation,
     steps: Vec<Step>,
-    /// The answer to each step.
+    /// The response to each step.
     answers: Vec<&'a Answer>,
 }
 
 /// Operations with an unknown outcome that all have the same effect.
 struct Maybe {
     steps: Vec<Step>,
-    /// When each of these operations was sent, in ascending order.
+    /// The invocation times of these operations, in ascending order.
     invoked_ns: Vec<u64>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Configuration {
-    /// Index in `Search::definite` of the first operation that has no place in the order yet.
+    /// Index in `Search::definite` of the first operation that is not yet linearized.
     first_open: usize,
-    /// Indexes of the operations after `first_open` that already have a place in the order, sorted.
+    /// Indexes of the operations after `first_open` that are already linearized, sorted.
     beyond: Vec<usize>,
-    /// The index of a group in `Search::maybes`, and the number of its operations that have a place
-    /// in the order. Groups without such operations are missing.
+    /// Maps the index of a group in `Search::maybes` to the number of its linearized operations.
+    /// Groups with none are omitted.
     used: BTreeMap<usize, usize>,
-    /// The value of each key after all operations that have a place in the order.
+    /// The value of each key after the linearized operations.
     values: Vec<Value>,
 }
 
@@ -80,10 +80,10 @@ impl Configuration {
 /// The operations on one object.
 pub(super) struct Search<'a> {
     keys: Vec<&'a Bytes>,
-    /// The operations with a known outcome, sorted by the time at which they were sent.
+    /// The operations with a known outcome, sorted by invocation time.
     definite: Vec<Definite<'a>>,
     maybes: Vec<Maybe>,
-    /// Number of all operations, including the operations with an unknown outcome.
+    /// Total number of operations, including those with an unknown outcome.
     operations_count: usize,
 }
 
@@ -131,7 +131,7 @@ impl<'a> Search<'a> {
             let late = visited.len().is_multiple_of(256) && Instant::now() >= bound.deadline;
             if late || visited.len() >= bound.configurations_max {
                 return Verdict::Unknown(format!(
-                    "key {}: no result, because the search over {} operations reached its limit \
+                    "key {}: inconclusive because the search over {} operations reached its limit \
                      after {} states",
                     self.names(),
                     self.operations_count,
@@ -175,7 +175,7 @@ impl<'a> Search<'a> {
     }
 
     /// Returns the operations with a known outcome that can come next, and the earliest time at
-    /// which one of them was answered. An operation that was sent after this time cannot be next.
+    /// which one of them returned. An operation invoked after that time cannot be next.
     fn candidates(&self, from: &Configuration) -> (Vec<usize>, u64) {
         let mut horizon_ns = u64::MAX;
         let mut candidates = Vec::new();
@@ -214,8 +214,8 @@ impl<'a> Search<'a> {
             Some(value) => String::from_utf8_lossy(value),
         });
         format!(
-            "no order of the operations explains all answers. After {} of {} operations, the value \
-             is {}, and none of these operations can be next: {}",
+            "no order of the operations explains all responses. After {} of {} operations, the \
+             value is {}, and none of these operations can be next: {}",
             deepest.placed(),
             self.definite.len(),
             held.collect::<Vec<_>>().join(", "),
@@ -224,8 +224,8 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Executes an operation, and returns the new values of all keys. Returns `None` if a command would
-/// fail, or if its answer would differ from the answer that the client got.
+/// Applies an operation and returns the new values of all keys. Returns `None` if a command would
+/// fail, or if its response would differ from the one the client received.
 fn apply(values: &[Value], steps: &[Step], answers: Option<&[&Answer]>) -> Option<Vec<Value>> {
     let mut values = values.to_vec();
     for (index, (key, action)) in steps.iter().enumerate() {
@@ -249,7 +249,7 @@ fn steps(keys: &[&Bytes], operation: &Operation) -> Vec<Step> {
 /// Groups operations with an unknown outcome by their effect.
 fn maybes(keys: &[&Bytes], all: &[&Operation], mut unknown: Vec<&Operation>) -> Vec<Maybe> {
     unknown.sort_by_key(|operation| operation.invoked_ns);
-    // All values that a client has read, or has compared with `SET … IFEQ`.
+    // All values that a client read or compared with `SET … IFEQ`.
     let mut told_apart: HashSet<&Bytes> = HashSet::new();
     // The keys that an INCR or APPEND changes.
     let mut counted: HashSet<&Bytes> = HashSet::new();
@@ -273,8 +273,8 @@ fn maybes(keys: &[&Bytes], all: &[&Operation], mut unknown: Vec<&Operation>) -> 
                 && !counted.contains(keys[*key])
                 && !told_apart.contains(value)
             {
-                // No answer depends on this value. Replace it with a fixed text, so that operations
-                // that differ only in such values become equal and form one group.
+                // No response depends on this value. Replace it with a placeholder, so that
+                // operations differing only in such values fall into one group.
                 *value = Bytes::from_static(b"\0 any value that no read has seen");
             }
         }

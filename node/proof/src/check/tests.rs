@@ -1,13 +1,12 @@
-//! Tests of the linearizability checker. It must accept linearizable histories. It must reject
-//! histories with errors, such as a lost write or an outdated read.
+//! Tests that the linearizability checker accepts linearizable histories and rejects those with
+//! anomalies, such as a lost write or a stale read.
 
 use proptest::prelude::*;
 
 use super::*;
 use crate::history::{Action, Answer};
 
-/// Creates an operation on key `k`, which `client` sent at the time `from` and which was answered
-/// at the time `to`.
+/// Creates an operation by `client` on key `k`, invoked at `from` and returning at `to`.
 fn op(client: u32, action: Action, from: u64, to: u64, outcome: Outcome) -> Operation {
     let key = Bytes::from_static(b"k");
     Operation { client, key, action, invoked_ns: from, returned_ns: to, outcome }
@@ -68,14 +67,13 @@ fn a_read_during_a_write_may_see_either_value() {
     holds(during("b"));
 }
 
-/// PITFALLS 28: a deposed leader answers a read with an old value. The checker must report a
-/// violation.
+/// PITFALLS 28: a deposed leader serves a stale read. The checker must report a violation.
 #[test]
 fn a_stale_read_is_rejected() {
     violated(vec![set(1, "a", 0, 1), set(1, "b", 2, 3), get(2, Some("a"), 4, 5)]);
 }
 
-/// Many correct operations surround a stale read. Only the two writes and the read must be named.
+/// Many correct operations surround a stale read. Only the two writes and the read may be reported.
 #[test]
 fn contradiction_names_only_the_operations_that_matter() {
     let mut operations: Vec<Operation> = (0..60)
@@ -173,14 +171,14 @@ fn deletes_and_appends_are_understood() {
     holds(vec![append("x;", 2, 0, 1), append("y;", 4, 2, 3), get(2, Some("x;y;"), 4, 5)]);
     violated(vec![append("x;", 2, 0, 1), append("y;", 4, 2, 3), get(2, Some("y;x;"), 4, 5)]);
     violated(vec![append("x;", 4, 0, 1)]);
-    // The DEL reports that it has removed a value. This shows that the SET with the unknown outcome
-    // was executed, although no read returned its value. The checker must accept this history.
+    // The DEL reports that it removed a value, which shows that the SET with the unknown outcome
+    // took effect even though no read returned its value. The checker must accept this history.
     holds(vec![unknown(set(1, "a", 0, 1)), del(1, 2, 3)]);
     violated(vec![del(1, 2, 3)]);
 }
 
-/// PITFALLS 53: the history has too few operations, or the search reaches its limit. Then the
-/// verdict must be *unknown*, not *holds*.
+/// PITFALLS 53: if the history has too few operations or the search reaches its limit, the verdict
+/// must be *unknown*, not *holds*.
 #[test]
 fn too_little_evidence_is_unknown() {
     let few = History { operations: vec![set(1, "a", 0, 1)] };
@@ -243,8 +241,8 @@ fn a_transaction_that_is_seen_half_done_is_rejected() {
     violated(vec![unsure, look("a", Some("1"), 20), look("b", None, 22)]);
 }
 
-/// A transaction succeeds although another client has changed the key that it watches. The checker
-/// must report a violation, because it treats the watched value as a read inside the transaction.
+/// A transaction succeeds although another client changed the key it watches. The checker must
+/// report a violation, because it treats the watched value as a read inside the transaction.
 #[test]
 fn a_transaction_that_missed_a_change_is_rejected() {
     let guarded = [("a", Action::Get), ("a", Action::Set(value("2")))];
@@ -266,8 +264,8 @@ fn compare_and_set_is_understood() {
     holds(vec![swap(false, "x", "b", 2, 3), get(2, None, 4, 5)]);
     violated(vec![set(1, "a", 0, 1), swap(true, "x", "b", 2, 3)]);
     violated(vec![set(1, "a", 0, 1), swap(false, "a", "b", 2, 3)]);
-    // Two clients report that they have replaced the same value with `SET … IFEQ`. Only the first
-    // of them can succeed, so the checker must report a violation.
+    // Two clients report that they replaced the same value with `SET … IFEQ`. Only the first of
+    // them can succeed, so the checker must report a violation.
     let both = vec![set(1, "a", 0, 1), swap(true, "a", "b", 2, 9), swap(true, "a", "c", 2, 9)];
     violated(both);
     // The failed `SET … IFEQ` shows that the key no longer held `a`. The only possible reason is
@@ -279,8 +277,8 @@ fn compare_and_set_is_understood() {
     violated(vec![lost(), swap(true, "b", "c", 4, 5), swap(true, "b", "d", 6, 7)]);
 }
 
-/// The outcome of 100 transactions is unknown, and no client has read their values. The checker
-/// must reach its verdict without trying all subsets of these transactions.
+/// 100 transactions have an unknown outcome, and no client reads their values. The checker must
+/// reach a verdict without trying all their subsets.
 #[test]
 fn many_unknown_transactions_are_cheap() {
     let write = |i: u32, text: &str, from, to| {
@@ -328,9 +326,9 @@ fn honest(seed: Vec<(u8, u64, u64, u8)>) -> Vec<Operation> {
             _ => (Action::Del, Answer::Number(i64::from(state.is_some())), None),
         };
         // `result` selects what happens to the operation:
-        // * 0: it is not executed, and the client gets no answer.
-        // * 1: it is executed, but the client gets no answer.
-        // * 2 or more: it is executed, and the client gets the answer.
+        // * 0: it is not executed, and the client gets no response.
+        // * 1: it is executed, but the client gets no response.
+        // * 2 or more: it is executed, and the client gets the response.
         if happens {
             state = after;
         }
@@ -340,8 +338,8 @@ fn honest(seed: Vec<(u8, u64, u64, u8)>) -> Vec<Operation> {
     operations
 }
 
-/// Checks whether operations are linearizable by trying all their orders. This is slow, but so
-/// simple that the results of the real checker can be compared with it.
+/// Checks linearizability by trying every order. Slow, but simple enough to serve as an oracle for
+/// the real checker.
 fn by_brute_force(operations: &[Operation]) -> bool {
     fn go(left: &[Operation], state: &Option<Bytes>) -> bool {
         if left.iter().all(|op| op.outcome == Outcome::Unknown) {
@@ -358,7 +356,7 @@ fn by_brute_force(operations: &[Operation]) -> bool {
                 Action::Set(value) => (Answer::Stored, Some(value.clone())),
                 Action::Get => (Answer::Value(state.clone()), state.clone()),
                 Action::Del => (Answer::Number(i64::from(state.is_some())), None),
-                _ => unreachable!("not made here"),
+                _ => unreachable!("`honest` generates no other actions"),
             };
             let fits = match &next.outcome {
                 Outcome::Ok(seen) => *seen == answer,
@@ -381,8 +379,8 @@ proptest! {
         prop_assert!(!matches!(verdict, Verdict::Violated(_)), "{}", verdict);
     }
 
-    /// Changes one answer of a correct history. The checker and the brute force check must agree on
-    /// whether the changed history is still linearizable.
+    /// Alters one response in a correct history. The checker and the brute-force oracle must agree
+    /// on whether the result is still linearizable.
     #[test]
     fn agrees_with_brute_force(
         seed in prop::collection::vec((0u8..4, 0u64..6, 0u64..6, 0u8..8), 1..7),

@@ -1,5 +1,5 @@
-//! The clients that push, pop, publish and subscribe: their commands, and the meaning of the replies.
-//! This module has no I/O and no clock.
+//! Clients that push, pop, publish and subscribe: the commands they send and how they interpret the
+//! replies. This module does no I/O and reads no clock.
 
 use std::collections::VecDeque;
 
@@ -14,11 +14,11 @@ use super::{
 use crate::routes::Trouble;
 use crate::variety::Below;
 
-/// The [`Actor::stay_ms`] of a patient actor.
+/// The [`Actor::stay_ms`] of an actor that does not disconnect early.
 const LONG_STAY_MS: u64 = 30_000;
 const TIMEOUTS_MS: [u64; 6] = [0, 0, 0, 5, 30, 300];
 
-/// The kinds of rounds. Each lists the queues for which its pops may wait.
+/// The kinds of round. Each lists the sets of queues that its pops may block on.
 const ROUNDS: [&[&[Queue]]; 4] = [
     &[&[Queue::First, Queue::Second], &[Queue::Second]],
     &[&[Queue::Source], &[Queue::First]],
@@ -63,7 +63,7 @@ enum Step {
     Subscribe(Subscription),
 }
 
-/// A command without a reply, with its place in the record.
+/// A command awaiting its reply, with its position in the record.
 #[derive(Clone, Copy, Debug)]
 enum Asked {
     Push {
@@ -74,16 +74,17 @@ enum Asked {
         round: usize,
         index: usize,
     },
-    /// `MULTI`, or a command behind it.
+    /// `MULTI`, or a command queued after it.
     Queueing,
     CreateGroup,
     Read,
     Publish(usize),
-    /// It stays after the confirmation, because messages follow.
+    /// Remains pending after the confirmation, because messages follow.
     Subscribe(usize),
 }
 
-/// A client with one connection and a few requests. It ends at the first refusal, and retries nothing.
+/// A client with one connection and a few requests. It stops at the first rejection and never
+/// retries.
 #[derive(Debug)]
 pub struct Actor {
     /// The pause before each pipeline.
@@ -102,7 +103,7 @@ fn pick<T: Copy>(below: Below<'_>, items: &[T]) -> T {
 }
 
 impl Record {
-    /// Begins a round, and returns its actors. Connect each of them to a random node.
+    /// Starts a round and returns its actors. The caller connects each one to a random node.
     pub fn begin_round(&mut self, below: Below<'_>) -> Vec<Actor> {
         let (round, kinds_of_pops) = (self.rounds.len(), pick(below, &ROUNDS));
         self.rounds.push(Round::default());
@@ -124,7 +125,8 @@ impl Record {
         actors
     }
 
-    /// Returns an actor that pushes an element for each waiter, and publishes to each channel.
+    /// Returns an actor that pushes an element for each blocked client and publishes to each
+    /// channel.
     pub fn last_producer(&self) -> Actor {
         let mut steps = Vec::from(CHANNELS.map(Step::Publish));
         for (round, Round { pops, .. }) in self.rounds.iter().enumerate() {
@@ -159,7 +161,7 @@ impl Record {
         for (round, queue) in self.used_queues() {
             let mut left = Vec::from_iter(next());
             if queue == Queue::Stream {
-                // An entry stays in its stream when a client gets it, but it becomes pending.
+                // An entry stays in its stream when a client reads it, but it becomes pending.
                 let pending = next();
                 left.retain(|entry| pending.iter().all(|it| at(it, &[0]) != at(entry, &[0])));
                 left = left.into_iter().map(|entry| at(entry, &[1, 1]).unwrap_or(entry)).collect();
@@ -188,7 +190,7 @@ impl Record {
 }
 
 impl Round {
-    /// Whether more elements may have entered a queue than clients have got from it.
+    /// Whether more elements may have entered a queue than clients have popped from it.
     fn may_be_filled(&self, queue: Queue) -> bool {
         let pushes = self.pushes.iter().filter(|it| it.queue == queue && !it.request.is_refused());
         let moved = if queue == Queue::First { self.taken_from(Queue::Source).count() } else { 0 };
@@ -211,12 +213,13 @@ impl Actor {
             let pop = Step::Pop { round, queues, timeout_ms: pick(below, &TIMEOUTS_MS) };
             pipelines.push(if below(4) == 0 { vec![pop, Step::Read] } else { vec![pop] });
         }
-        // Some workers leave while the round is at work.
+        // Some workers disconnect in the middle of the round.
         let stay_ms = if below(8) == 0 { below(100) } else { LONG_STAY_MS };
         Actor::new(pipelines, below(20), stay_ms)
     }
 
-    /// Pushes and pops without a pause. Several such workers keep in step, so they share the links of a gateway.
+    /// Returns a worker that pushes and pops without pausing. Several such workers run in lockstep,
+    /// so they share a gateway's upstream connections.
     fn busy_worker(round: usize, queues: &'static [Queue]) -> Actor {
         let push = vec![Step::Transaction { round, queue: queues[0] }, Step::Read];
         let pop = vec![Step::Pop { round, queues, timeout_ms: 30 }];
@@ -234,7 +237,7 @@ impl Actor {
             }
             pipelines.push(steps);
         }
-        // A slow producer pushes during or after a fault that has hit the nodes of the waiters.
+        // A slow producer pushes during or after a fault on the blocked clients' nodes.
         let think_ms_max = pick(below, &[60, 60, 60, 60, 60, 1_000, 1_000, 8_000]);
         let think_ms = below(think_ms_max);
         Actor::new(pipelines, think_ms, LONG_STAY_MS)
@@ -245,7 +248,7 @@ impl Actor {
         !self.asked.is_empty()
     }
 
-    /// Whether a request was refused, or has got no reply.
+    /// Whether a request was rejected or got no reply.
     pub fn has_failed(&self) -> bool {
         self.has_failed
     }
@@ -255,7 +258,8 @@ impl Actor {
         record.subscribers[*index].request.is_done()
     }
 
-    /// Whether a patient actor waits for a reply that must come without any further push.
+    /// Whether a long-lived actor is waiting for a reply that must arrive even without another
+    /// push.
     pub(super) fn is_owed_a_reply(&self, record: &Record) -> bool {
         match self.asked.front() {
             _ if self.stay_ms < LONG_STAY_MS => false,
@@ -264,7 +268,7 @@ impl Actor {
         }
     }
 
-    /// Returns what the end of the connection would mean now.
+    /// Returns the kind of incident that losing the connection now would be.
     pub(super) fn trouble_if_closed(&self) -> Trouble {
         match self.asked.front() {
             Some(Asked::Pop { .. }) => Trouble::WaiterClosed,
@@ -273,7 +277,7 @@ impl Actor {
         }
     }
 
-    /// Returns false if the last check needs this connection.
+    /// Whether the actor may disconnect. Returns false if the final check needs this connection.
     pub fn may_leave(&self, record: &Record) -> bool {
         match self.asked.front() {
             _ if self.stay_ms < LONG_STAY_MS => true,
@@ -286,7 +290,7 @@ impl Actor {
         }
     }
 
-    /// Returns the next pipeline. If there is none, close the connection.
+    /// Returns the next pipeline. On `None`, the caller should close the connection.
     pub fn send(&mut self, record: &mut Record, node: usize, now_ns: u64) -> Option<Vec<Command>> {
         if self.has_failed || (record.is_ending && !self.is_last) {
             return None;
@@ -314,7 +318,7 @@ impl Actor {
             self.has_failed = true;
             record.fail(asked, now_ns, true);
         } else if record.answer(asked, now_ns, reply).is_none() {
-            record.strange.get_or_insert(format!("{asked:?} was answered {reply:?}"));
+            record.strange.get_or_insert(format!("{asked:?} got the reply {reply:?}"));
             self.has_failed = true;
             record.fail(asked, now_ns, false);
         } else if let Asked::Subscribe(_) = asked {
@@ -322,7 +326,7 @@ impl Actor {
         }
     }
 
-    /// Call this when the connection has ended.
+    /// Call this when the connection closes.
     pub fn close(&mut self, record: &mut Record, now_ns: u64) {
         self.has_failed |= self.waits();
         for asked in self.asked.drain(..) {
@@ -452,7 +456,7 @@ impl Record {
     }
 }
 
-/// Returns the first word of an error that a fault can cause.
+/// Returns the error code if `reply` is an error that a fault can cause.
 pub(super) fn refusal(reply: &Reply) -> Option<&str> {
     word_of(reply).filter(|word| may_pass(word) || *word == "EXECABORT")
 }
@@ -470,7 +474,7 @@ fn pop_text(round: usize, queues: &[Queue], timeout_ms: u64) -> String {
     }
 }
 
-/// Returns the element in the reply to a pop, with its queue.
+/// Extracts the queue and the element from the reply to a pop.
 fn taken(round: usize, queues: &[Queue], reply: &Reply) -> Option<(Queue, Element)> {
     let (key, value) = match queues[0] {
         Queue::Source => return Some((Queue::Source, element(round, reply)?)),
@@ -485,7 +489,7 @@ fn element(round: usize, reply: &Reply) -> Option<Element> {
     text(reply)?.strip_prefix(&format!("{round}."))?.parse().ok()
 }
 
-/// Returns an item of nested arrays.
+/// Returns the item at `indexes` in nested arrays.
 fn at<'a>(reply: &'a Reply, indexes: &[usize]) -> Option<&'a Reply> {
     indexes.iter().try_fold(reply, |array, index| items(array).get(*index))
 }

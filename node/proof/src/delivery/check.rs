@@ -1,15 +1,15 @@
-//! The check of a [`Record`]:
+//! The checker for a [`Record`]. It verifies that:
 //!
-//! - Each element is delivered at most once. It is lost only with the connection of a pop.
-//! - A pop times out no earlier than asked. At the end, no client waits beside a filled queue.
-//! - Each subscriber gets the messages of its channels once, in the same order as all others, and
-//!   without a gap. Only a subscriber whose connection has ended may lack the last messages.
+//! - Each element is delivered at most once, and is only lost if a pop loses its connection.
+//! - No pop times out early. At the end, no client is blocked on a non-empty queue.
+//! - Each subscriber receives the messages on its channels exactly once, in the same order as all
+//!   others, and without gaps. Only a disconnected subscriber may miss the last messages.
 
 use std::collections::BTreeSet;
 
 use super::{Element, GATEWAY, Message, Outcome, Pop, Queue, Record, Round, Subscriber};
 
-/// The clock of a node may be this much faster than the clock of the record.
+/// How much faster a node's clock may run than the record's clock.
 const DRIFT_PERCENT: u64 = 10;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -17,7 +17,8 @@ pub enum Finding {
     /// No later reply can make the record correct.
     #[error("{0}")]
     Wrong(String),
-    /// A reply or a message is missing. This is wrong if it stays so without a fault.
+    /// A reply or message is missing. This becomes a violation if it persists in the absence of
+    /// faults.
     #[error("{0}")]
     Overdue(String),
 }
@@ -25,10 +26,11 @@ pub enum Finding {
 use Finding::{Overdue, Wrong};
 
 impl Record {
-    /// Call [`Record::note_left`] first. Each text begins with the broken promise and a colon.
+    /// Checks the record. Call [`Record::note_left`] first. Each finding starts with the violated
+    /// guarantee, followed by a colon.
     pub fn check(&self) -> Result<(), Finding> {
         if let Some(strange) = &self.strange {
-            return Err(Wrong(format!("a reply is impossible: {strange}")));
+            return Err(Wrong(format!("impossible reply: {strange}")));
         }
         for (number, round) in self.rounds.iter().enumerate() {
             round.check_timeouts(number)?;
@@ -53,7 +55,7 @@ impl Record {
         }
     }
 
-    /// Checks that a subscriber got each message once, and not before an earlier one.
+    /// Checks that a subscriber received no message twice or out of order.
     fn check_sequence(&self, number: usize, subscriber: &Subscriber) -> Result<(), Finding> {
         let (mut seen, mut newest) = (BTreeSet::new(), 0);
         for &message in &subscriber.messages {
@@ -63,7 +65,7 @@ impl Record {
                 return Err(Wrong(format!("a message was delivered twice: {}", got())));
             }
             if request.is_refused() {
-                return Err(Wrong(format!("a refused message was delivered: {}", got())));
+                return Err(Wrong(format!("a rejected message was delivered: {}", got())));
             }
             newest = newest.max(message);
             if request.is_done() && request.ended_ns < self.publishes[newest].request.invoked_ns {
@@ -73,8 +75,8 @@ impl Record {
         Ok(())
     }
 
-    /// Compares each two subscribers on their common channels. From the first message that both
-    /// have got, they must get the same messages until one of them ends.
+    /// Compares each pair of subscribers on the channels they share. From their first common
+    /// message on, they must receive the same messages until one sequence ends.
     fn check_agreement(&self) -> Result<(), Finding> {
         let mut spans = Vec::new();
         for (number, Subscriber { messages, .. }) in self.subscribers.iter().enumerate() {
@@ -98,16 +100,16 @@ impl Record {
         Ok(())
     }
 
-    /// Returns the messages of the subscriber `one` on the channels of `other`.
+    /// Returns the messages that subscriber `one` received on the channels of `other`.
     fn shared(&self, one: usize, other: usize) -> Vec<Message> {
         let channels = self.subscribers[other].subscription.channels;
         let messages = self.subscribers[one].messages.iter().copied();
         messages.filter(|message| channels.contains(&self.publishes[*message].channel)).collect()
     }
 
-    /// Returns the number of receivers of each message. The reply of its `PUBLISH` may be higher,
-    /// because it also counts subscribers whose connections were ending. It need not count a
-    /// subscriber behind a gateway, which may be moving.
+    /// Returns the number of receivers of each message. The `PUBLISH` reply may be higher, because
+    /// it also counts subscribers whose connections were closing. It need not count a subscriber
+    /// behind a gateway, which may be in the middle of a reroute.
     fn count_receivers(&self) -> Result<Vec<usize>, Finding> {
         let mut receivers = vec![0; self.publishes.len()];
         let mut direct = receivers.clone();
@@ -122,15 +124,15 @@ impl Record {
                 && count < *got
             {
                 return Err(Wrong(format!(
-                    "PUBLISH has counted too few subscribers: {count} for message {message}, but \
-                     {got} got it"
+                    "PUBLISH counted too few subscribers: {count} for message {message}, but {got} \
+                     got it"
                 )));
             }
         }
         Ok(receivers)
     }
 
-    /// Looks for a message that was published after the confirmation, and that the subscriber lacks.
+    /// Checks that the subscriber missed no message published after its subscription was confirmed.
     fn check_gaps(
         &self,
         number: usize,
@@ -152,7 +154,7 @@ impl Record {
             {
                 continue;
             }
-            let lacks = || format!("subscriber {number} lacks message {message}");
+            let lacks = || format!("subscriber {number} missed message {message}");
             if request.is_done() && request.ended_ns < self.publishes[newest].request.invoked_ns {
                 return Err(Wrong(format!(
                     "a subscriber has a gap: {}, but got {newest}",
@@ -167,7 +169,8 @@ impl Record {
     }
 }
 
-/// Aligns two sequences at their first common message. Returns the first place where they differ.
+/// Aligns two sequences at their first common message. Returns the first pair of messages that
+/// differ.
 fn first_difference(ours: &[Message], theirs: &[Message]) -> Option<(Message, Message)> {
     let first_common = |one: &[Message], other: &[Message]| {
         let other = BTreeSet::from_iter(other);
@@ -188,8 +191,8 @@ impl Round {
             let waited_ms = (request.ended_ns - request.invoked_ns).div_ceil(1_000_000);
             if *timeout_ms == 0 || waited_ms * (100 + DRIFT_PERCENT) / 100 + 1 < *timeout_ms {
                 return Err(Wrong(format!(
-                    "a pop timed out too early: after {waited_ms} ms on {}, with the timeout \
-                     {timeout_ms}",
+                    "a pop timed out too early: after {waited_ms} ms on {}, with a timeout of \
+                     {timeout_ms} ms",
                     queues[0].key(number)
                 )));
             }
@@ -197,9 +200,9 @@ impl Round {
         Ok(())
     }
 
-    /// Follows each element from its push to its client, or to the end of the run.
+    /// Traces each element from its push to the client that popped it, or to the end of the run.
     fn check_elements(&self, number: usize) -> Result<(), Finding> {
-        // Each of these pops may have taken one element. Pops with fewer queues are used up first.
+        // Each of these pops may have taken one element. Pops with fewer queues are matched first.
         let mut unknown =
             Vec::from_iter(self.pops.iter().filter(|it| it.request.outcome == Outcome::Unknown));
         unknown.sort_by_key(|pop| pop.queues.len());
@@ -221,7 +224,7 @@ impl Round {
             }
             let key = queue.key(number);
             if let Some(element) = seen.difference(&entered).next() {
-                return Err(Wrong(format!("an element came from nowhere: {element} in {key}")));
+                return Err(Wrong(format!("an unexpected element appeared: {element} in {key}")));
             }
             for element in &gone {
                 let Some(index) = unknown.iter().position(|pop| pop.queues.contains(&queue)) else {
@@ -237,7 +240,7 @@ impl Round {
         Ok(())
     }
 
-    /// Returns the elements that clients have got from a queue, or that are left in it.
+    /// Returns the elements that clients popped from a queue or that remain in it.
     fn seen_in(&self, queue: Queue, number: usize) -> Result<BTreeSet<Element>, Finding> {
         let mut seen = BTreeSet::new();
         for element in self.taken_from(queue).chain(self.left_in(queue)) {
@@ -260,7 +263,7 @@ impl Round {
     fn check_waiters(&self, number: usize) -> Result<(), Finding> {
         if let Some((queue, _)) = self.left.iter().find(|(queue, _)| self.has_waiter(*queue)) {
             let key = queue.key(number);
-            return Err(Overdue(format!("a client sleeps beside a filled queue: {key}")));
+            return Err(Overdue(format!("a client is blocked on a non-empty queue: {key}")));
         }
         let is_waiting = self.pushes.iter().any(|push| push.request.is_waiting())
             || self.pops.iter().any(|pop| pop.request.is_waiting() && pop.timeout_ms > 0);

@@ -1,4 +1,5 @@
-//! Counts what has happened to waiters and subscribers. A run without these effects proves nothing.
+//! Coverage counters for blocked clients and subscribers. A run in which these effects never occur
+//! has not tested them.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -8,14 +9,15 @@ use crate::routes::Route;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Effect {
-    /// A `BLPOP` got an element that was pushed after it. The next three are the same for their commands.
+    /// A `BLPOP` received an element that was pushed after it was sent. The next three variants are
+    /// the equivalents for their commands.
     WokenBlpop,
     WokenBlmove,
     WokenBzpopmin,
     WokenXreadgroup,
-    /// Such a push was sent to another node than the pop.
+    /// The push that woke a client was sent to a different node than the pop.
     WokenFromOtherNode,
-    /// A client kept waiting, because a waiter at another node got the element.
+    /// A client stayed blocked because a client on another node got the element.
     LostRace,
     TimedOut,
     ChannelMessage,
@@ -37,7 +39,8 @@ impl Effect {
 }
 
 impl Record {
-    /// Returns a copy with only the pops and subscribers of one route. Use it to count, not to check.
+    /// Returns a copy with only the pops and subscribers of one route. The copy is only suitable
+    /// for counting, not for checking.
     pub fn of(&self, route: Route) -> Record {
         let mut record = self.clone();
         for round in &mut record.rounds {
@@ -47,7 +50,7 @@ impl Record {
         record
     }
 
-    /// Returns how often each effect has happened, also if the number is 0.
+    /// Returns how often each effect occurred, including effects with a count of 0.
     pub fn effects(&self) -> BTreeMap<Effect, u64> {
         let mut counts = BTreeMap::from(Effect::ALL.map(|effect| (effect, 0)));
         for round in &self.rounds {
@@ -65,7 +68,7 @@ impl Record {
         counts
     }
 
-    /// Returns the number of elements that clients have got.
+    /// Returns the number of elements that clients popped.
     pub fn taken_count(&self) -> usize {
         self.pops().filter_map(Pop::taken).count()
     }
@@ -74,13 +77,15 @@ impl Record {
         self.subscribers.iter().map(|subscriber| subscriber.messages.len()).sum()
     }
 
-    /// Returns the number of clients that waited before this time, and got an element after it.
+    /// Returns the number of clients that blocked before `time_ns` and received an element after
+    /// it.
     pub fn waiters_across(&self, time_ns: &Range<u64>) -> usize {
         let served = self.pops().filter(|pop| pop.taken().is_some()).map(|pop| pop.request);
         served.filter(|it| it.invoked_ns < time_ns.start && it.ended_ns > time_ns.end).count()
     }
 
-    /// Returns the number of clients that were subscribed before this time, and got a message after it.
+    /// Returns the number of clients that subscribed before `time_ns` and received a message after
+    /// it.
     pub fn subscribers_across(&self, time_ns: &Range<u64>) -> usize {
         let earlier = self.subscribers.iter().filter(|it| it.request.ended_ns < time_ns.start);
         earlier.filter(|subscriber| subscriber.last_message_ns > time_ns.end).count()

@@ -17,8 +17,8 @@ use crate::check::Verdict;
 use crate::routes::{Route, Routes, Trouble};
 
 const ROUND_INTERVAL: Duration = Duration::from_millis(150);
-/// The possible shares of the actors of a round that are behind the gateway. If all are, no lost
-/// connection of a direct client excuses a lost element.
+/// The possible fractions of a round's actors that connect through the gateway. When all of them
+/// do, a lost element cannot be attributed to a direct client's lost connection.
 const GATEWAY_SHARES: [f64; 4] = [0.0, 0.0, 0.5, 1.0];
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum number of reads in one pipeline.
@@ -38,7 +38,7 @@ struct Shared {
 }
 
 impl Actors {
-    /// Begins rounds at regular times.
+    /// Starts a new round at regular intervals.
     pub fn start(runtime: &Handle, routes: &Arc<Routes>, seed: u64) -> Actors {
         let shared = Arc::new(Shared { routes: routes.clone(), record: Mutex::default() });
         let mut rounds = JoinSet::new();
@@ -60,7 +60,7 @@ impl Actors {
         if verdict == Verdict::Holds {
             verdict = match shared.run_last_producer().await {
                 true => shared.settle(patience).await,
-                false => Verdict::Unknown("no node accepts the last pushes".to_owned()),
+                false => Verdict::Unknown("no node accepted the final pushes".to_owned()),
             };
         }
         (verdict, self.record())
@@ -97,7 +97,7 @@ impl Shared {
         tasks.join_all().await;
     }
 
-    /// Tries one node after the other. Returns false if none accepts all requests.
+    /// Tries each node in turn. Returns false if none accepts all requests.
     async fn run_last_producer(&self) -> bool {
         for node in 0..self.direct().nodes.len() {
             let mut actor = self.record().last_producer();
@@ -108,7 +108,7 @@ impl Shared {
         false
     }
 
-    /// Runs an actor until its connection ends. Returns true if all its requests were executed.
+    /// Runs an actor until its connection closes. Returns true if all its requests were executed.
     async fn run(&self, actor: &mut Actor, node: usize) -> bool {
         let (route, mut since_ns) = (route_to(node), self.routes.now_ns());
         let mut client = Client::new(self.routes.target(route).clone(), node);
@@ -127,7 +127,8 @@ impl Shared {
         talked.is_ok() && !actor.has_failed()
     }
 
-    /// Sets `since_ns` to the time of each good reply.
+    /// Sends the actor's requests and feeds it the replies. Updates `since_ns` on each successful
+    /// reply.
     async fn talk(
         &self,
         actor: &mut Actor,
@@ -141,7 +142,7 @@ impl Shared {
         let mut leaves_at = Instant::now() + stay;
         loop {
             sleep(Duration::from_millis(actor.think_ms)).await;
-            // The clock is read under the lock, so the record has the requests in the order of time.
+            // Read the clock under the lock, so that the record lists requests in time order.
             let commands = actor.send(&mut self.record(), node, self.routes.now_ns());
             let Some(commands) = commands else { return Ok(()) };
             connection.send_all(&commands).await?;
@@ -165,7 +166,8 @@ impl Shared {
         }
     }
 
-    /// Behind the gateway, an actor stays for its reply. So the last check finds a request that hangs.
+    /// An actor behind the gateway waits for its reply, so that the final check detects a hung
+    /// request.
     fn may_leave(&self, actor: &Actor, route: Route) -> bool {
         let record = self.record();
         actor.may_leave(&record) && !(route == Route::Gateway && actor.is_owed_a_reply(&record))
@@ -183,7 +185,8 @@ impl Shared {
             if let Some(replies) = read_queues(&mut client, &record).await {
                 record.note_left(&replies);
                 let Err(finding) = record.check() else { return Verdict::Holds };
-                // A `BLMOVE` may have run between two reads. So a finding counts only the second time.
+                // A `BLMOVE` may have run between two reads, so a finding only counts when it
+                // repeats.
                 let is_final = is_late || matches!(finding, Finding::Wrong(_));
                 if is_final && former.is_some_and(|former| is_late || former == finding) {
                     return Verdict::Violated(finding.to_string());

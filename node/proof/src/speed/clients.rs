@@ -18,24 +18,25 @@ const WAIT_TIMEOUT_MS: &str = "20000";
 
 #[derive(Clone, Debug)]
 pub struct Server {
-    /// The clients are spread over its nodes. A redirect is an error. An absolute path is a Unix socket.
+    /// The clients are spread over the target's nodes. A redirect is an error. An absolute path
+    /// denotes a Unix socket.
     pub target: Target,
-    /// A key of `SET` and `GET` is this text and twelve digits. It must not contain `#`.
+    /// `SET` and `GET` keys consist of this prefix and twelve digits. It must not contain `#`.
     pub key_prefix: &'static str,
-    /// For Redis: a write counts as answered only after this command.
+    /// For Redis: a write only counts as complete once this command returns.
     pub wait: Option<Wait>,
 }
 
-/// How a client of Redis waits for a number of replicas.
+/// How a Redis client waits for a given number of replicas.
 #[derive(Clone, Copy, Debug)]
 pub enum Wait {
     Received(u16),
-    /// The master and the replicas have synced the write. Redis has this since version 7.2.
+    /// `WAITAOF`: the master and the replicas have fsynced the write. Requires Redis 7.2.
     Synced(u16),
 }
 
 impl Wait {
-    /// Returns the words of the command, without its timeout.
+    /// Returns the command and its arguments, without the timeout.
     pub fn words(self) -> Vec<String> {
         match self {
             Wait::Received(replicas) => vec!["WAIT".into(), replicas.to_string()],
@@ -103,12 +104,12 @@ impl Server {
         })
     }
 
-    /// Returns the key of `SET` and `GET` with this number.
+    /// Returns the `SET` and `GET` key with this number.
     pub fn key(&self, number: u32) -> String {
         format!("{}{number:012}", self.key_prefix)
     }
 
-    /// Opens the connection of the client with this number, and logs in.
+    /// Opens and authenticates the connection for the client with this number.
     pub async fn connect(&self, number: usize) -> Result<Connection> {
         let Target { nodes, credentials, patience, .. } = &self.target;
         let address = &nodes[number % nodes.len()];
@@ -127,7 +128,7 @@ pub fn succeeded(reply: Reply) -> Result<()> {
     check(&reply)
 }
 
-/// Also finds an error inside the reply to `EXEC`.
+/// Fails on an error reply, including one nested in the reply to `EXEC`.
 fn check(reply: &Reply) -> Result<()> {
     match reply {
         Reply::Error(text) => Err(text.as_str().into()),
@@ -158,7 +159,8 @@ async fn run(
     Ok(())
 }
 
-/// Each of the callers sends its next request as soon as it has its own reply.
+/// Multiplexes `caller_count` callers over one connection. Each sends its next request as soon as
+/// it has its own reply.
 async fn run_shared(
     mut connection: Connection,
     mut requests: Requests,

@@ -1,4 +1,4 @@
-//! The requests of one client in the Redis protocol.
+//! Generates one client's RESP requests.
 
 use std::ops::Range;
 
@@ -11,7 +11,7 @@ use super::{Workload, Write};
 
 const ELEMENTS: u32 = 100;
 
-/// The server must have loaded these scripts before a measurement of [`Write::Lock`].
+/// The server must load these scripts before a [`Write::Lock`] measurement.
 pub const SCRIPTS: [&str; 2] = [TAKE.text, RELEASE.text];
 
 struct Script {
@@ -19,7 +19,7 @@ struct Script {
     text: &'static str,
 }
 
-/// Both scripts answer with an error if they fail, so that the measurement fails too.
+/// Both scripts return an error if they fail, so that the measurement fails too.
 const TAKE: Script = Script {
     sha: "5292f2ec5ce2f4a989f3d06608eb19ba82fc5fe4",
     text: "return redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2]) or {err = 'ERR taken'}",
@@ -30,10 +30,11 @@ const RELEASE: Script = Script {
            return redis.call('DEL', KEYS[1])",
 };
 
-/// An encoded request. A client copies it and fills in numbers, which is faster than to encode it.
+/// A pre-encoded request. Copying it and filling in the numbers is faster than encoding each
+/// request.
 struct Template {
     bytes: BytesMut,
-    /// The places for numbers: each a run of `#`.
+    /// The placeholders for numbers, each a run of `#`.
     places: Vec<Range<usize>>,
 }
 
@@ -108,7 +109,7 @@ impl Requests {
         }
     }
 
-    /// Only for a workload of [`Write::Set`].
+    /// Only valid for a [`Write::Set`] workload.
     pub(super) fn append_set(&self, out: &mut BytesMut, number: u32) {
         self.write.append(out, &[number]);
     }

@@ -1,7 +1,8 @@
-//! Tells the clients of a measurement when to send, and counts their answers.
+//! Schedules the requests of a measurement and counts the replies.
 //!
-//! In an open loop, the latency of a request begins when it is due, and not when a client is free to send
-//! it. Otherwise a stalled server would be measured by a few requests only (*coordinated omission*).
+//! In an open loop, latency is measured from a request's scheduled time, not from when a client is
+//! free to send it. Otherwise, only a few requests would reflect a server stall (*coordinated
+//! omission*).
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -33,17 +34,17 @@ pub struct Stopwatch {
     /// The end of the measured phase. See [`Stopwatch::lacks_an_answer`].
     stop_at: Cell<Instant>,
     ends_early: Arc<AtomicBool>,
-    /// `None` in a closed loop. The free clients wait in the queue of this lock.
+    /// `None` in a closed loop. Idle clients queue on this lock.
     arrivals: Option<Mutex<Arrivals>>,
     measured: RefCell<Measured>,
 }
 
-/// The times of a Poisson process.
+/// The arrival times of a Poisson process.
 struct Arrivals {
     next: Instant,
     mean_gap: Duration,
     random: SmallRng,
-    /// A timer of the kernel. A timer of Tokio would add up to a millisecond to each latency.
+    /// A kernel timer. A Tokio timer would add up to a millisecond to each latency.
     timer: AsyncFd<OwnedFd>,
 }
 
@@ -74,7 +75,8 @@ impl Stopwatch {
         for (number, connection) in (0..).zip(connections) {
             clients.spawn_local(client(connection, number, Rc::clone(&stopwatch)));
         }
-        // After an error, wait for the answers of the other clients. The caller may remove their keys next.
+        // After an error, still wait for the other clients' replies, because the caller may delete
+        // their keys next.
         let mut outcome = Ok(());
         while let Some(ended) = clients.join_next().await {
             outcome = outcome.and(ended.expect("no client panics"));
@@ -84,7 +86,8 @@ impl Stopwatch {
         Ok(stopwatch.finish(workload.pipeline).await)
     }
 
-    /// Waits until the next requests of a client are due, and returns this time. Returns `None` at the end.
+    /// Waits until a client's next requests are due, and returns their scheduled time. Returns
+    /// `None` once the measurement is over.
     pub async fn next_due(&self) -> Option<Instant> {
         let Some(arrivals) = &self.arrivals else { return self.now_unless_ended() };
         let mut arrivals = arrivals.lock().await;
@@ -97,7 +100,7 @@ impl Stopwatch {
         }
     }
 
-    /// Records that `count` requests, which were due at the time `due`, have just been answered.
+    /// Records that `count` requests scheduled for `due` just completed.
     pub fn answered(&self, due: Instant, count: usize) {
         let now = Instant::now();
         if self.lacks_an_answer() {
@@ -117,7 +120,7 @@ impl Stopwatch {
         }
     }
 
-    /// Records the latency of a round trip that has just ended, apart for reads and writes.
+    /// Records the latency of a round trip that just completed, separately for reads and writes.
     pub(super) fn record_by_kind(&self, due: Instant, has_written: bool) {
         if self.arrivals.is_some() && due >= self.count_from {
             let mut measured = self.measured.borrow_mut();
@@ -143,7 +146,8 @@ impl Stopwatch {
     async fn finish(&self, pipeline: usize) -> Measured {
         let (now, mut measured) = (Instant::now(), self.measured.take());
         let end = now.min(self.stop_at.get());
-        // An overloaded server has not even got the last requests. They have waited at least until now.
+        // An overloaded server never even received the last requests. Count them as having waited
+        // until now.
         if let Some(arrivals) = &self.arrivals {
             let mut arrivals = arrivals.lock().await;
             while arrivals.next < end {
@@ -170,10 +174,10 @@ impl Arrivals {
         Ok(Arrivals { next, mean_gap, random: SmallRng::seed_from_u64(1), timer })
     }
 
-    /// Returns the next time, and chooses the one after it.
+    /// Returns the next arrival time and draws the one after it.
     fn take(&mut self) -> Instant {
         let due = self.next;
-        #[expect(clippy::disallowed_methods, reason = "no node computes this")]
+        #[expect(clippy::disallowed_methods, reason = "this never runs on a node")]
         let factor = -(1.0 - self.random.random::<f64>()).ln();
         self.next += self.mean_gap.mul_f64(factor);
         due
@@ -195,8 +199,9 @@ impl Arrivals {
 mod tests {
     use super::*;
 
-    /// Measures a server that takes `stall` for its first request, and 10 ms for each other one. A `rate`
-    /// must overload this server, because the timer of the kernel does not move a paused clock.
+    /// Measures a server that takes `stall` for its first request, and 10 ms for each later one.
+    /// Any `rate` must overload this server, because the kernel timer does not advance Tokio's
+    /// paused clock.
     async fn measure(rate: Option<f64>, lasts: Duration, stall: Duration) -> Measured {
         let workload = Workload { rate, ..Workload::ONE_CLIENT };
         let client = move |(), _, stopwatch: Rc<Stopwatch>| async move {

@@ -2,17 +2,17 @@
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Row {
-    /// The words of a command, or of the commands of a transaction with `;` between them. `@list`
-    /// stands for one of two keys with a list. `Variety::fill` replaces the words with a `$`.
+    /// A command, or the commands of a transaction separated by `;`. `@list` stands for one of two
+    /// list keys. `Variety::fill` replaces the placeholders that start with `$`.
     pub(super) text: &'static str,
-    /// The text for `$script`.
+    /// The source that replaces `$script`.
     pub(super) script: &'static str,
     pub(super) is_read: bool,
     pub(super) expect: Expect,
     pub(super) learns: Option<Learn>,
 }
 
-/// The correct replies. An error is given by its first word.
+/// The valid replies. Errors are identified by their code.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Expect {
     Success,
@@ -20,7 +20,7 @@ pub(super) enum Expect {
     Error(&'static str),
 }
 
-/// What later requests can use after the reply.
+/// What the generator keeps from a reply for use in later requests.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Learn {
     Sha,
@@ -125,7 +125,7 @@ pub(super) const ROWS: &[Row] = &[
     script("EVAL $script 2 @set @list $number", EXCEED_MEMORY).fails("OOM"),
     script("INCR v:undone; DEL @hash; EVAL $script 2 @set @list $number", EXCEED_MEMORY)
         .fails("EXECABORT"),
-    // The choice needs too many steps. It pays in advance, so it takes no time.
+    // `SRANDMEMBER` exceeds the step limit. It is charged up front, so it fails immediately.
     write("INCR v:undone; SADD v:set:0 $member; SRANDMEMBER v:set:0 -9999999999999; DEL @list")
         .fails("EXECABORT"),
     script("EVAL_RO $script 0", "return assert(not redis.call('GET', 'v:undone'))").read(),
@@ -150,7 +150,7 @@ const DELETE_OLDEST: &str = "-- delete the oldest entry
     local option = ({'KEEPREF', 'DELREF', 'ACKED'})[ARGV[1] % 3 + 1]
     return oldest and redis.call('XDELEX', KEYS[1], option, 'IDS', 1, oldest[1])[1]";
 
-/// These deadlines are in wall time.
+/// These expiration times are in wall-clock time.
 const EXPIRE_ALL_FIELDS: &str = "-- expire all fields
     local names, ms = redis.call('HKEYS', KEYS[1]), redis.call('TIME')[1] * 1000 + ARGV[1]
     return names[1] and redis.call('HPEXPIREAT', KEYS[1], ms, 'FIELDS', #names, unpack(names))";
@@ -159,7 +159,7 @@ const REMOVE_CONSUMER: &str = "-- remove a consumer
     if redis.call('EXISTS', KEYS[1]) == 0 then return end
     return redis.pcall('XGROUP', 'DELCONSUMER', KEYS[1], 'readers', ARGV[1])";
 
-/// A node stores a collection with more than 128 elements in another form.
+/// Grows a collection past 128 elements, where nodes switch to a different representation.
 const GROW: &str = "-- grow
     local key = ARGV[1] % 4 + 1
     for i = 1, 140 do
@@ -168,8 +168,8 @@ const GROW: &str = "-- grow
     end
     return redis.call('LTRIM', KEYS[2], 0, 200)";
 
-/// Stores the results of reads whose order or choice is free. They must be equal on all nodes, also if
-/// a node has built its state from a snapshot.
+/// Stores the results of reads whose order or selection is unspecified. They must be identical on
+/// all nodes, even on one that restored its state from a snapshot.
 const STORE_CHOICES: &str = "-- store choices
     local seen = {
         redis.call('HGETALL', KEYS[1]), redis.call('HRANDFIELD', KEYS[1], 3),
@@ -189,13 +189,13 @@ const STORE_TIME_AND_CHANCE: &str = "-- store time and chance
     local seen = {time = redis.call('TIME'), chance = math.random(1e9), [ARGV[1]] = tostring({})}
     return redis.call('RPUSH', KEYS[1], cjson.encode(seen))";
 
-/// The write stays.
+/// The write is not rolled back.
 const FAIL_AFTER_WRITE: &str = "-- fail after a write
     redis.call('LPUSH', KEYS[1], ARGV[1])
     return redis.call('INCR', KEYS[1], 'too many arguments')";
 
-/// The last command is too large, so the writes are undone. This takes far less time than filling the
-/// memory.
+/// The last command is too large, so the writes are rolled back. This takes far less time than
+/// filling the memory.
 const EXCEED_MEMORY: &str = "-- exceed the memory
     redis.call('SADD', KEYS[1], ARGV[1])
     redis.call('DEL', KEYS[2])
@@ -204,11 +204,11 @@ const EXCEED_MEMORY: &str = "-- exceed the memory
     for i = 1, 4200 do words[i] = word end
     return redis.call('EXISTS', unpack(words))";
 
-/// The number makes the texts differ, so that a later `SCRIPT LOAD` rarely hides a lost one.
+/// `$number` makes the sources differ, so that a later `SCRIPT LOAD` rarely masks a lost one.
 const LOADED: &str = "-- loaded
     return ARGV[1] and redis.call('ZINCRBY', KEYS[1], $number, 'loaded') or 1";
 
-/// `calls` must not survive a call, because a restarted node would have another value.
+/// `calls` must not persist between calls, because a restarted node would have a different value.
 const LIBRARY: &str = "#!lua name=variety
     local calls = $number
     redis.register_function('shuffle', function(keys, args)

@@ -1,7 +1,9 @@
-//! How the processes of one gateway reach each other. Each listens at `process-PID` in the data folder,
-//! and only their account can connect. A connection has one request of one byte, and one answer.
+//! Communication between the processes of one gateway. Each process listens on the Unix socket
+//! `process-PID` in the data directory, which only their account can connect to. A connection
+//! carries a single one-byte request and one response.
 //!
-//! The processes belong to different releases. So only add requests, and fields with a default.
+//! The processes may belong to different releases, so the protocol may only gain new requests, and
+//! new fields that have a default.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, IoSlice, IoSliceMut};
@@ -25,9 +27,10 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 const SOCKET_PREFIX: &str = "process-";
-/// The answer is a [`Report`] as JSON.
+/// The response is a [`Report`] as JSON.
 const ASK_REPORT: u8 = b'r';
-/// The answer is one byte with the descriptors of the [`Ports`]. A retired process sends nothing.
+/// The response is one byte that carries the file descriptors of the [`Ports`]. A draining process
+/// sends nothing.
 const ASK_PORTS: u8 = b'p';
 const PORTS_WITHIN: Duration = Duration::from_secs(5);
 const REQUEST_WITHIN: Duration = Duration::from_secs(2);
@@ -40,10 +43,10 @@ pub(super) struct Ports {
     pub(super) socket: Option<net::UnixListener>,
 }
 
-/// What this process gives to the others.
+/// What this process shares with its siblings.
 pub(super) struct Offer {
     pub(super) status: Status,
-    /// `None` after this process has retired.
+    /// `None` once this process is draining.
     pub(super) ports: Option<Ports>,
 }
 
@@ -52,14 +55,14 @@ pub(super) struct Offer {
 pub(crate) struct Report {
     pub(crate) status: Status,
     pub(super) is_retired: bool,
-    /// The reader sets this if it has got no newer report.
+    /// Set by the reader if it could not get a newer report.
     #[serde(skip)]
     pub(super) is_stale: bool,
-    /// The page `/metrics` of this process alone.
+    /// The `/metrics` output of this process alone.
     pub(super) metrics: String,
 }
 
-/// The data folder.
+/// An open handle to the data directory.
 pub(crate) struct Folder(File);
 
 impl Folder {
@@ -67,7 +70,8 @@ impl Folder {
         File::open(data_dir).map(Folder)
     }
 
-    /// The real path may be too long for the address of a socket.
+    /// Returns a short alias for the directory, because its real path may be too long for a socket
+    /// address.
     fn short_path(&self) -> PathBuf {
         format!("/proc/self/fd/{}", self.0.as_raw_fd()).into()
     }
@@ -84,7 +88,8 @@ impl Folder {
         let _ = fs::remove_file(self.socket(pid));
     }
 
-    /// Some of these processes may have crashed.
+    /// Returns the pids of the other processes that have a socket here. Some of them may have
+    /// crashed.
     pub(super) fn other_pids(&self) -> Vec<u32> {
         let Ok(files) = fs::read_dir(self.short_path()) else { return Vec::new() };
         let pid_of = |file: fs::DirEntry| -> Option<u32> {
@@ -93,7 +98,8 @@ impl Folder {
         files.flatten().filter_map(pid_of).filter(|pid| *pid != std::process::id()).collect()
     }
 
-    /// Removes the sockets of crashed processes, and starts the task that answers for this process.
+    /// Removes the sockets of crashed processes, and starts the task that serves requests from
+    /// siblings.
     pub(super) async fn serve(
         &self,
         offer: watch::Receiver<Offer>,
@@ -133,7 +139,8 @@ impl Folder {
         Ok(serde_json::from_slice(&json)?)
     }
 
-    /// Returns the ports with these addresses, and the process that shares them.
+    /// Gets the listening sockets for these addresses from a sibling. Returns them with that
+    /// sibling's pid.
     pub(super) async fn copy_ports(
         &self,
         clients: SocketAddr,
@@ -153,7 +160,7 @@ impl Folder {
     }
 }
 
-/// Returns whether the error of a request shows that its process is gone.
+/// Returns whether a request's error means that the sibling process is gone.
 pub(super) fn has_ended(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::NotFound)
 }

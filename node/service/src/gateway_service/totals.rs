@@ -1,18 +1,18 @@
-//! Adds the metrics of a gateway's other processes to the page `/metrics`. Programs may stay at a retired
-//! process for weeks, and alerts must see their errors.
+//! Adds the metrics of a gateway's sibling processes to its `/metrics` output. Applications may
+//! stay connected to a draining process for weeks, and alerts must still see their errors.
 
 use std::collections::BTreeMap;
 
 use monitoring::metrics::Kind;
 use monitoring::metrics::gateway::{CLIENTS, MOVING_CLIENTS, TABLE};
 
-/// The share of the other processes in each series.
+/// The siblings' contribution to each series.
 #[derive(Default)]
 pub(super) struct Totals(BTreeMap<String, f64>);
 
 impl Totals {
-    /// Adds what a process has counted between two of its pages. Its earlier counts are left out,
-    /// because Prometheus would take them for new events.
+    /// Adds the counter increases between two `/metrics` outputs of a sibling. Its earlier counts
+    /// are omitted, because Prometheus would mistake them for new events.
     pub(super) fn add_increases(&mut self, before: &str, now: &str) {
         let before = BTreeMap::from_iter(before.lines().filter_map(sample));
         for (series, value) in now.lines().filter_map(sample) {
@@ -25,7 +25,7 @@ impl Totals {
         }
     }
 
-    /// Takes the numbers of clients from the pages of all other processes.
+    /// Sums the client gauges from the `/metrics` outputs of all siblings.
     pub(super) fn set_gauges<'a>(&mut self, pages: impl Iterator<Item = &'a str>) {
         let samples = Vec::from_iter(pages.flat_map(str::lines).filter_map(sample));
         for name in [CLIENTS.name, MOVING_CLIENTS.name] {
@@ -43,7 +43,7 @@ impl Totals {
     }
 }
 
-/// Splits a line of a page into its series and its value.
+/// Splits a line of `/metrics` output into its series and value.
 fn sample(line: &str) -> Option<(&str, f64)> {
     let (series, value) = line.rsplit_once(' ')?;
     Some((series, value.parse().ok()?))

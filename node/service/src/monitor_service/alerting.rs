@@ -1,4 +1,5 @@
-//! The way of an alert behind Prometheus: the settings of Alertmanager, the deliveries and the heartbeat.
+//! Alert delivery downstream of Prometheus: the Alertmanager configuration, delivery tracking and
+//! the heartbeat.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,14 +20,15 @@ const HEARTBEAT_EVERY: Duration = Duration::from_secs(30);
 const REPORT_SICK_EVERY: Duration = Duration::from_secs(10);
 const SICK_ALERT_LASTS: Duration = Duration::from_secs(45);
 
-/// Reads the secrets beside `access_file`. If they are missing or damaged, the error names a variable.
+/// Resolves the receivers with the secrets file next to `access_file`. If that file is missing or
+/// corrupt, the error names an undefined variable.
 pub(crate) fn resolve(access: &Access, access_file: &Path) -> Result<Resolved> {
     let text = fs::read_to_string(access_file.with_file_name(SECRETS_FILE)).unwrap_or_default();
     let secrets: Secrets = serde_json::from_str(&text).unwrap_or_default();
     access
         .receivers
         .resolve(&secrets)
-        .context("the monitor lacks a secret of the file `environment`")
+        .context("the monitor is missing a secret from the `environment` file")
 }
 
 pub(super) struct Alerting {
@@ -34,9 +36,9 @@ pub(super) struct Alerting {
     dir: PathBuf,
     access_file: PathBuf,
     settings: MonitorSettings,
-    /// The Alertmanager of this monitor, if its host has the program.
+    /// This monitor's own Alertmanager, if it is installed on the host.
     own: Option<Alertmanager>,
-    /// The receivers that were last written to the file of Alertmanager.
+    /// The receivers that were last written to the Alertmanager configuration.
     written: Option<Resolved>,
     needs_reload: bool,
     to_receivers: Failures,
@@ -71,30 +73,30 @@ impl Alerting {
         access.alertmanagers.iter().chain(&self.own).cloned().collect()
     }
 
-    /// Writes the settings of Alertmanager. After an error, it keeps its former receivers.
+    /// Writes the Alertmanager configuration. On error, Alertmanager keeps its previous receivers.
     pub(super) fn write_config(&mut self, access: &Access) -> Result<()> {
         let resolved = resolve(access, &self.access_file)?;
         let text = resolved.alertmanager_config.clone();
         let is_new = self.written.as_ref().is_none_or(|it| it.alertmanager_config != text);
         monitor::write(&self.dir, &[File { path: ALERTMANAGER_CONFIG.to_owned(), text }])
-            .context("cannot write the settings of Alertmanager")?;
+            .context("cannot write the Alertmanager configuration")?;
         self.needs_reload |= is_new;
         self.written = Some(resolved);
         Ok(())
     }
 
-    /// Lets the running Alertmanager load its settings, if they have changed.
+    /// Makes the running Alertmanager reload its configuration, if it has changed.
     pub(super) async fn reload(&mut self) -> Result<()> {
         if let Some(own) = self.own.as_ref().filter(|_| self.needs_reload) {
             let reloaded = web::post(own.url("/-/reload"), String::new()).await;
-            reloaded.context("alertmanager refuses its new settings")?;
+            reloaded.context("alertmanager rejected its new configuration")?;
             self.needs_reload = false;
             self.to_receivers.forget();
         }
         Ok(())
     }
 
-    /// Returns where alerts go, and which deliveries fail.
+    /// Returns where alerts are sent, and which receivers are failing.
     pub(super) async fn look(&mut self, access: &Access, runs_alertmanager: bool) -> AlertStatus {
         let mut status = AlertStatus::default();
         if runs_alertmanager
@@ -122,20 +124,20 @@ impl Alerting {
         status
     }
 
-    /// Sends the heartbeat if it is due, and if an outage would reach a person. Returns why the
-    /// heartbeat does not arrive.
+    /// Sends the heartbeat if it is due and an outage would result in a notification. Returns the
+    /// reason if the heartbeat is withheld or fails.
     pub(super) fn beat(&mut self, status: &AlertStatus, sees_nodes: bool) -> Option<String> {
         let url = self.written.as_ref()?.heartbeat_url.clone()?;
         if !sees_nodes {
             return Some("Prometheus has no current samples".to_owned());
         }
         if status.receivers.is_empty() || !status.failing.is_empty() {
-            return Some("alerts would not arrive".to_owned());
+            return Some("alerts would not be delivered".to_owned());
         }
         self.heartbeat.run(web::get(url))?.as_ref().err().map(ToString::to_string)
     }
 
-    /// Keeps the alert about this monitor firing. It ends by itself when the calls end.
+    /// Keeps the PaxosMonitorBlind alert firing. It resolves automatically once the calls stop.
     pub(super) fn report_sick(&mut self, access: &Access, problem: &str) {
         let alert = own_alerts::monitor_sick(&self.cluster, problem);
         let alertmanagers = self.alertmanagers(access);
@@ -143,7 +145,9 @@ impl Alerting {
             let sends =
                 alertmanagers.iter().map(|to| own_alerts::send(to, &alert, SICK_ALERT_LASTS));
             for error in join_all(sends).await.into_iter().filter_map(Result::err) {
-                tracing::warn!("cannot tell an Alertmanager that this monitor is sick: {error}");
+                tracing::warn!(
+                    "cannot send the PaxosMonitorBlind alert to an Alertmanager: {error}"
+                );
             }
         });
     }

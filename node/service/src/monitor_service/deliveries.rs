@@ -1,4 +1,4 @@
-//! Finds failed deliveries in the counters of Alertmanager and Prometheus.
+//! Detects failed alert deliveries from the counters of Alertmanager and Prometheus.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,21 +8,21 @@ pub(super) struct Attempts {
     pub(super) failed: u64,
 }
 
-/// By the name of the receiver.
+/// Delivery attempts by receiver name.
 pub(super) type Counters = BTreeMap<String, Attempts>;
 
-/// Reads the page `/metrics` of Alertmanager. It counts all receivers of one kind together.
+/// Parses Alertmanager's `/metrics` output, which aggregates all receivers of the same kind.
 pub(super) fn of_alertmanager(page: &str) -> Counters {
     let all = "alertmanager_notification_requests_total";
     counters(page, all, "alertmanager_notification_requests_failed_total")
 }
 
-/// Reads the page `/metrics` of Prometheus. Its receivers are the URLs of the Alertmanagers.
+/// Parses Prometheus' `/metrics` output. Its receivers are the URLs of the Alertmanagers.
 pub(super) fn of_prometheus(page: &str) -> Counters {
     counters(page, "prometheus_notifications_sent_total", "prometheus_notifications_errors_total")
 }
 
-/// Returns false if the settings of Alertmanager have only receivers that drop their alerts.
+/// Returns false if Alertmanager is configured only with receivers that discard their alerts.
 pub(super) fn has_integrations(page: &str) -> bool {
     series(page, "alertmanager_integrations").any(|(_, count)| count > 0)
 }
@@ -45,7 +45,7 @@ fn series<'a>(page: &'a str, metric: &'a str) -> impl Iterator<Item = (&'a str, 
     })
 }
 
-/// Remembers the receivers whose latest attempt has failed.
+/// Tracks the receivers whose latest attempt failed.
 #[derive(Default)]
 pub(super) struct Failures {
     counters: Counters,
@@ -55,13 +55,13 @@ pub(super) struct Failures {
 impl Failures {
     pub(super) fn update(&mut self, counters: Counters) {
         for (name, now) in &counters {
-            // After a restart of the program, its counters begin again.
+            // The counters are reset when the component restarts.
             let continues =
                 |it: &&Attempts| it.failed <= now.failed && it.succeeded <= now.succeeded;
             let before = self.counters.get(name).filter(continues).copied().unwrap_or_default();
             let failed = now.failed - before.failed;
             let succeeded = now.succeeded - before.succeeded;
-            // One failure and one success are a retry that has worked.
+            // One failure plus one success is a successful retry.
             if failed > succeeded {
                 self.failing.insert(name.clone());
             } else if succeeded > 0 {
@@ -71,7 +71,7 @@ impl Failures {
         self.counters = counters;
     }
 
-    /// Call this when the receivers have changed.
+    /// Clears the failure state. Call this when the receivers have changed.
     pub(super) fn forget(&mut self) {
         self.failing.clear();
     }

@@ -1,4 +1,4 @@
-//! The alerts that the monitor sends to Alertmanager itself, without Prometheus.
+//! Alerts that the monitor sends directly to Alertmanager, bypassing Prometheus.
 
 use std::time::{Duration, SystemTime};
 
@@ -12,31 +12,32 @@ use super::web;
 
 pub(super) const PATH: &str = "/api/v2/alerts";
 
-/// Has the labels of the rule with this name. So Alertmanager sends one message if the rule fires too.
+/// Builds the PaxosMonitorBlind alert. It has the same labels as the Prometheus rule of that name,
+/// so Alertmanager sends a single notification if the rule fires too.
 pub(super) fn monitor_sick(cluster: &str, problem: &str) -> Value {
     json!({
         "labels": { "alertname": "PaxosMonitorBlind", "cluster": cluster, "severity": "critical" },
         "annotations": {
             "summary": format!("{cluster}: the monitor would not notice an outage"),
-            "description": format!("Programs may fail without an alert. The reason: {problem}."),
+            "description": format!("Applications may fail without an alert. Reason: {problem}."),
             "command": "paxosctl status",
         },
     })
 }
 
-/// Alertmanager sends a known alert only once, so each test has its own `id`.
+/// Builds a test alert. Alertmanager deduplicates alerts, so each test needs a unique `id`.
 pub(super) fn test(cluster: &str, id: &str) -> Value {
     json!({
         "labels": { "alertname": TEST_ALERT, "cluster": cluster, "severity": "critical", "test": id },
         "annotations": {
             "summary": format!("{cluster}: this is a test alert"),
-            "description": "An operator has tested the alerts. Programs notice nothing.",
+            "description": "An operator is testing alert delivery. Applications are not affected.",
             "command": "paxosctl status",
         },
     })
 }
 
-/// The alert ends after `lasts`, unless it is sent again.
+/// Sends an alert that resolves after `lasts`, unless it is resent.
 pub(super) async fn send(to: &Alertmanager, alert: &Value, lasts: Duration) -> Result<()> {
     let (mut alert, now) = (alert.clone(), SystemTime::now());
     alert["startsAt"] = rfc3339(now).into();

@@ -1,4 +1,5 @@
-//! Work that the monitor repeats in the background, so that a slow answer does not delay its status.
+//! Tasks that the monitor repeats in the background, so that a slow response does not delay its
+//! status updates.
 
 use std::time::{Duration, Instant};
 
@@ -16,7 +17,7 @@ impl<T: Send + 'static> Periodic<T> {
         Periodic { every, due_at: Instant::now(), running: JoinSet::new(), latest: None }
     }
 
-    /// Starts `work` if it is due. Returns the result of the latest run that has ended.
+    /// Starts `work` if it is due. Returns the result of the latest completed run.
     pub(super) fn run(&mut self, work: impl Future<Output = T> + Send + 'static) -> Option<&T> {
         if let Some(result) = self.running.try_join_next() {
             self.latest = result.ok();

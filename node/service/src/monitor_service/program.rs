@@ -1,4 +1,5 @@
-//! One child of the monitor. It starts again alone, so that a broken Grafana stops no alerts.
+//! A component that the monitor runs as a child process. Each one is restarted independently, so
+//! that a broken Grafana does not interrupt alerting.
 
 use std::io::{self, BufRead, BufReader};
 use std::path::Path;
@@ -15,16 +16,16 @@ const START_EVERY: Duration = Duration::from_secs(5);
 
 pub(super) struct Program {
     command: CommandLine,
-    /// False if the host lacked the program when the monitor started.
+    /// False if the component was not installed when the monitor started.
     is_installed: bool,
     /// A file that is removed before each start.
     stale_file: Option<&'static str>,
     child: Option<Child>,
     starts_at: Instant,
     is_ready: bool,
-    /// Why the last child has ended, or could not start. `None` after the program has been ready.
+    /// Why the last child process exited or failed to start. Cleared once the component is ready.
     failure: Option<String>,
-    /// The field `err` of the latest line of output that has one.
+    /// The `err` field of the latest output line that had one.
     last_error: watch::Sender<Option<String>>,
 }
 
@@ -42,7 +43,7 @@ impl Program {
         }
     }
 
-    /// `path` is relative to the folder of the monitor.
+    /// Removes the file at `path` before each start. `path` is relative to the monitor's directory.
     pub(super) fn starting_without(self, path: &'static str) -> Program {
         Program { stale_file: Some(path), ..self }
     }
@@ -55,7 +56,7 @@ impl Program {
         self.is_installed
     }
 
-    /// Returns true if the last [`Program::keep_running`] has succeeded.
+    /// Returns true if the last [`Program::keep_running`] succeeded.
     pub(super) fn is_ready(&self) -> bool {
         self.is_ready
     }
@@ -64,7 +65,8 @@ impl Program {
         self.last_error.borrow().clone()
     }
 
-    /// Starts the program in `dir` unless it runs. The error says why it is not ready.
+    /// Starts the component in `dir` unless it is running. Returns an error with the reason if it
+    /// is not ready.
     pub(super) async fn keep_running(&mut self, dir: &Path) -> Result<(), &str> {
         let state = match &mut self.child {
             Some(child) => self.command.state_of(child).await,
@@ -72,14 +74,14 @@ impl Program {
         };
         if let State::Ended(status) = state {
             self.child = None;
-            self.note_failure(format!("has ended with {status}"));
+            self.note_failure(format!("exited with {status}"));
         }
         if self.child.is_none() && Instant::now() >= self.starts_at {
             self.starts_at = Instant::now() + START_EVERY;
             match self.spawn(dir) {
                 Ok(child) => self.child = Some(child),
                 Err(error) => {
-                    self.note_failure(format!("cannot start at {}: {error}", self.command.listen))
+                    self.note_failure(format!("cannot start on {}: {error}", self.command.listen))
                 }
             }
         }
@@ -92,7 +94,7 @@ impl Program {
     }
 
     fn note_failure(&mut self, failure: String) {
-        tracing::warn!("{} {failure}; starting it again", self.name());
+        tracing::warn!("{} {failure}; restarting it", self.name());
         self.failure = Some(failure);
     }
 
@@ -119,7 +121,8 @@ impl Program {
         command.spawn()
     }
 
-    /// If the program takes too long, the watcher kills the monitor, and with it all children.
+    /// Sends SIGTERM and waits for the component to exit. If that takes too long, the agent kills
+    /// the monitor, and with it all its children.
     pub(super) async fn stop(self) {
         let Some(mut child) = self.child else { return };
         if let Some(pid) = child.id().and_then(|id| Pid::from_raw(id.cast_signed())) {

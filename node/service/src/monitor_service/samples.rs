@@ -1,4 +1,4 @@
-//! Asks Prometheus what it knows about the present.
+//! Queries Prometheus for the current state of its targets and alerts.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,9 +10,10 @@ use super::read_local;
 
 #[derive(Default)]
 pub(super) struct Samples {
-    /// True if Prometheus has recently read its targets, evaluated its rules, and stored both results.
+    /// True if Prometheus has recently scraped its targets, evaluated its rules, and stored both
+    /// results.
     pub(super) are_current: bool,
-    /// The addresses of the targets whose metrics Prometheus gets.
+    /// The addresses of the targets that Prometheus is scraping successfully.
     pub(super) read_targets: BTreeSet<String>,
     pub(super) critical_alerts: BTreeSet<String>,
 }
@@ -22,7 +23,7 @@ pub(super) async fn read(settings: &ProgramSettings) -> Option<Samples> {
     let current = |series: &str| format!("time() - timestamp({series}) < {age_max}");
     let (scraped, recorded) = (current("up"), current("cluster:up:sum"));
     let works = format!("{recorded} and on (cluster) {scraped}");
-    // A node that refuses this host is up, but has no samples.
+    // A node that rejects this host is up, but has no samples.
     let read = format!("scrape_samples_scraped > 0 and up == 1 and {scraped}");
     let critical = current("ALERTS{severity='critical',alertstate='firing'}");
     Some(Samples {

@@ -1,4 +1,4 @@
-//! Sends a test alert, and follows it in the counters of Alertmanager.
+//! Sends a test alert, and tracks its delivery through Alertmanager's counters.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant, UNIX_EPOCH};
@@ -14,9 +14,11 @@ use super::{MonitorService, own_alerts, web};
 use crate::Runner;
 use crate::service::{Service, read_access};
 
-/// Longer than the usual `group_wait`. Alertmanager drops an alert that has ended before.
+/// How long the test alert fires on an external Alertmanager. Longer than the usual `group_wait`,
+/// because Alertmanager drops an alert that resolves before then.
 const LASTS_ELSEWHERE: Duration = Duration::from_secs(360);
-/// After the last result, wait this long for a retry, or for a further receiver of an operator's file.
+/// After the last result, wait this long for a retry, or for another receiver in the operator's own
+/// configuration file.
 const SETTLES_IN: Duration = Duration::from_secs(2);
 
 pub(crate) async fn send(
@@ -24,7 +26,7 @@ pub(crate) async fn send(
     settings: &MonitorSettings,
     within: Duration,
 ) -> Result<Vec<Delivery>> {
-    // The monitor may not have loaded the secrets of the last `up` yet.
+    // The monitor may not have loaded the secrets from the last `up` yet.
     sleep(2 * MonitorService::LOOK_EVERY).await;
     let access = read_access(&runner.access_file)?;
     let id = UNIX_EPOCH.elapsed()?.as_millis().to_string();
@@ -45,7 +47,7 @@ pub(crate) async fn send(
     let attempts = follow(&own, &alert, &expected, within).await?;
     let error = runner.read_status().await?.alerts.and_then(|alerts| alerts.last_error);
     for (receiver, attempts) in attempts {
-        // Older Alertmanagers ignore a mail server that rejects the text of a mail.
+        // Older Alertmanagers report success even if the mail server rejects the message body.
         let success = if receiver == "email" {
             DeliveryOutcome::HandedOver
         } else {
@@ -53,16 +55,15 @@ pub(crate) async fn send(
         };
         let outcome = match attempts {
             Attempts { succeeded: 1.., failed: 0 } => success,
-            // An operator's file can have two receivers of one kind, of which only one works.
+            // The operator's own configuration file can have two receivers of the same kind, only
+            // one of which works.
             Attempts { succeeded: 1.., .. } if !expected.is_empty() => success,
             Attempts { failed: 0, .. } => {
-                DeliveryOutcome::Failed { reason: format!("no answer within {within:?}") }
+                DeliveryOutcome::Failed { reason: format!("no response within {within:?}") }
             }
             Attempts { .. } => {
                 let error = error.as_deref().unwrap_or("none");
-                DeliveryOutcome::Failed {
-                    reason: format!("the last error of Alertmanager: {error}"),
-                }
+                DeliveryOutcome::Failed { reason: format!("last Alertmanager error: {error}") }
             }
         };
         results.push(Delivery { receiver, outcome });
@@ -70,7 +71,8 @@ pub(crate) async fn send(
     Ok(results)
 }
 
-/// Returns the attempts since the alert was sent. `expected` is empty if the receivers are not known.
+/// Sends the alert, and returns the delivery attempts made since then. `expected` is empty if the
+/// receivers are unknown.
 async fn follow(
     alertmanager: &Alertmanager,
     alert: &Value,
@@ -78,7 +80,7 @@ async fn follow(
     within: Duration,
 ) -> Result<BTreeMap<String, Attempts>> {
     let read =
-        async || web::get(alertmanager.url("/metrics")).await.context("cannot ask Alertmanager");
+        async || web::get(alertmanager.url("/metrics")).await.context("cannot query Alertmanager");
     let page = read().await?;
     if !deliveries::has_integrations(&page) {
         return Ok(BTreeMap::new());
@@ -103,17 +105,21 @@ async fn follow(
     }
     ensure!(
         !attempts.is_empty(),
-        "no receiver has answered within {within:?}: check the routes of `alertmanager_config`, or \
+        "no receiver responded within {within:?}: check the routes of `alertmanager_config`, or \
          raise --within above their group_wait and group_interval"
     );
     Ok(attempts)
 }
 
-/// The counters would otherwise show the delivery of another alert as a success.
+/// Fails if the alert is silenced or inhibited. Otherwise the delivery of a different alert could
+/// be counted as a success.
 async fn refuse_muted(alertmanager: &Alertmanager, alert: &Value) -> Result<()> {
     let path = format!("{}?silenced=false&inhibited=false", own_alerts::PATH);
     let active: Vec<Value> = serde_json::from_str(&web::get(alertmanager.url(&path)).await?)?;
     let is_active = active.iter().any(|it| it["labels"] == alert["labels"]);
-    ensure!(is_active, "a silence or an inhibition in Alertmanager holds the alert back");
+    ensure!(
+        is_active,
+        "the alert is suppressed by a silence or an inhibition rule in Alertmanager"
+    );
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Requests to a URL, with or without TLS. No error has the URL, because it may be secret.
+//! HTTP and HTTPS requests to a URL. Errors never include the URL, because it may be secret.
 
 use std::time::Duration;
 
@@ -47,6 +47,6 @@ async fn request(method: Method, url: &str, body: String) -> Result<String> {
     } else {
         http::send(connect(80), request, ANSWER_WITHIN).await?
     };
-    ensure!((200..300).contains(&answer.code), "{host} answers with the status {}", answer.code);
+    ensure!((200..300).contains(&answer.code), "{host} responded with status {}", answer.code);
     Ok(answer.text)
 }

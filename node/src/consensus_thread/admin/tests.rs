@@ -1,4 +1,4 @@
-//! Tests of the admin socket with a real socket and both ends: requests, answers and errors.
+//! Tests of both ends of the admin socket, over a real socket: requests, replies and errors.
 
 use std::os::unix::fs::MetadataExt;
 
@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::*;
 
-/// Simulates a node, which answers each request with the request itself. `stop` ends the node.
+/// A fake node that echoes each request. It exits on `stop`.
 async fn echo(mut requests: mpsc::Receiver<AdminRequest>) {
     while let Some(AdminRequest { request, reply }) = requests.recv().await {
         let words = request.words();
@@ -16,7 +16,7 @@ async fn echo(mut requests: mpsc::Receiver<AdminRequest>) {
             Request::Transfer { .. } => Err(try_again("not yet")),
             _ => Ok(json!([words[0], words[1..]])),
         };
-        reply.send(answer).expect("somebody waits for the answer");
+        reply.send(answer).expect("the client is waiting for the reply");
     }
 }
 
@@ -25,8 +25,8 @@ fn ask(dir: &Path, verb: &str, args: &[&str]) -> Result<Value> {
     call(dir, &words.collect::<Vec<_>>(), Duration::from_secs(120))
 }
 
-/// Runs `check` on another thread while a server listens on the admin socket in `dir`. `check`
-/// sends requests to this thread, as `paxosctl` or `paxos-node admin` would.
+/// Runs `check` on another thread while this thread serves the admin socket in `dir`. `check` sends
+/// requests just as `paxosctl` or `paxos-node admin` would.
 fn with_server(dir: &Path, check: impl FnOnce(&Path) + Send + 'static) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.expect("runtime").block_on(async {
@@ -34,7 +34,7 @@ fn with_server(dir: &Path, check: impl FnOnce(&Path) + Send + 'static) {
         serve(dir, sender).expect("listen");
         tokio::spawn(echo(receiver));
         let owned = dir.to_owned();
-        tokio::task::spawn_blocking(move || check(&owned)).await.expect("the check holds");
+        tokio::task::spawn_blocking(move || check(&owned)).await.expect("the check passes");
     });
 }
 
@@ -44,12 +44,12 @@ fn a_request_is_answered() {
     with_server(dir.path(), |dir| {
         let mode = fs::metadata(dir.join(ADMIN_SOCKET)).expect("metadata").mode();
         assert_eq!(mode & 0o7777, 0o600);
-        assert_eq!(ask(dir, "status", &[]).expect("an answer"), json!(["status", []]));
-        let filter = ask(dir, "log-level", &["info,node=debug"]).expect("an answer");
+        assert_eq!(ask(dir, "status", &[]).expect("a reply"), json!(["status", []]));
+        let filter = ask(dir, "log-level", &["info,node=debug"]).expect("a reply");
         assert_eq!(filter, json!(["log-level", ["info,node=debug"]]));
-        let refused = ask(dir, "log-level", &["bad"]).expect_err("refused");
+        let refused = ask(dir, "log-level", &["bad"]).expect_err("rejected");
         assert_eq!(refused.to_string(), "no filter");
-        let stopping = ask(dir, "stop", &[]).expect_err("no answer").to_string();
+        let stopping = ask(dir, "stop", &[]).expect_err("no reply").to_string();
         assert_eq!(stopping, "the node is stopping");
     });
 }
@@ -61,18 +61,18 @@ fn bad_request_gets_an_error_that_explains_it() {
         for raw in ["GET / HTTP/1.1\n", "{}\n", "[1]\n", "\n", "no end"] {
             let mut stream = std_net::UnixStream::connect(dir.join(ADMIN_SOCKET)).expect("connect");
             stream.write_all(raw.as_bytes()).expect("write");
-            stream.shutdown(std::net::Shutdown::Write).expect("end");
+            stream.shutdown(std::net::Shutdown::Write).expect("shutdown");
             let mut line = String::new();
             BufReader::new(&stream).read_line(&mut line).expect("read");
             assert!(line.contains("invalid request"), "{raw:?} got {line:?}");
         }
         let mut stream = std_net::UnixStream::connect(dir.join(ADMIN_SOCKET)).expect("connect");
-        // Ignore an error, because the node may close the connection before everything is written.
+        // Ignore errors: the node may close the connection before everything is written.
         let _ = stream.write_all(&vec![b'x'; 1 << 20]);
         let mut line = String::new();
         let _ = BufReader::new(&stream).read_line(&mut line);
         assert!(line.is_empty() || line.contains("too long"), "{line:?}");
-        ask(dir, "version", &[]).expect("still there");
+        ask(dir, "version", &[]).expect("the server is still running");
     });
 }
 
@@ -87,22 +87,22 @@ fn error_says_whether_a_retry_can_succeed() {
             ("transfer", &[], false),
             ("stop", &[], false),
         ] {
-            let error = ask(dir, verb, args).expect_err("refused");
-            let refusal: Refusal = error.downcast().expect("the node has answered");
+            let error = ask(dir, verb, args).expect_err("rejected");
+            let refusal: Refusal = error.downcast().expect("the error came from the node");
             assert_eq!(matches!(refusal, Refusal::Final(_)), is_final, "{verb}: {refusal}");
         }
     });
 }
 
-/// Clients that send nothing hold all connections of the admin socket except one. The node must
-/// still answer a request on the last connection.
+/// Idle clients hold all admin socket connections but one. The node must still serve a request on
+/// the last connection.
 #[test]
 fn silent_connections_do_not_block_others() {
     let dir = tempfile::tempdir().expect("temporary directory");
     with_server(dir.path(), |dir| {
         let connect = |_| std_net::UnixStream::connect(dir.join(ADMIN_SOCKET)).expect("connect");
         let silent = (0..CONNECTIONS_MAX - 1).map(connect).collect::<Vec<_>>();
-        ask(dir, "version", &[]).expect("an answer");
+        ask(dir, "version", &[]).expect("a reply");
         drop(silent);
     });
 }
@@ -110,19 +110,22 @@ fn silent_connections_do_not_block_others() {
 #[test]
 fn socket_is_replaced_only_if_its_node_is_dead() {
     let dir = tempfile::tempdir().expect("temporary directory");
-    // A killed node leaves its socket file behind. While no node runs, a request must fail. A new
-    // node must replace the file.
+    // A killed node leaves its socket file behind. Requests must fail while no node is running, and
+    // a new node must replace the file.
     drop(std_net::UnixListener::bind(dir.path().join(ADMIN_SOCKET)).expect("bind"));
-    let nobody = ask(dir.path(), "status", &[]).expect_err("nobody listens").to_string();
-    assert!(nobody.contains("no node answers at") && nobody.contains("admin.sock"), "{nobody}");
+    let nobody = ask(dir.path(), "status", &[]).expect_err("no listener").to_string();
+    assert!(
+        nobody.contains("cannot connect to the node at") && nobody.contains("admin.sock"),
+        "{nobody}"
+    );
     with_server(dir.path(), |dir| {
-        ask(dir, "status", &[]).expect("an answer");
+        ask(dir, "status", &[]).expect("a reply");
         let (sender, _receiver) = mpsc::channel(1);
-        let second = serve(dir, sender).expect_err("the first still runs").to_string();
+        let second = serve(dir, sender).expect_err("the first server is still running").to_string();
         assert!(second.contains("another node process already uses"), "{second}");
-        ask(dir, "status", &[]).expect("the first was not disturbed");
+        ask(dir, "status", &[]).expect("the first server is unaffected");
     });
-    ask(dir.path(), "status", &[]).expect_err("nobody listens");
+    ask(dir.path(), "status", &[]).expect_err("no listener");
 }
 
 #[test]
@@ -130,13 +133,13 @@ fn other_file_with_the_name_of_the_socket_is_kept() {
     let dir = tempfile::tempdir().expect("temporary directory");
     fs::write(dir.path().join(ADMIN_SOCKET), "precious").expect("write");
     let (sender, _receiver) = mpsc::channel(1);
-    let error = serve(dir.path(), sender).expect_err("refused").to_string();
-    assert!(error.contains("must be the admin socket"), "{error}");
+    let error = serve(dir.path(), sender).expect_err("rejected").to_string();
+    assert!(error.contains("is reserved for the admin socket"), "{error}");
     assert_eq!(fs::read(dir.path().join(ADMIN_SOCKET)).expect("read"), b"precious");
 }
 
-/// The path of a unix socket can have at most 107 bytes, but the admin socket must also work in a
-/// data directory with a longer path.
+/// A Unix socket path is limited to 107 bytes, but the admin socket must also work in a data
+/// directory with a longer path.
 #[test]
 fn socket_works_in_a_directory_with_a_long_path() {
     let dir = tempfile::tempdir().expect("temporary directory");
@@ -152,7 +155,7 @@ fn socket_works_in_a_directory_with_a_long_path() {
         assert!(deep.as_os_str().len() > base);
         fs::create_dir_all(&deep).expect("create");
         with_server(&deep, |dir| {
-            ask(dir, "status", &[]).expect("an answer");
+            ask(dir, "status", &[]).expect("a reply");
         });
     }
 }

@@ -1,4 +1,4 @@
-//! Executes the requests `member …` of the admin socket. Members are given by id or by name.
+//! Executes the admin socket's `member …` requests. Members are identified by id or by name.
 
 use anyhow::{Context, Result, anyhow, bail};
 use api::admin::{self, MemberChange};
@@ -18,9 +18,10 @@ impl ConsensusThread {
         Ok(json!({ "asks": peer.0 }))
     }
 
-    /// Proposes a change of the configuration. `reply` gets its outcome.
+    /// Proposes a configuration change. The outcome is sent to `reply`.
     pub(crate) fn change(&mut self, now: Now, change: MemberChange, reply: &Reply) -> Result<()> {
-        // The members after the change. The links must be able to use their keys and addresses.
+        // The members after the change. Their keys and addresses must be usable for peer
+        // connections.
         let mut next = self.consensus.configuration().clone();
         let change = match change {
             MemberChange::Add { node, in_place_of, store_version_newest } => {
@@ -46,7 +47,8 @@ impl ConsensusThread {
                 self.links.check_members(&next)?;
                 Change::Move { node, to }
             }
-            // The leader checks later whether these are valid together with the unchanged settings.
+            // The leader later checks that these are valid in combination with the unchanged
+            // settings.
             MemberChange::Settings(admin::Settings { lease_ms, drift_percent, store_version }) => {
                 let lease_us = lease_ms.map(|ms| 1_000 * ms);
                 Change::Settings(ClusterSettings { lease_us, drift_percent, store_version })
@@ -62,7 +64,8 @@ impl ConsensusThread {
     }
 }
 
-/// Accepts only addresses that `members.toml` may hold, because `member export` writes this format.
+/// Accepts only addresses that are valid in `members.toml`, because `member export` writes that
+/// format.
 fn addresses(admin::Addresses { peer, client, http }: &admin::Addresses) -> Result<Addresses> {
     let address = |text: &str| {
         validate::endpoint(text).map_err(|_| anyhow!("the address `{text}` is not host:port"))

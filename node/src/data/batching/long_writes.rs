@@ -1,8 +1,8 @@
-//! Adds a write to the open batch. A write that is longer than a batch goes in parts, one for each batch
+//! Adds writes to the open batch. A write larger than a batch is split into parts, one per batch
 //! (`store/src/state/long_writes.rs`).
 //!
-//! Such a request stays a held request until its last part. So later requests of its connection wait
-//! behind it, and the node can still refuse it as "not executed".
+//! The request stays held until its last part has been added. Later requests on its connection
+//! therefore wait behind it, and the node can still reject it as "not executed".
 
 use rand::RngCore;
 use store::Part;
@@ -12,7 +12,7 @@ use crate::data::clients::{ClientTable, NOBODY, RequestId};
 use crate::data::hold::Hold;
 use crate::log::batch::Mode;
 
-/// The long write whose first parts are in batches.
+/// A long write whose first parts are already in batches.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LongWrite {
     request: RequestId,
@@ -25,25 +25,27 @@ impl Batches {
         bytes > self.bytes_max
     }
 
-    /// Whether the first parts of this request are in batches. It must then not wait for its client,
-    /// because all other long writes wait for it.
+    /// Whether the first parts of this request are already in batches. If so, it must not wait for
+    /// its client, because all other long writes are waiting for it.
     pub(in crate::data) fn has_begun(&self, id: RequestId) -> bool {
         self.long_write.is_some_and(|write| write.request == id)
     }
 
-    /// Whether the cluster works on a write whose execution will free much memory of a client.
+    /// Whether a large write is in progress, whose execution will free a lot of client memory.
     pub(in crate::data) fn has_large_write(&self, clients: &ClientTable) -> bool {
         self.large_bytes() > 0 || self.long_writer(clients).is_some()
     }
 
-    /// Returns the request whose parts are being added. Other long writes wait for it. A request that was
-    /// refused, or whose connection was closed, is no longer held.
+    /// Returns the request whose parts are being added; other long writes wait for it. Returns
+    /// `None` once that request is no longer held, because it was rejected or its connection
+    /// closed.
     pub(in crate::data) fn long_writer(&self, clients: &ClientTable) -> Option<RequestId> {
         self.long_write.map(|write| write.request).filter(|id| clients.holds_first(*id))
     }
 
-    /// Adds the `encoded` write, or its next part. Succeeds if nothing is left. The caller must then add
-    /// the request to the batch. Otherwise it must hold the request, and try again with the same bytes.
+    /// Adds the `encoded` write, or its next part. Returns `Ok` once the whole write has been
+    /// added; the caller must then add the request to the batch. On `Err`, the caller must hold the
+    /// request and retry with the same bytes.
     pub(in crate::data) fn add_write(
         &mut self,
         clients: &ClientTable,

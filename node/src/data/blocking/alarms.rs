@@ -1,8 +1,9 @@
-//! Some keys become ready without a write: `XREADGROUP … CLAIM` waits until a pending entry is idle
-//! enough. Such a key has an *alarm*, which is a log time.
+//! Timers for keys that become ready without a write: `XREADGROUP … CLAIM` waits until a pending
+//! entry has been idle long enough. Such a key has an *alarm*, expressed in log time.
 //!
-//! An idle log has no new time stamps, so the node estimates the log time with its own clock. If the
-//! estimate is ahead, the woken command finds nothing, and its log entry corrects the estimate.
+//! An idle log gets no new timestamps, so the node estimates the log time with its own clock. If
+//! the estimate runs ahead, the woken command finds nothing, and its log entry corrects the
+//! estimate.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,9 +13,9 @@ use store::KeyId;
 pub(super) struct Alarms {
     by_key: BTreeMap<KeyId, u64>,
     by_time: BTreeSet<(u64, KeyId)>,
-    /// The log time that this node has learned last.
+    /// The last log time that this node observed.
     learned_ms: u64,
-    /// When it has learned that time, by its monotonic clock.
+    /// Monotonic time of that observation.
     learned_at_us: u64,
 }
 
@@ -24,7 +25,7 @@ impl Alarms {
         self.learned_at_us = now_us;
     }
 
-    /// Returns the estimate of the log time.
+    /// Returns the estimated log time.
     pub(super) fn log_ms(&self, now_us: u64) -> u64 {
         self.learned_ms.saturating_add(now_us.saturating_sub(self.learned_at_us) / 1_000)
     }
@@ -40,7 +41,7 @@ impl Alarms {
         }
     }
 
-    /// Returns when the first alarm is due, by the monotonic clock.
+    /// Returns the monotonic time at which the first alarm is due.
     pub(super) fn next_due_us(&self) -> Option<u64> {
         let left_ms = self.by_time.first()?.0.saturating_sub(self.learned_ms);
         Some(self.learned_at_us.saturating_add(left_ms.saturating_mul(1_000)))

@@ -1,26 +1,28 @@
-//! Lets the nodes take turns if their clients wait for the same key. Without this rule, the pop of the
-//! leader would always reach the log first.
+//! Serves nodes round-robin when their clients block on the same key. Without this, the leader's
+//! pop would always reach the log first.
 //!
-//! Every node applies every pop. So it knows the *losers* of a key: the nodes whose last blocking pop has
-//! found nothing there. While a key has losers, the other nodes delay the wake-up of their sleepers. A
+//! Every node applies every pop, so it knows each key's *losers*: the nodes whose last blocking pop
+//! found the key empty. While a key has losers, the other nodes delay waking their sleepers. A
 //! loser that misses its turn is forgotten, because its client has probably left.
 //!
-//! This state is not replicated. If it is wrong, a client is served a little later or out of turn.
+//! This state is not replicated. If it is wrong, a client is merely served slightly late or out of
+//! turn.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use paxos::NodeId;
 use store::commands::Awaited;
 
-/// A node waits for the pop of a loser as long as this many of its own writes take, within the limits below.
-/// So the rule also works with slow links and busy machines.
+/// A node waits for a loser's pop for this multiple of its own write latency, clamped to the bounds
+/// below. The delay thus adapts to slow links and busy machines.
 const DELAY_WRITES: u64 = 3;
 const DELAY_US_MIN: u64 = 10_000;
 const DELAY_US_MAX: u64 = 250_000;
-/// At this number, the node forgets all losers. That limits their memory to about 1 MB.
+/// When there are this many losers, the node forgets all of them. This bounds their memory to about
+/// 1 MB.
 const LOSERS_MAX: usize = 16 * 1024;
 
-/// The node that has logged a pop.
+/// The node that proposed a pop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Origin {
     ThisNode,
@@ -30,7 +32,7 @@ pub(super) enum Origin {
 #[derive(Debug, Default)]
 pub(super) struct Turns {
     losers: BTreeSet<(Awaited, Origin)>,
-    /// The keys whose sleepers are delayed, each with the end of its delay.
+    /// Keys whose sleepers are delayed, each with the time at which the delay expires.
     delays: BTreeMap<Awaited, u64>,
 }
 
@@ -48,8 +50,8 @@ impl Turns {
         self.delays.remove(&awaited).is_some()
     }
 
-    /// Call this when a key has elements for sleepers. Returns true if they must sleep on, because it is
-    /// the turn of another node. `write_us` is the time that the last write of this node has taken.
+    /// Call this when a key has elements for sleepers. Returns true if they must keep sleeping
+    /// because it is another node's turn. `write_us` is the latency of this node's last write.
     pub(super) fn delays_wake_up(&mut self, awaited: Awaited, now_us: u64, write_us: u64) -> bool {
         // `ThisNode` sorts before all other nodes.
         let is_delayed = matches!(self.first_loser(awaited), Some(Origin::Other(_)));
@@ -64,7 +66,7 @@ impl Turns {
         !self.delays.is_empty()
     }
 
-    /// Returns the keys whose delay is over, and forgets their losers.
+    /// Returns the keys whose delay has expired, and forgets their losers.
     pub(super) fn take_overdue(&mut self, now_us: u64) -> Vec<Awaited> {
         let overdue = self.delays.iter().filter(|(_, until_us)| **until_us <= now_us);
         let overdue: Vec<Awaited> = overdue.map(|(awaited, _)| *awaited).collect();

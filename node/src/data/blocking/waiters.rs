@@ -1,4 +1,4 @@
-//! The blocking commands of this node's clients, in a queue for each key.
+//! The blocking commands of this node's clients, with one wait queue per key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,33 +17,34 @@ pub(super) struct Waiter {
     db: u8,
     /// `u64::MAX` if the command has no timeout.
     pub(super) deadline_us: u64,
-    /// Waiters with lower numbers have arrived earlier.
+    /// Arrival order: waiters with lower numbers arrived earlier.
     ticket: u64,
-    /// Its places in the queues. Empty until a confirmed read has looked at its keys.
+    /// The queues that it waits in. Empty until a confirmed read has checked its keys.
     awaited: Vec<Awaited>,
     pub(super) has_slept: bool,
-    /// The client whose write has woken it.
+    /// The client whose write woke it.
     pub(super) cause: Option<ClientId>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Waiters {
     by_client: FxHashMap<ClientId, Waiter>,
-    /// For each key and ticket: the client, and the position of the key in its command. A waiter keeps
-    /// its places while it is awake.
+    /// Maps key and ticket to the client and the key's position in its command. A waiter keeps its
+    /// queue entries while it is awake.
     queues: BTreeMap<(Awaited, u64), (ClientId, usize)>,
-    /// The sleeping waiters. Each other waiter is an ordinary request, which is held, read or in a batch.
+    /// The sleeping waiters, by deadline. Every other waiter is an ordinary request that is held,
+    /// being read, or in a batch.
     deadlines: BTreeSet<(u64, ClientId)>,
-    /// For each client that has woken waiters: how many of them are still awake.
+    /// For each client whose writes woke waiters, the number of those that are still awake.
     caused_counts: FxHashMap<ClientId, usize>,
     last_ticket: u64,
 }
 
 #[derive(Default)]
 pub(super) struct Woken {
-    /// A client that comes with an error gets this error.
+    /// The woken clients, each with the error to send to it, if any.
     pub(super) clients: Vec<(ClientId, Option<Reply>)>,
-    /// The log time at which the key may wake further clients without a write.
+    /// The log time at which the key may wake more clients without a write.
     pub(super) alarm_ms: Option<u64>,
 }
 
@@ -73,14 +74,14 @@ impl Waiters {
         let waiter =
             Waiter { id, command, db, deadline_us, ticket, awaited, has_slept: false, cause: None };
         let former = self.by_client.insert(id.client_id, waiter);
-        assert!(former.is_none(), "a request was read from a connection that is blocked");
+        assert!(former.is_none(), "read a request from a blocked connection");
     }
 
     pub(super) fn of_client(&self, id: ClientId) -> Option<&Waiter> {
         self.by_client.get(&id)
     }
 
-    /// Returns `None` if the request is no blocking command.
+    /// Returns `None` if the request is not a blocking command.
     pub(super) fn get(&self, id: RequestId) -> Option<&Waiter> {
         self.of_client(id.client_id).filter(|waiter| waiter.id == id)
     }
@@ -102,12 +103,13 @@ impl Waiters {
         self.deadlines.first().copied()
     }
 
-    /// Whether a waiter that this client has woken is still awake.
+    /// Whether a waiter woken by this client is still awake.
     pub(super) fn is_cause(&self, id: ClientId) -> bool {
         self.caused_counts.contains_key(&id)
     }
 
-    /// Puts a waiter into the queues of its keys. `store` must have all writes before its arrival.
+    /// Adds a waiter to the queues of its keys. `store` must contain all writes that preceded its
+    /// arrival.
     pub(super) fn enqueue(&mut self, id: ClientId, store: &Store) {
         let Some(waiter) = self.by_client.get_mut(&id) else { return };
         if waiter.command.spec.is_read() {
@@ -129,7 +131,7 @@ impl Waiters {
 
     pub(super) fn wake(&mut self, id: ClientId, cause: Option<ClientId>) -> Option<&Waiter> {
         let waiter = self.by_client.get_mut(&id)?;
-        // A read changes nothing that its cause should see.
+        // A read changes nothing, so the client that woke it need not wait for it.
         let cause = cause.filter(|_| waiter.command.spec.is_write());
         waiter.cause = cause;
         self.deadlines.remove(&(waiter.deadline_us, id));
@@ -151,7 +153,7 @@ impl Waiters {
 
     fn forget_cause(&mut self, cause: Option<ClientId>) {
         let Some(cause) = cause else { return };
-        let count = self.caused_counts.get_mut(&cause).expect("`wake` has counted the cause");
+        let count = self.caused_counts.get_mut(&cause).expect("`wake` counted the cause");
         *count -= 1;
         if *count == 0 {
             self.caused_counts.remove(&cause);
@@ -162,8 +164,8 @@ impl Waiters {
         self.deadlines.contains(&(self.by_client[&id].deadline_us, id))
     }
 
-    /// Whether older waiters need all elements of a key of this new pop. A woken pop has had its turn in
-    /// [`Waiters::woken_by`].
+    /// Whether older waiters need all elements of one of this new pop's keys. A woken pop was
+    /// already given its turn by [`Waiters::woken_by`].
     pub(super) fn would_overtake(&self, waiter: &Waiter, store: &Store, log_ms: u64) -> bool {
         if waiter.has_slept || !self.has_queues() {
             return false;
@@ -178,13 +180,13 @@ impl Waiters {
         })
     }
 
-    /// Returns each key that has a queue.
+    /// Returns every key that has a wait queue.
     pub(super) fn all_keys(&self) -> BTreeSet<KeyId> {
         self.queues.keys().map(|(awaited, _)| awaited.key).collect()
     }
 
-    /// Returns the sleeping waiters that a key wakes: the oldest ones, and at most one for each element.
-    /// `is_delayed` is asked for each queue that has elements for sleepers.
+    /// Returns the sleeping waiters that a key wakes: oldest first, and at most one per element.
+    /// `is_delayed` is called for each queue that has elements for sleepers.
     pub(super) fn woken_by(
         &self,
         key: KeyId,
@@ -230,24 +232,21 @@ impl Waiters {
         let mut caused_counts = FxHashMap::default();
         let mut sleeping_count = 0;
         for (&id, waiter) in &self.by_client {
-            let client = clients.get(id).expect("a waiter ends with its connection");
+            let client = clients.get(id).expect("a waiter is removed with its connection");
             let is_asleep = self.is_asleep(id);
-            assert_eq!(
-                client.connection.is_blocked, is_asleep,
-                "{id:?} has a wrong flag `is_blocked`"
-            );
+            assert_eq!(client.connection.is_blocked, is_asleep, "`is_blocked` is wrong for {id:?}");
             assert!(!is_asleep || waiter.is_in_queues(), "no key can wake {id:?}");
             sleeping_count += usize::from(is_asleep);
             for awaited in &waiter.awaited {
                 let has_place = self.queues.contains_key(&(*awaited, waiter.ticket));
-                assert!(has_place, "{id:?} is missing in the queue of its key");
+                assert!(has_place, "{id:?} is missing from its key's queue");
             }
             if let Some(cause) = waiter.cause {
                 *caused_counts.entry(cause).or_default() += 1;
             }
         }
-        assert_eq!(self.deadlines.len(), sleeping_count, "a deadline belongs to no waiter");
-        assert_eq!(self.caused_counts, caused_counts, "the woken waiters are miscounted");
+        assert_eq!(self.deadlines.len(), sleeping_count, "a deadline has no waiter");
+        assert_eq!(self.caused_counts, caused_counts, "the count of woken waiters is wrong");
         for ((_, ticket), (id, _)) in &self.queues {
             let is_current = self.of_client(*id).is_some_and(|waiter| waiter.ticket == *ticket);
             assert!(is_current, "a finished command of {id:?} is still in a queue");

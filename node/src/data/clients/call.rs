@@ -1,4 +1,5 @@
-//! Commands with their table entries: a [`Call`] refers to the arguments, and an [`OwnedCommand`] keeps them.
+//! Commands paired with their command table entries. A [`Call`] borrows the arguments, and an
+//! [`OwnedCommand`] owns them.
 
 use store::commands::{self, Handler, Spec, TransactionStep};
 use store::resp::{Command, CommandBuf, Reply};
@@ -11,7 +12,7 @@ pub struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
-    /// Finds the table entry of a command, or returns an error for the client.
+    /// Looks up a command in the command table, or returns an error for the client.
     pub fn of(command: Command<'a>) -> Result<Call<'a>, Reply> {
         commands::check(command).map(|spec| Call { spec, command })
     }
@@ -21,8 +22,8 @@ impl<'a> Call<'a> {
         self.spec.keys(self.command).next().map(store::hash_slot)
     }
 
-    /// Whether this command is `WATCH`. It is confirmed like a read. Otherwise a
-    /// follower would watch from an old slot, and `EXEC` would abort without need.
+    /// Whether this command is `WATCH`, which is confirmed like a read. Otherwise a follower would
+    /// watch from a stale slot, and `EXEC` would abort needlessly.
     pub fn is_watch(self) -> bool {
         matches!(self.spec.handler, Handler::Transaction(TransactionStep::Watch))
     }
@@ -36,7 +37,8 @@ impl<'a> Call<'a> {
     }
 }
 
-/// What the commands of a request may do to the size of the data. Each field is true if any command does it.
+/// How a request's commands may affect the size of the data. Each field is true if it applies to
+/// any of the commands.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Growth {
     pub produces: bool,
@@ -60,7 +62,7 @@ impl Growth {
     }
 }
 
-/// A valid command that reads or writes keys, and that has to wait.
+/// A valid command that reads or writes keys, copied so that it can be held.
 #[derive(Clone, Debug)]
 pub struct OwnedCommand {
     pub spec: &'static Spec,

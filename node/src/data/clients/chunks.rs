@@ -1,4 +1,5 @@
-//! The chunk of a link, from its announcement to its last frame.
+//! Tracks the current chunk of a gateway's upstream connection, from its announcement to its last
+//! frame.
 
 use std::sync::Arc;
 
@@ -14,22 +15,22 @@ use crate::status::metrics::Op;
 #[derive(Debug)]
 pub(super) struct LinkChunk {
     chunk: Chunk,
-    /// The request of its first command. `None` until that command has passed the checks on arrival.
+    /// The request for its first command. `None` until that command has passed validation.
     sequence: Option<Sequence>,
 }
 
 impl Client {
-    /// Returns the chunk that the next command begins.
+    /// Returns the announced chunk that the next command will start.
     pub(in crate::data) fn announced_chunk(&self) -> Option<&Chunk> {
         self.chunk.as_ref().filter(|it| it.sequence.is_none()).map(|it| &it.chunk)
     }
 
-    /// Returns the chunk that this request begins.
+    /// Returns the chunk that this request starts.
     pub(in crate::data) fn chunk_of(&self, sequence: Sequence) -> Option<&Chunk> {
         self.chunk.as_ref().filter(|it| it.sequence == Some(sequence)).map(|it| &it.chunk)
     }
 
-    /// Call this for each new request of the client.
+    /// Call this for each new client request.
     pub(super) fn begin_chunk(&mut self, sequence: Sequence) {
         if let Some(announced) = self.chunk.as_mut().filter(|it| it.sequence.is_none()) {
             announced.sequence = Some(sequence);
@@ -38,7 +39,7 @@ impl Client {
         }
     }
 
-    /// Call this for each answered request.
+    /// Call this for each completed request.
     pub(super) fn forget_chunk(&mut self, sequence: Sequence) {
         self.chunk.take_if(|it| it.sequence == Some(sequence));
     }
@@ -50,7 +51,8 @@ impl Client {
         }
     }
 
-    /// Whether `CLIENT REPLY SKIP` or `CLIENT CACHING` makes this request differ from the next ones.
+    /// Whether `CLIENT REPLY SKIP` or `CLIENT CACHING` makes this request behave differently from
+    /// the following ones.
     pub(in crate::data) fn is_singled_out(&self, sequence: Sequence) -> bool {
         let tracking = self.connection.tracking.as_ref();
         let may_cache_others = tracking.is_some_and(|it| it.mode != TrackingMode::OptIn);
@@ -59,8 +61,8 @@ impl Client {
             || self.may_cache_reply(sequence) != may_cache_others
     }
 
-    /// Whether frames for this request can be sent now. A request in the log has only answered requests
-    /// before it, unless its link is closed.
+    /// Whether frames for this request can be sent now. All requests that precede a request in the
+    /// log have completed, unless the upstream connection is closed.
     fn can_send_frames(&self, sequence: Sequence) -> bool {
         self.is_first(sequence) && !self.drops_replies
     }
@@ -88,7 +90,7 @@ impl Clients {
         }
         if !reply.is_complete() || reply.len_bytes() > self.table.room_for_reply_bytes(id.client_id)
         {
-            // The gateway then settles the chunk. Cached replies need no further memory.
+            // The gateway then settles the chunk. Cached replies need no additional memory.
             return rule!(
                 LinkWithoutMemoryIsSettled,
                 self.table.end_link(id.client_id),
@@ -108,7 +110,7 @@ impl Clients {
         });
     }
 
-    /// Answers a chunk that has ended before its first command.
+    /// Replies to a chunk that ended before its first command.
     pub(in crate::data) fn decline_chunk(&mut self, id: RequestId) {
         let frame = header(kind::REPLY, 0).to_vec();
         self.finish_uncounted(id, |client| {
@@ -116,7 +118,8 @@ impl Clients {
         });
     }
 
-    /// Answers a request with [`Frame::End`]. The metrics count only the commands of a chunk.
+    /// Completes a request with [`Frame::End`]. The metrics count only a chunk's commands, not the
+    /// chunk itself.
     pub(in crate::data) fn complete_with_end(&mut self, id: RequestId) {
         self.finish_uncounted(id, |client| {
             if client.can_send_frames(id.sequence) {
@@ -137,7 +140,8 @@ impl ClientTable {
         self.update(id, |client| client.chunk = Some(chunk));
     }
 
-    /// Call this when the store has postponed a request. Does nothing if the connection is no link.
+    /// Call this when the store has postponed a request. Does nothing unless this is an upstream
+    /// connection.
     pub(in crate::data) fn report_postponement(&mut self, id: ClientId) {
         let kind = self.get(id).and_then(|client| client.connection.link_kind).unwrap_or_default();
         if rule!(PostponedChunkDropsNeighbours, kind == LinkKind::Shared) {
@@ -148,7 +152,7 @@ impl ClientTable {
         }
     }
 
-    /// Sends the kept frames of a settled chunk.
+    /// Sends the cached frames of a settled chunk.
     pub(in crate::data) fn send_kept(&mut self, id: RequestId, pieces: &[Arc<SharedBytes>]) {
         self.add_output(id.client_id, |client| {
             if client.can_send_frames(id.sequence) {

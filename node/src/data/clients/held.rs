@@ -1,4 +1,4 @@
-//! The held requests of each connection, in the order of their arrival.
+//! The held requests of each connection, in arrival order.
 
 use std::collections::VecDeque;
 
@@ -13,7 +13,7 @@ use crate::data::hold::Hold;
 pub struct HeldRequest {
     pub id: RequestId,
     pub request: ClientRequest,
-    /// The last reason that the metrics have counted for this request.
+    /// The last hold reason that was counted in the metrics for this request.
     pub counted: Option<Hold>,
 }
 
@@ -21,27 +21,28 @@ pub struct HeldRequest {
 pub enum ClientRequest {
     /// A command that reads, writes or watches keys.
     Command(OwnedCommand),
-    /// `UNWATCH`, or another command that ends the watching of keys, with its reply.
+    /// `UNWATCH`, or another command that clears the watched keys, with its reply.
     Unwatch(Reply),
     Exec(Box<Exec>),
     Resume(Box<Resume>),
-    /// Stands for a command that waits for the current users (`data/users.rs`).
+    /// Placeholder for a command that is waiting for an up-to-date copy of the users
+    /// (`data/users.rs`).
     Barrier,
-    /// A gateway opens a session, or settles a chunk.
+    /// A gateway's request to open a session or settle a chunk.
     Session(SessionAction),
-    /// The chunk of a link that has only further commands.
+    /// A gateway's chunk that consists only of further commands.
     Blocks,
 }
 
 impl Clients {
-    /// Holds a request that was on its way already, so that it is routed again.
+    /// Holds a request that was already dispatched, so that it is routed again.
     pub(in crate::data) fn restart(&mut self, id: RequestId, request: ClientRequest) {
         self.set_stage(id, Stage::Waiting, 0);
         self.hold(HeldRequest { id, request, counted: None });
     }
 
-    /// Adds a request that has to wait. The waiting requests of a connection stay in the order of
-    /// arrival. So a read that has to begin again comes before newer requests.
+    /// Holds a request. A connection's held requests stay in arrival order, so a restarted read
+    /// goes ahead of newer requests.
     pub fn hold(&mut self, held: HeldRequest) {
         let client_id = held.id.client_id;
         let Some(client) = self.table.by_id.get_mut(&client_id) else { return };
@@ -52,7 +53,7 @@ impl Clients {
         client.held.insert(client.held.partition_point(is_older), held);
     }
 
-    /// Puts requests back that [`Clients::remove_next_held`] has removed.
+    /// Puts back requests that were removed by [`Clients::remove_next_held`].
     pub fn put_back(&mut self, id: ClientId, mut requests: VecDeque<HeldRequest>) {
         if let Some(client) = self.table.by_id.get_mut(&id).filter(|_| !requests.is_empty()) {
             requests.append(&mut client.held);
@@ -73,7 +74,7 @@ impl Clients {
         Some(self.table.get_mut(id)?.held.pop_front()?.request)
     }
 
-    /// Removes and returns the waiting requests of the next connection, to retry them.
+    /// Removes and returns the next connection's held requests, for a retry.
     pub fn remove_next_held(&mut self) -> Option<(ClientId, VecDeque<HeldRequest>)> {
         let id = self.holding.pop_front()?;
         Some((id, self.remove_held(id)))
@@ -89,7 +90,7 @@ impl Clients {
 }
 
 impl ClientTable {
-    /// Whether this is the first waiting request of its connection.
+    /// Whether this is the first held request of its connection.
     pub(in crate::data) fn holds_first(&self, id: RequestId) -> bool {
         self.get(id.client_id)
             .and_then(|client| client.held.front())

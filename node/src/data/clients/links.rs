@@ -1,7 +1,9 @@
-//! The connections of gateways. `replies.rs` puts all ordinary output of a link into frames.
+//! Upstream connections, which gateways open to this node. `replies.rs` wraps all their regular
+//! output in frames.
 //!
-//! A link can close in two ways. If it just *ends*, the gateway moves its client to another node. If the
-//! node *dismisses* the client, it sends [`Frame::Close`], and the gateway closes the client too.
+//! An upstream connection can close in two ways. If it simply *ends*, the gateway reroutes its
+//! client to another node. If the node *dismisses* the client, it sends [`Frame::Close`], and the
+//! gateway disconnects the client too.
 
 use rules::rule;
 use store::resp::gateway::{Frame, Status};
@@ -9,8 +11,8 @@ use store::resp::gateway::{Frame, Status};
 use super::{Client, ClientId, ClientTable, Clients, RequestId};
 use crate::status::metrics::{Code, Op};
 
-/// A dismissed link keeps at most this many unsent bytes. If a partly sent frame needs more, the link gets
-/// no [`Frame::Close`].
+/// Maximum number of unsent bytes that a dismissed upstream connection keeps. If finishing a
+/// partially sent frame takes more, no [`Frame::Close`] is sent.
 const DISMISSED_BYTES_MAX: usize = 64 << 10;
 
 fn bytes_of(frame: &Frame<'_>) -> Vec<u8> {
@@ -20,7 +22,8 @@ fn bytes_of(frame: &Frame<'_>) -> Vec<u8> {
 }
 
 impl Client {
-    /// Like [`Client::close_now`], but the client must not move to another node.
+    /// Like [`Client::close_now`], but prevents a gateway from rerouting the client to another
+    /// node.
     pub(super) fn dismiss_now(&mut self) {
         let rest_bytes = self.replies.frame_rest_bytes;
         let takes_frame = !self.drops_replies && rest_bytes <= DISMISSED_BYTES_MAX;
@@ -36,8 +39,8 @@ impl Client {
 }
 
 impl Clients {
-    /// Like [`Clients::add_request`], for a request of the node or the gateway. `CLIENT REPLY` and
-    /// `CLIENT CACHING` do not apply to it.
+    /// Like [`Clients::add_request`], for an internal request of the node or the gateway.
+    /// `CLIENT REPLY` and `CLIENT CACHING` do not apply to it.
     pub fn add_own_request(
         &mut self,
         client_id: ClientId,
@@ -47,7 +50,7 @@ impl Clients {
         self.add_with(client_id, |client, now_us| client.add_own_request(op, now_us, bytes))
     }
 
-    /// Answers a request with whole frames. Long pieces are not copied.
+    /// Completes a request with already encoded frames. Long pieces are not copied.
     pub fn complete_frames(&mut self, id: RequestId, pieces: Vec<Vec<u8>>) {
         self.finish(id, Code::Ok, |client| client.complete_verbatim(id.sequence, pieces));
     }
@@ -56,7 +59,7 @@ impl Clients {
         self.complete_frames(id, vec![bytes_of(frame)]);
     }
 
-    /// The metrics do not count a heartbeat as a request.
+    /// Replies to a gateway's heartbeat. The metrics do not count it as a request.
     pub(in crate::data) fn answer_heartbeat(&mut self, id: ClientId, status: Status) {
         let (now_us, frame) = (self.table.now_us, bytes_of(&Frame::Status(Box::new(status))));
         self.table.change(id, |client| {
@@ -72,16 +75,16 @@ impl ClientTable {
         self.get(id).is_some_and(|client| client.connection.is_link())
     }
 
-    /// Sends a frame that ends no request, behind all replies that are made so far. Does nothing if the
-    /// connection is no link.
+    /// Sends a frame that completes no request, after all replies produced so far. Does nothing
+    /// unless this is an upstream connection.
     pub fn send_frame(&mut self, id: ClientId, frame: &Frame<'_>) {
         if self.is_link(id) {
             self.change(id, |client| client.push_verbatim(&bytes_of(frame)));
         }
     }
 
-    /// Ends a link behind the frames that are ready. Call this before a refusal that another node may not
-    /// give. Does nothing if the connection is no link.
+    /// Closes an upstream connection after the frames that are ready. Call this before rejecting a
+    /// request that another node might accept. Does nothing for other connections.
     pub fn end_link(&mut self, id: ClientId) {
         if rule!(LinkEndsInsteadOfRefusal, self.is_link(id)) {
             self.change(id, |client| client.close_behind(b""));
@@ -89,13 +92,13 @@ impl ClientTable {
         }
     }
 
-    /// Closes a connection on purpose, and answers no further request.
+    /// Deliberately closes a connection, without replying to any more requests.
     pub fn dismiss_now(&mut self, id: ClientId) {
         self.change(id, Client::dismiss_now);
         self.progressed(id);
     }
 
-    /// Closes a connection on purpose. Its last request must be answered already.
+    /// Deliberately closes a connection. Its last request must already have its reply.
     pub fn dismiss_after_replies(&mut self, id: ClientId) {
         self.send_frame(id, &Frame::Close);
         self.close_after_replies(id);

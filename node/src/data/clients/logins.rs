@@ -1,4 +1,4 @@
-//! The logins of a connection, and its barrier (`data/users.rs`).
+//! A connection's authenticated identities, and its barrier (`data/users.rs`).
 
 use store::commands::{self, ConnectionState};
 use store::resp::{Command, CommandBuf, Reply};
@@ -8,12 +8,12 @@ use super::{Call, Client, ClientId, Clients, RequestId, request_bytes};
 use crate::status::metrics::Op;
 
 impl Client {
-    /// Returns all logins on which this connection may still depend.
+    /// Returns all identities that this connection may still depend on.
     pub fn logins(&self) -> impl Iterator<Item = LoginId> {
         self.former_logins.iter().copied().chain([self.connection.login()])
     }
 
-    /// Returns the state of the connection for a command that shows or changes it.
+    /// Returns a copy of the connection state, for a command that shows or changes it.
     pub fn copy_connection(&self) -> ConnectionState {
         ConnectionState { watched_count: self.watches.count(), ..self.connection.clone() }
     }
@@ -30,7 +30,7 @@ impl Client {
 }
 
 impl Clients {
-    /// Checks the rights for a waiting request that the store does not execute, such as `WATCH`.
+    /// Checks permissions for a pending request that the store does not execute, such as `WATCH`.
     pub(in crate::data) fn check_rights(
         &self,
         users: &Users,
@@ -41,7 +41,7 @@ impl Clients {
         commands::check_rights(users, client.mode(id.sequence).login, call.spec, call.command)
     }
 
-    /// Adds a request without a reply, behind which `command` waits.
+    /// Adds a barrier: a request without a reply, which defers `command` until it completes.
     pub(in crate::data) fn add_barrier(
         &mut self,
         client_id: ClientId,
@@ -53,7 +53,8 @@ impl Clients {
         Some(id)
     }
 
-    /// Returns the command behind the barrier, unless its connection was closed meanwhile.
+    /// Completes a barrier and returns the deferred command, unless its connection has been closed
+    /// in the meantime.
     pub(in crate::data) fn end_barrier(&mut self, id: RequestId) -> Option<CommandBuf> {
         self.table.change(id.client_id, |client| {
             client.complete_verbatim(id.sequence, Vec::new());

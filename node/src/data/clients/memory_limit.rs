@@ -1,9 +1,10 @@
-//! A limit for the memory of all connections together, because thousands of connections within
-//! their own limits could still take more memory than the machine has.
+//! A memory limit shared by all connections. Thousands of connections, each within its own limits,
+//! could otherwise use more memory than the machine has.
 //!
-//! At the limit, the node serves only *modest* clients, which hold little memory, and makes only short
-//! replies. The others wait until memory is free again (`relief.rs`). What counts as little depends on the
-//! number of clients, and not on their memory. So a few greedy clients cannot make a modest one wait.
+//! At the limit, the node serves only clients below the *memory floor*, a small per-client
+//! allowance, and produces only short replies. Other clients wait until memory is freed
+//! (`relief.rs`). The floor depends on the number of clients, not on how much memory they use, so a
+//! few greedy clients cannot stall one that stays below it.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -13,23 +14,24 @@ use super::reply_buffer::SharedBytes;
 use super::{Client, ClientId, ClientTable, LONG_REPLY_BYTES, RequestId};
 use store::resp::gateway::Position;
 
-/// The node closes a client that reads nothing for this time, while at least `OUT_BYTES_PAUSE`
-/// bytes of replies wait for it (PITFALLS 42).
+/// The node disconnects a client that reads nothing for this long while at least `OUT_BYTES_PAUSE`
+/// bytes of replies are waiting for it (PITFALLS 42).
 const UNREAD_US_MAX: u64 = 60_000_000;
 /// Like `UNREAD_US_MAX`, for the last replies of a closing connection.
 const CLOSING_US_MAX: u64 = 10_000_000;
-/// This much memory of a client that has not logged in does not count, so that such clients cannot use
-/// up the memory of users. The limits for requests and replies keep an unauthenticated client far below
-/// it. Only a user who has logged out with `RESET` can hold more.
+/// This much of an unauthenticated client's memory is not counted, so that such clients cannot
+/// exhaust the memory of authenticated ones. The request and reply limits keep an unauthenticated
+/// client far below this value. Only a client that logged out with `RESET` can hold more.
 const UNAUTHENTICATED_BYTES: usize = 32 << 10;
-/// A reply may always have this length.
+/// A reply of this length is always allowed.
 const SHORT_REPLY_BYTES: usize = 4 << 10;
-/// A subscriber, tracker or monitor with this many unread bytes is closed, as in Redis.
+/// A subscriber, tracker or monitor with this many unread bytes is disconnected, as in Redis.
 const UNASKED_BYTES_MAX: usize = 32 << 20;
-/// The range of [`MemoryLimit::modest_bytes_max`].
+/// Bounds of [`MemoryLimit::modest_bytes_max`].
 const MODEST_BYTES_MIN: usize = 8 << 10;
 const MODEST_BYTES_MAX: usize = 256 << 10;
-/// At the limit, a client with more memory than this sends no request behind unanswered ones.
+/// At the limit, a client that uses more memory than this cannot pipeline: its next request is read
+/// only after the pending ones complete.
 const PIPELINE_BYTES_MAX: usize = MODEST_BYTES_MIN / 2;
 
 #[derive(Debug, Default)]
@@ -38,20 +40,21 @@ pub struct MemoryLimit {
     bytes: usize,
     /// Number of clients that hold more than `MODEST_BYTES_MIN`.
     holder_count: usize,
-    /// The memory of all other clients.
+    /// Memory used by all other clients.
     small_bytes: usize,
-    /// The memory of all [`SharedBytes`]. No single connection counts them.
+    /// Memory used by all [`SharedBytes`], which is not attributed to any connection.
     shared_bytes: Arc<AtomicUsize>,
-    /// The part of `bytes` that stands for `shared_bytes`.
+    /// The part of `bytes` that accounts for `shared_bytes`.
     counted_shared_bytes: usize,
-    /// The part of `shared_bytes` that does not count, because it uses the free memory of the data.
+    /// The part of `shared_bytes` that is not counted, because it borrows unused memory from the
+    /// data limit.
     borrowed_bytes: usize,
-    /// Whether the limit is reached. Becomes false when an eighth of the limit is free again.
+    /// Whether the limit has been reached. Cleared once an eighth of the limit is free again.
     pub(super) is_reached: bool,
-    /// Whether the node may make one long reply although the memory limit is reached. Set if there
-    /// is no connection to close. Otherwise requests with long replies could wait forever.
+    /// Whether the node may produce one long reply despite the memory limit. Set when there is no
+    /// connection to evict, because requests with long replies could otherwise wait forever.
     pub(super) allows_one_reply: bool,
-    /// Whether the event loop must wake all connections, to read from their sockets again.
+    /// Whether the event loop must wake all connections so that they resume reading.
     relieved: bool,
     evictions: u64,
     subscriber_evictions: u64,
@@ -61,23 +64,24 @@ pub struct MemoryLimit {
 pub(super) struct ClientMemory {
     /// Number of received bytes that belong to an incomplete request.
     rest_bytes: usize,
-    /// Number of bytes that this request lacks at least.
+    /// Minimum number of bytes still missing from that request.
     announced_bytes: usize,
-    /// The part of `MemoryLimit::bytes` that this connection takes.
+    /// This connection's contribution to `MemoryLimit::bytes`.
     pub(super) counted_bytes: usize,
     /// When bytes were last received from the client or sent to it.
     pub(super) progress_us: u64,
-    /// The same by the clock of `relief.rs`, or when its first unread reply was made, if that is later.
+    /// Like `progress_us`, but on the clock in `relief.rs`. Also advanced when the first unread
+    /// reply is produced.
     pub(super) active_us: u64,
 }
 
 impl Client {
-    /// Memory of this connection, with the expected size of replies that are not made yet.
+    /// Memory used by this connection, including the expected size of replies not yet produced.
     pub(super) fn bytes(&self) -> usize {
         self.pending_bytes() + self.held_by_client_bytes()
     }
 
-    /// Length of the command or transaction that the client has begun to send.
+    /// Length of the partially received command or transaction.
     pub(super) fn incomplete_bytes(&self) -> usize {
         self.memory.rest_bytes + self.queue.as_ref().map_or(0, |queue| queue.bytes)
     }
@@ -86,7 +90,8 @@ impl Client {
         self.incomplete_bytes() + self.memory.announced_bytes > MODEST_BYTES_MAX
     }
 
-    /// Memory that the client must free, by reading replies or completing a command or transaction.
+    /// Memory that only the client can free, by reading replies or completing a command or
+    /// transaction.
     fn held_by_client_bytes(&self) -> usize {
         self.unread_bytes()
             + self.memory.rest_bytes
@@ -96,7 +101,8 @@ impl Client {
             + self.tracked_bytes
     }
 
-    /// The memory that closing the connection would free. A blocked request may never end by itself.
+    /// Memory that closing the connection would free. This includes a blocked request, which may
+    /// never complete on its own.
     pub(super) fn evictable_bytes(&self) -> usize {
         if self.connection.is_blocked { self.bytes() } else { self.held_by_client_bytes() }
     }
@@ -114,16 +120,16 @@ impl Client {
         match unread.max(rest).max(self.transaction_bytes()) {
             most if most < self.subscribed_bytes => "the client has many subscriptions",
             most if most < self.tracked_bytes => "the client tracks many keys",
-            0 => "the client waits with a long command",
-            most if most == unread => "the client does not read its replies",
+            0 => "the client is blocked on a large command",
+            most if most == unread => "the client is not reading its replies",
             most if most == rest => "the client has sent only a part of a command",
-            _ => "the client keeps a transaction open",
+            _ => "the client has an open transaction",
         }
     }
 }
 
 impl ClientTable {
-    /// Returns how many bytes the reply to a write of this client may have.
+    /// Returns the maximum size of the reply to one of this client's writes, in bytes.
     pub fn room_for_reply_bytes(&self, id: ClientId) -> usize {
         match self.get(id).filter(|client| !client.drops_replies) {
             None => 0,
@@ -134,8 +140,8 @@ impl ClientTable {
         }
     }
 
-    /// Asks to send about this many bytes that answer no request. If the client reads too slowly, this
-    /// function closes it, because the sender cannot wait for it.
+    /// Checks whether about `len_bytes` of push data (output that is not a reply) may be sent.
+    /// Disconnects a client that reads too slowly, because the sender cannot wait for it.
     pub(in crate::data) fn admit_unasked(&mut self, id: ClientId, len_bytes: usize) -> bool {
         let Some(client) = self.get(id).filter(|client| !client.is_closing()) else { return false };
         let unread_max =
@@ -149,18 +155,20 @@ impl ClientTable {
         takes
     }
 
-    /// Returns false if [`ClientTable::admit_unasked`] refuses the bytes.
+    /// Sends push data. Returns false if [`ClientTable::admit_unasked`] rejects it.
     pub(in crate::data) fn send_unasked(&mut self, id: ClientId, bytes: &[u8]) -> bool {
         self.admit_unasked(id, bytes.len())
             && self.change(id, |client| client.push_unasked(bytes)).is_some()
     }
 
-    /// Returns how many bytes of missed messages a subscriber may get at once. Room for new ones remains.
+    /// Returns how many bytes of missed messages a subscriber may be sent at once, leaving room for
+    /// new ones.
     pub(in crate::data) fn missed_bytes_max(&self, id: ClientId) -> usize {
         self.room_for_reply_bytes(id).min(UNASKED_BYTES_MAX / 2)
     }
 
-    /// Sends a message, and does not copy a long one. Call [`ClientTable::admit_unasked`] first.
+    /// Sends a message, without copying it if it is long. Call [`ClientTable::admit_unasked`]
+    /// first.
     pub(in crate::data) fn send_shared(
         &mut self,
         id: ClientId,
@@ -178,19 +186,20 @@ impl ClientTable {
         !self.limits_reading(id) || (self.is_modest(client) && !is_long_pipeline)
     }
 
-    /// Whether the node reads only short requests of this client.
+    /// Whether the node reads only short requests from this client.
     pub fn limits_reading(&self, id: ClientId) -> bool {
         self.memory.is_reached && !self.relief.lets_finish(id)
     }
 
-    /// Stores how many more bytes the incomplete request of a client has announced.
+    /// Records how many more bytes a client's incomplete request has announced.
     pub fn announced(&mut self, id: ClientId, bytes: usize) {
         if let Some(client) = self.get_mut(id) {
             client.memory.announced_bytes = bytes;
         }
     }
 
-    /// Announced bytes count here, so that a long request waits in its socket and takes no share.
+    /// Whether the client is below the memory floor. Announced bytes count too, so that a long
+    /// request waits in its socket instead of using up a share.
     pub(super) fn is_modest(&self, client: &Client) -> bool {
         client.memory.counted_bytes + client.memory.announced_bytes < self.memory.modest_bytes_max()
     }
@@ -200,52 +209,53 @@ impl ClientTable {
         self.memory.modest_bytes_max().saturating_sub(bytes)
     }
 
-    /// Returns how long the next reply to this client may be at the memory limit.
+    /// Returns the maximum length of this client's next reply while at the memory limit.
     pub(in crate::data) fn short_reply_bytes(&self, id: ClientId) -> usize {
         self.modest_room_bytes(id).max(SHORT_REPLY_BYTES)
     }
 
-    /// Whether the memory limit allows a request of this client with a short reply.
+    /// Whether the memory limit allows this client a request with a short reply.
     pub fn has_memory_for_short_reply(&self, id: ClientId) -> bool {
         !self.memory.is_reached || self.modest_room_bytes(id) > 0
     }
 
-    /// Whether the memory limit lets a read or a transaction of this client join a batch.
+    /// Whether the memory limit allows this client's read or transaction to join a batch.
     pub(in crate::data) fn has_memory_for_value(&self, id: ClientId) -> bool {
         self.has_memory_for_short_reply(id) || self.memory.allows_one_reply
     }
 
-    /// Asks to make a long reply to this request now. At the memory limit, this is
-    /// allowed only once: see `allows_one_reply`.
+    /// Checks whether a long reply to this request may be produced now. At the memory limit, this
+    /// succeeds only once: see `allows_one_reply`.
     pub fn admit_long_reply(&mut self, id: RequestId) -> bool {
         let client = self.get(id.client_id);
         let has_room = client.is_some_and(|client| client.has_room_for_reply(id.sequence));
         has_room && (!self.memory.is_reached || std::mem::take(&mut self.memory.allows_one_reply))
     }
 
-    /// Call this whenever the memory of the connection may have changed.
+    /// Call this whenever the connection's memory usage may have changed.
     pub fn recount(&mut self, id: ClientId) {
         self.update(id, |_| ());
     }
 
-    /// Whether clients may be waiting because of the memory limit. The event loop must then run a
-    /// tick soon, which closes connections or lets the node read again.
+    /// Whether clients may be waiting because of the memory limit. If so, the event loop must run a
+    /// tick soon, to evict connections or resume reading.
     pub fn wait_for_tick(&self) -> bool {
         self.memory.is_reached || self.relief.is_evicting() || self.memory.relieved
     }
 
-    /// Closes a client that has left many replies, or its last ones, unread for too long.
+    /// Disconnects a client that has left a large backlog, or the final replies of a closing
+    /// connection, unread for too long.
     pub fn close_if_unread(&mut self, id: ClientId, now_us: u64) {
         let Some(client) = self.by_id.get_mut(&id) else { return };
         let waited_us = now_us.saturating_sub(client.memory.progress_us);
         if client.is_ending() && waited_us >= CLOSING_US_MAX {
             client.close_now();
         } else if !client.reads_replies() && waited_us >= UNREAD_US_MAX {
-            self.cut_off(id, "the client has read no reply for a minute");
+            self.cut_off(id, "it has not read anything for a minute");
         }
     }
 
-    /// Closes this client's connection, and frees the memory that it held.
+    /// Disconnects a client and frees the memory it held.
     pub(in crate::data) fn cut_off(&mut self, id: ClientId, why_now: &str) {
         self.memory.evictions += 1;
         if self.get(id).is_some_and(|client| client.subscribed_bytes > 0) {
@@ -257,15 +267,15 @@ impl ClientTable {
                 client = %client.connection.address,
                 name = client.connection.name,
                 bytes = client.held_by_client_bytes(),
-                "closed the connection of a client to free memory: {because}, and {why_now}"
+                "disconnected a client to free memory: {because}, and {why_now}"
             );
             (client.queue, client.watches) = Default::default();
             client.dismiss_now();
         });
     }
 
-    /// Stores the time of the client's last progress. Called after bytes were sent to it, and when
-    /// its connection begins to close.
+    /// Records that the client made progress. Called after bytes are sent to it, and when its
+    /// connection starts closing.
     pub fn progressed(&mut self, id: ClientId) {
         let (now_us, clock_us) = (self.now_us, self.relief.clock_us());
         self.update(id, |client| {
@@ -274,8 +284,8 @@ impl ClientTable {
         });
     }
 
-    /// Stores the time of the client's last progress. Called after bytes were received from it.
-    /// `rest_bytes` is the length of its incomplete request.
+    /// Records that the client made progress. Called after bytes are received from it. `rest_bytes`
+    /// is the length of its incomplete request.
     pub fn received(&mut self, id: ClientId, rest_bytes: usize) {
         let (now_us, clock_us) = (self.now_us, self.relief.clock_us());
         self.update(id, |client| {
@@ -287,7 +297,7 @@ impl ClientTable {
 }
 
 impl MemoryLimit {
-    /// Sets the memory limit for all connections together; 0 for no limit.
+    /// Sets the memory limit shared by all connections; 0 means no limit.
     pub fn limit_bytes(&mut self, bytes_max: u64) {
         let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
         let bytes_max = if bytes_max == 0 { usize::MAX } else { bytes_max };
@@ -308,7 +318,7 @@ impl MemoryLimit {
         self.is_reached
     }
 
-    /// Whether the replies to a batch have taken far more memory than allowed.
+    /// Whether usage is far above the limit, which the replies to a single batch can cause.
     pub fn is_far_above(&self) -> bool {
         self.bytes / 3 * 2 > self.bytes_max
     }
@@ -318,7 +328,8 @@ impl MemoryLimit {
         SharedBytes::new(bytes, &self.shared_bytes)
     }
 
-    /// Sets how many [`SharedBytes`] use the free memory of the data, and counts all of them again.
+    /// Sets how many bytes of [`SharedBytes`] are borrowed from the unused part of the data limit,
+    /// and recomputes the total.
     pub(in crate::data) fn set_borrowed_bytes(&mut self, bytes: usize) {
         self.borrowed_bytes = bytes;
         self.count(0, 0);
@@ -338,8 +349,9 @@ impl MemoryLimit {
         self.subscriber_evictions
     }
 
-    /// A client with less memory than this is modest. The clients get equal shares of a further quarter of
-    /// the limit. The result is a power of two, because each increase wakes all connections.
+    /// Returns the memory floor: a client that uses less is served even at the limit. Clients get
+    /// equal shares of an extra quarter of the limit. The result is a power of two, because every
+    /// increase wakes all connections.
     pub(super) fn modest_bytes_max(&self) -> usize {
         match (self.bytes_max / 4).saturating_sub(self.small_bytes) / self.holder_count.max(1) {
             share @ MODEST_BYTES_MIN.. => 1 << share.min(MODEST_BYTES_MAX).ilog2(),
@@ -382,7 +394,7 @@ impl MemoryLimit {
     pub(super) fn check_invariants<'a>(&self, clients: impl Iterator<Item = &'a Client>) {
         let own_bytes: usize = clients.map(|client| client.memory.counted_bytes).sum();
         let bytes = own_bytes + self.counted_shared_bytes;
-        assert_eq!(self.bytes, bytes, "the memory of all clients is miscounted");
+        assert_eq!(self.bytes, bytes, "the total client memory is wrong");
         assert!(self.is_reached || bytes < self.bytes_max, "the memory limit is not enforced");
     }
 }

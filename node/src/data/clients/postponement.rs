@@ -1,5 +1,6 @@
-//! The write of a connection that the store may postpone, or has postponed (`design/long-requests.md`).
-//! During its dry run, it is the first held request of its connection.
+//! Tracks a connection's write that the store may postpone or has postponed
+//! (`design/long-requests.md`). During its dry run, the write is the connection's first held
+//! request.
 
 use rules::{required, rule};
 use store::Store;
@@ -16,13 +17,14 @@ const IS_CLOSING: &str = "ERR the long request was not executed, because its con
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Postponement {
-    /// The write of a direct client goes into the log with few steps.
+    /// A direct client's write enters the log with a small step budget.
     Possible,
     InDryRun {
         seed: u64,
     },
     Passed(DryRun),
-    /// The write of a direct client goes into the log with all steps, without the end of its dry run.
+    /// A direct client's write enters the log with the full step budget, without waiting for its
+    /// dry run to finish.
     Waived,
 }
 
@@ -48,7 +50,7 @@ impl Client {
         }
     }
 
-    /// Returns the words of the log command before the write of a direct client.
+    /// Returns the arguments of the log command that precede a direct client's write.
     pub(in crate::data) fn direct_head(&self, sequence: Sequence) -> CommandBuf {
         match self.postponement_of(sequence) {
             Some(Postponement::Possible) => SessionAction::Postponable(None).command(),
@@ -66,7 +68,7 @@ impl Client {
         }
     }
 
-    /// Returns the first held request as a command of the log.
+    /// Returns the first held request, encoded as a log command.
     pub(in crate::data) fn first_held_write(&self) -> Option<Vec<u8>> {
         match &self.held.front()?.request {
             ClientRequest::Command(write) => Some(write.call().command.encoded().to_vec()),
@@ -77,17 +79,19 @@ impl Client {
         }
     }
 
-    /// Whether requests must go on without the socket, because a postponable write has kept them out of the log.
+    /// Whether requests must still be executed after the socket is gone, because a postponable
+    /// write kept them out of the log.
     pub fn outlives_socket(&self) -> bool {
         let is_delayed = self.postponement.is_some() && self.has_pipeline();
-        // Only such a client drops its replies without closing.
+        // Only a client that has already lost its socket drops replies without closing.
         let has_rest = self.drops_replies && self.has_held();
         !self.closing && !self.connection.is_link() && (is_delayed || has_rest)
     }
 }
 
 impl Clients {
-    /// Call this for a new script or transaction. It becomes postponable if its direct client awaits no other reply.
+    /// Call this for a new script or transaction. It becomes postponable if it comes from a direct
+    /// client with no other pending request.
     pub(in crate::data) fn allow_postponement(&mut self, id: RequestId) {
         let Some(client) = self.table.get(id.client_id) else { return };
         if !client.connection.is_link() && !client.has_pipeline() {
@@ -95,7 +99,8 @@ impl Clients {
         }
     }
 
-    /// The time limit for a held request begins again, because the cluster is not to blame for a dry run.
+    /// Sets the state and restarts the request's hold timeout, because time spent in a dry run is
+    /// not the cluster's fault.
     fn set_postponement(&mut self, id: RequestId, state: Postponement) {
         let now_us = self.table.now_us;
         let Some(client) = self.table.get_mut(id.client_id) else { return };
@@ -103,7 +108,7 @@ impl Clients {
         client.restart_request(id.sequence, now_us);
     }
 
-    /// Holds a request for its dry run. Refuses it and returns false if it has had one.
+    /// Holds a request for its dry run. If it already had one, rejects it and returns false.
     pub(in crate::data) fn postpone(
         &mut self,
         id: RequestId,
@@ -134,8 +139,10 @@ impl Clients {
         }
     }
 
-    /// A dry run goes on only while this node would see its client leave. Otherwise the write could follow newer
-    /// writes of that client. If this function returns false, the request is answered, or goes into the log now.
+    /// Returns whether a dry run should continue. It continues only while this node would notice
+    /// its client disconnecting, because the write could otherwise be applied after that client's
+    /// newer writes. If this returns false, the request has either been completed or enters the log
+    /// now.
     pub(in crate::data) fn continue_dry_run(
         &mut self,
         id: RequestId,

@@ -1,4 +1,4 @@
-//! The commands that a connection has sent after `MULTI`, and its watched keys.
+//! A connection's transaction state: the commands queued after `MULTI`, and the watched keys.
 
 use std::collections::BTreeMap;
 
@@ -10,15 +10,16 @@ use super::{Call, Growth, REQUEST_BYTES};
 
 #[derive(Clone, Debug, Default)]
 pub struct Queue {
-    /// The replies to commands that need no store.
+    /// Precomputed replies to the commands that do not need the store.
     pub answered: Vec<Answered>,
-    /// The data commands, as in the log command: the number of arguments of each command, then its
+    /// The data commands in log encoding: for each command, its argument count followed by its
     /// arguments.
     pub(in crate::data) data: Vec<u8>,
-    /// Number of commands and of words in `data`.
+    /// Number of commands, and number of words, in `data`.
     command_count: usize,
     pub word_count: usize,
-    /// The database of the last `SELECT`. The connection uses it if the transaction is executed.
+    /// The database chosen by the last `SELECT`. The connection switches to it if the transaction
+    /// is executed.
     pub selected_db: Option<u8>,
     pub bytes: usize,
     pub growth: Growth,
@@ -63,13 +64,13 @@ impl Queue {
     fn data(&self) -> impl Iterator<Item = Command<'_>> {
         let mut words = Command::decode(&self.data).words();
         std::iter::from_fn(move || {
-            let count = parse_u64(words.next()?).expect("`push` has written a number");
+            let count = parse_u64(words.next()?).expect("`push` wrote a number");
             words.take_command(count as usize)
         })
     }
 }
 
-/// Returns the memory that the items of a reply take in addition to their bytes.
+/// Returns the memory overhead of a reply's items, on top of their bytes.
 fn items_bytes(reply: &Reply) -> usize {
     let (Reply::Array(items) | Reply::Map(items) | Reply::Set(items)) = reply else { return 0 };
     items.iter().map(|item| size_of::<Reply>() + items_bytes(item)).sum()
@@ -81,7 +82,7 @@ fn items_bytes(reply: &Reply) -> usize {
 pub struct Watches {
     keys: BTreeMap<(u8, Vec<u8>), u64>,
     pub bytes: usize,
-    /// Whether a `WATCH` has failed, so that the next `EXEC` must abort.
+    /// Whether a `WATCH` failed, in which case the next `EXEC` must abort.
     pub failed: bool,
 }
 
@@ -103,9 +104,10 @@ impl Watches {
 pub struct Exec {
     pub queue: Queue,
     /// The watched keys. `None` until the `EXEC` is processed, because an earlier `WATCH` may still
-    /// wait.
+    /// be pending.
     pub watches: Option<Watches>,
-    /// Whether only the further commands of its chunk add data. It then keeps its commands in the batch.
+    /// Whether only the further commands of its chunk add data. If so, the batch keeps its commands
+    /// for a retry.
     pub begins_mixed_chunk: bool,
 }
 
@@ -134,7 +136,7 @@ impl Exec {
         in_commands.or_else(watched).unwrap_or(0)
     }
 
-    /// Returns the words that come before the queued commands in the log.
+    /// Returns the arguments that precede the queued commands in the log.
     pub fn log_command_head(&self) -> CommandBuf {
         Transaction::head(&Vec::from_iter(self.watched()))
     }

@@ -1,36 +1,41 @@
-//! How the node gets below the memory limit of its clients again (`memory_limit.rs`).
+//! Brings client memory back below its limit (`memory_limit.rs`).
 //!
-//! 1. Incomplete requests may hold the memory, and the node does not read their rest. So one client after
-//!    the other, the *finisher*, may complete its request. Its execution then frees the memory.
-//! 2. The node closes a client that it waits for in vain: a finisher that sends nothing, or a client that
-//!    reads no reply. The progress of other clients does not save it.
-//! 3. If only modest clients make progress for a while, the node closes the inactive clients that hold the
-//!    most memory, until half of the limit is free. With less, the limit would soon be reached again.
+//! 1. The memory may be held by incomplete requests, which the node has stopped reading. One client
+//!    at a time, the *finisher*, is therefore allowed to complete its request, whose execution then
+//!    frees the memory.
+//! 2. The node evicts a client that stalls: a finisher that sends nothing, or a client that reads
+//!    no replies. Progress by other clients does not prevent this.
+//! 3. If for a while only clients below the memory floor make progress, the node evicts the
+//!    inactive clients that hold the most memory, until half of the limit is free. With a smaller
+//!    margin, the limit would soon be reached again.
 
 use super::{Client, ClientId, ClientTable};
 
-/// Active clients make progress more often than this.
+/// An active client makes progress at least once in this interval.
 const NO_PROGRESS_US: u64 = 200_000;
-/// Like `NO_PROGRESS_US`, but applies while the node executes requests, which may take longer. If
-/// there is a quorum, at least one request is finished within this time.
+/// Like `NO_PROGRESS_US`, but applies while the node is executing requests, which may take longer.
+/// Given a quorum, at least one request completes within this time.
 const NO_PROGRESS_AT_WORK_US: u64 = 2_000_000;
-/// A longer iteration counts only as this time, because no client can make progress during it.
+/// A longer iteration is counted as this duration, because no client can make progress during it.
 const ITERATION_US_MAX: u64 = 50_000;
-/// A finisher makes progress with this many bytes. Otherwise single bytes could keep its place for ever.
+/// A finisher must send this many bytes to count as making progress. Otherwise it could keep its
+/// role forever by trickling single bytes.
 const PROGRESS_BYTES: usize = 64 << 10;
-/// The node closes no client that holds less memory than this, because that would free too little.
-/// With a higher value, thousands of such clients could keep the limit reached for ever.
+/// The node never evicts a client that holds less memory than this, because that would free too
+/// little. With a higher threshold, thousands of such clients could keep the node at the limit
+/// forever.
 const EVICTED_BYTES_MIN: usize = 512;
 
 #[derive(Debug, Default)]
 pub(super) struct Relief {
-    /// The clock for the times in this module. It stops during long iterations.
+    /// The clock for all times in this module. It pauses during long iterations.
     clock_us: u64,
-    /// When `clock_us` was last advanced, by the monotonic clock.
+    /// Monotonic time at which `clock_us` was last advanced.
     advanced_us: u64,
-    /// When the limit was reached, or a client that is not modest has made progress after that.
+    /// When the limit was reached, or when a client above the memory floor last made progress since
+    /// then.
     progress_us: u64,
-    /// Whether the node closes connections until half of the limit is free.
+    /// Whether the node is evicting connections until half of the limit is free.
     is_evicting: bool,
     finisher: Option<Finisher>,
 }
@@ -42,7 +47,8 @@ struct Finisher {
     bytes: usize,
     progress_us: u64,
     has_progressed: bool,
-    /// Whether its request has arrived. The next finisher waits for the execution.
+    /// Whether its request has fully arrived. The next finisher is chosen only after it is
+    /// executed.
     is_complete: bool,
 }
 
@@ -67,12 +73,13 @@ impl Relief {
 }
 
 impl ClientTable {
-    /// Call this when a client that is not modest has made progress.
+    /// Call this when a client above the memory floor has made progress.
     pub(in crate::data) fn note_progress(&mut self) {
         self.relief.progress_us = self.relief.clock_us;
     }
 
-    /// Call this in each iteration. Closes at most one client. Returns it, and why it held the memory.
+    /// Evicts at most one client, and returns it with the reason for its memory usage. Call this in
+    /// each iteration.
     pub fn evict(&mut self, now_us: u64) -> Option<(ClientId, &'static str)> {
         let passed_us =
             now_us.saturating_sub(std::mem::replace(&mut self.relief.advanced_us, now_us));
@@ -93,7 +100,7 @@ impl ClientTable {
         let held = overdue.map(|(id, client)| (client.evictable_bytes(), id));
         let most = held.filter(|(bytes, _)| *bytes >= EVICTED_BYTES_MIN).max();
         if self.relief.is_evicting && most.is_none() {
-            // A client with long replies soon reads them, or is closed.
+            // A client with long replies will soon either read them or be evicted.
             let will_free = |client: &Client| client.has_unsent() && !self.is_modest(client);
             self.memory.allows_one_reply = !self.by_id.values().any(will_free);
         }
@@ -102,12 +109,12 @@ impl ClientTable {
         let (bytes, bytes_max) = (self.memory.bytes(), self.memory.bytes_max());
         self.cut_off(
             id,
-            &format!("all clients together use {bytes} of {bytes_max} bytes (clients_bytes_max)"),
+            &format!("clients use {bytes} of {bytes_max} bytes in total (clients_bytes_max)"),
         );
         Some((id, because))
     }
 
-    /// Notes the progress of the finisher, and ends its turn when its write is executed.
+    /// Records the finisher's progress, and releases the role once its write is executed.
     fn follow_finisher(&mut self) {
         let Some(mut finisher) = self.relief.finisher.take() else { return };
         let Some(client) = self.get(finisher.id).filter(|client| !client.is_ending()) else {
@@ -116,7 +123,8 @@ impl ClientTable {
         if finisher.is_complete && !client.has_held() && client.count_in_batches() == 0 {
             return;
         }
-        // The client is not to blame while its own earlier requests keep the node from reading.
+        // Do not count time against the client while its own earlier requests prevent the node from
+        // reading.
         let bytes = client.incomplete_bytes();
         if !client.has_room() {
             finisher.progress_us = self.relief.clock_us;
@@ -132,7 +140,8 @@ impl ClientTable {
         self.relief.finisher = Some(finisher);
     }
 
-    /// Chooses the client that has waited longest with an incomplete request. Short requests come first.
+    /// Picks the client that has waited longest with an incomplete request, preferring short
+    /// requests.
     fn choose_finisher(&mut self) {
         if self.relief.finisher.is_some() || self.memory.is_far_above() {
             return;
@@ -149,11 +158,12 @@ impl ClientTable {
         let (bytes, progress_us) = (client.incomplete_bytes(), self.relief.clock_us);
         self.relief.finisher =
             Some(Finisher { id, bytes, progress_us, has_progressed: false, is_complete: false });
-        // This wakes the task of the connection.
+        // Wake the connection's task.
         self.change(id, |_| ());
     }
 
-    /// Whether only modest clients have made progress for too long, or not even they can.
+    /// Whether no client above the memory floor has made progress for too long, or the floor has
+    /// dropped to zero.
     fn is_stuck(&self) -> bool {
         let works =
             |client: &Client| (client.is_at_work() || client.has_held()) && !self.is_modest(client);

@@ -1,5 +1,5 @@
-//! Keeps the replies of a connection in the order of its requests, until they are written. On the link of a
-//! gateway, each reply and each push gets the header of its frame here.
+//! Keeps a connection's replies in request order until they are written. On a gateway's upstream
+//! connection, this is also where each reply and push gets its frame header.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,23 +12,23 @@ use super::{Client, Sequence};
 use crate::log::batch::Mode;
 use crate::status::metrics::Op;
 
-/// The node stops reading from a connection with this many unanswered requests.
+/// The node stops reading from a connection with this many pending requests.
 const PENDING_MAX: usize = 16 * 1024;
-/// The node stops reading from a connection when its unanswered requests take this many bytes.
+/// The node stops reading from a connection whose pending requests use this many bytes.
 const REQUEST_BYTES_MAX: usize = 32 << 20;
 /// Maximum length of one write to a socket. A longer one would delay other clients.
 const WRITE_BYTES_MAX: usize = 256 << 10;
 /// The length of a [`Position`] in a frame.
 const POSITION_BYTES: usize = 12;
 
-/// The current stage of an unanswered request. Some later requests have to wait because of it.
+/// The current stage of a pending request. It determines which later requests have to wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// The request is not accepted yet.
+    /// The request has not been dispatched yet.
     Waiting,
-    /// The request is a write in a batch of the log.
+    /// The request is a write in a batch.
     InBatch,
-    /// The request is a read or a transaction in a batch of the log.
+    /// The request is a read or a transaction in a batch.
     ValueInBatch,
     /// The request is a read that is served outside the log.
     Read,
@@ -56,20 +56,21 @@ pub(super) struct ReplyQueue {
     pending: VecDeque<Pending>,
     /// Sequence number of the first request in `pending`.
     front: Sequence,
-    /// The node does not read from the connection until `front` has reached this number.
+    /// The node does not read from the connection until `front` reaches this number.
     resumes_at: Sequence,
-    /// The number behind the highest answered request.
+    /// One past the sequence number of the highest completed request.
     answered_below: Sequence,
     /// Number of requests without a reply, for each [`Stage`].
     stages: [u32; 4],
     /// Size of the requests that have no reply yet.
     request_bytes: usize,
-    /// Expected size of the values in the replies that are not made yet.
+    /// Expected size of the values in replies not yet produced.
     expected_bytes: usize,
     /// Size of the replies that have to wait for replies to earlier requests.
     parked_bytes: usize,
     pub(super) ready: ReplyBuffer,
-    /// On a link, the number of bytes in `ready` that finish a partly sent frame.
+    /// On an upstream connection, the number of bytes in `ready` that complete a partially sent
+    /// frame.
     pub(super) frame_rest_bytes: usize,
 }
 
@@ -93,13 +94,16 @@ impl ReplyQueue {
                 expected_bytes += request.expected_bytes;
             }
         }
-        assert_eq!(self.stages, stages, "the requests in each stage are miscounted");
-        assert_eq!(self.request_bytes, request_bytes, "the bytes of requests are miscounted");
-        assert_eq!(self.expected_bytes, expected_bytes, "the expected replies are miscounted");
-        assert_eq!(self.parked_bytes, parked_bytes, "the waiting replies are miscounted");
+        assert_eq!(self.stages, stages, "the request count per stage is wrong");
+        assert_eq!(self.request_bytes, request_bytes, "the total size of requests is wrong");
+        assert_eq!(
+            self.expected_bytes, expected_bytes,
+            "the total size of expected replies is wrong"
+        );
+        assert_eq!(self.parked_bytes, parked_bytes, "the total size of parked replies is wrong");
         assert!(
             self.pending.front().is_none_or(|first| first.reply.is_none()),
-            "a reply waits although all earlier requests are answered"
+            "a reply is parked although all earlier requests have completed"
         );
     }
 }
@@ -117,14 +121,14 @@ impl Client {
         self.unanswered(sequence).wants_reply
     }
 
-    /// Reads no further request until this one is answered.
+    /// Stops reading requests until this one has completed.
     pub(in crate::data) fn pause_behind(&mut self, sequence: Sequence) {
         self.replies.resumes_at = Sequence(sequence.0 + 1);
     }
 
     pub(super) fn add_request(&mut self, op: Op, arrived_us: u64, bytes: usize) -> Sequence {
         let sequence = self.add_own_request(op, arrived_us, bytes);
-        let request = self.replies.pending.back_mut().expect("it was just added");
+        let request = self.replies.pending.back_mut().expect("the request was just added");
         request.wants_reply = self.connection.wants_next_reply();
         request.may_cache_reply = self.connection.may_cache_next_reply(self.queue.is_some());
         sequence
@@ -158,7 +162,7 @@ impl Client {
         queue.pending[(sequence.0 - queue.front.0) as usize].arrived_us = now_us;
     }
 
-    /// Counts more memory for a request, until it is answered.
+    /// Charges additional memory to a request until it completes.
     pub(in crate::data) fn count_for(&mut self, sequence: Sequence, bytes: usize) {
         let queue = &mut self.replies;
         let request = &mut queue.pending[(sequence.0 - queue.front.0) as usize];
@@ -184,12 +188,12 @@ impl Client {
         self.count_in(Stage::InBatch) + self.count_in(Stage::ValueInBatch)
     }
 
-    /// Whether this node is executing a request of this connection.
+    /// Whether this node is executing one of this connection's requests.
     pub fn is_at_work(&self) -> bool {
         self.count_in_batches() + self.count_in(Stage::Read) > 0
     }
 
-    /// Stores the reply to a request. Replies are sent in the order of the requests.
+    /// Stores the reply to a request. Replies are sent in request order.
     pub(super) fn complete(&mut self, sequence: Sequence, reply: &[u8]) {
         let reply = if self.wants_reply(sequence) { reply } else { b"" };
         let header = self.connection.is_link().then(|| header(kind::REPLY, reply.len()));
@@ -215,7 +219,7 @@ impl Client {
         self.complete_verbatim(sequence, pieces);
     }
 
-    /// Answers a request with exactly these bytes.
+    /// Completes a request with exactly these bytes.
     pub(super) fn complete_verbatim(&mut self, sequence: Sequence, pieces: Vec<Vec<u8>>) {
         if self.drops_replies {
             return self.park(sequence, Vec::new());
@@ -229,7 +233,7 @@ impl Client {
         self.park(sequence, Vec::new());
     }
 
-    /// Adds bytes that answer no request, behind all replies that are made so far.
+    /// Queues push data (output that is not a reply) after all replies produced so far.
     pub(super) fn push_unasked(&mut self, bytes: &[u8]) {
         if self.connection.is_link() {
             self.push_verbatim(&header(kind::PUSH, bytes.len()));
@@ -245,7 +249,7 @@ impl Client {
         let queue = &mut self.replies;
         if rule!(MessageFollowsEarlierReplies, queue.answered_below > queue.front) {
             let last = &mut queue.pending[(queue.answered_below.0 - 1 - queue.front.0) as usize];
-            last.reply.as_mut().expect("this request is answered").extend_from_slice(bytes);
+            last.reply.as_mut().expect("this request has completed").extend_from_slice(bytes);
             queue.parked_bytes += bytes.len();
         } else {
             queue.ready.copy(bytes);
@@ -257,7 +261,7 @@ impl Client {
         if self.connection.is_link() {
             let Some(position) = position else { return };
             let mut encoded = [0; POSITION_BYTES];
-            borsh::to_writer(&mut encoded[..], &position).expect("a position has this length");
+            borsh::to_writer(&mut encoded[..], &position).expect("the buffer fits a position");
             self.push_verbatim(&header(kind::MESSAGE, POSITION_BYTES + message.as_slice().len()));
             self.push_verbatim(&encoded);
         }
@@ -267,14 +271,15 @@ impl Client {
         self.replies.ready.push_shared(message);
     }
 
-    /// Marks a request as answered, and makes all replies ready that wait for no earlier one.
+    /// Marks a request as completed, and makes every reply ready that no longer waits for an
+    /// earlier one.
     fn park(&mut self, sequence: Sequence, bytes: Vec<u8>) {
         self.set_stage(sequence, Stage::Waiting, 0);
         self.replies.answered_below = self.replies.answered_below.max(Sequence(sequence.0 + 1));
         let ReplyQueue { pending, front, stages, request_bytes, parked_bytes, ready, .. } =
             &mut self.replies;
         let answered = &mut pending[(sequence.0 - front.0) as usize];
-        assert!(answered.reply.is_none(), "request {} answered twice", sequence.0);
+        assert!(answered.reply.is_none(), "request {} completed twice", sequence.0);
         stages[Stage::Waiting as usize] -= 1;
         *request_bytes -= answered.request_bytes as usize;
         *parked_bytes += bytes.len();
@@ -288,7 +293,8 @@ impl Client {
             pending.pop_front();
             front.0 += 1;
         }
-        // Idle connections keep no buffers. Otherwise they could use up the memory for clients.
+        // Idle connections release their buffers, which could otherwise exhaust the client memory
+        // limit.
         if pending.is_empty() {
             *pending = VecDeque::new();
         }
@@ -302,7 +308,7 @@ impl Client {
         &self.replies.pending[(sequence.0 - self.replies.front.0) as usize]
     }
 
-    /// Whether this connection has had no request yet.
+    /// Whether this connection has not sent any request yet.
     pub(in crate::data) fn is_new(&self) -> bool {
         self.is_first(Sequence(0)) && !self.has_pending()
     }
@@ -342,7 +348,7 @@ impl Client {
         self.replies.ready.shared_bytes()
     }
 
-    /// Memory of the unanswered requests, and of replies that are expected or have to wait.
+    /// Memory used by pending requests, and by replies that are expected or parked.
     pub(super) fn pending_bytes(&self) -> usize {
         let ReplyQueue { pending, request_bytes, expected_bytes, parked_bytes, .. } = &self.replies;
         pending.capacity() * size_of::<Pending>() + request_bytes + expected_bytes + parked_bytes
@@ -357,13 +363,13 @@ impl Client {
         &bytes[..bytes.len().min(WRITE_BYTES_MAX)]
     }
 
-    /// Removes the first `bytes` bytes of the replies, because they were sent.
+    /// Discards the first `bytes` bytes of the replies after they have been sent.
     pub fn has_sent(&mut self, bytes: usize) {
         let ReplyQueue { ready, frame_rest_bytes, .. } = &mut self.replies;
         if self.connection.is_link() {
             while *frame_rest_bytes < bytes {
                 let next_bytes = frame_bytes(&ready.next_bytes()[*frame_rest_bytes..]);
-                debug_assert!(next_bytes.is_some(), "a header lies in two pieces");
+                debug_assert!(next_bytes.is_some(), "a frame header spans two pieces");
                 *frame_rest_bytes += next_bytes.unwrap_or(bytes);
             }
             *frame_rest_bytes -= bytes;
@@ -381,14 +387,14 @@ impl Client {
         replies
     }
 
-    /// Closes the connection, and sends no more replies. A later reply must not be sent either,
-    /// because the client would take it for the reply to an earlier request.
+    /// Closes the connection without sending any more replies. Later replies are dropped too,
+    /// because the client would mistake them for replies to earlier requests.
     pub fn close_now(&mut self) {
         self.replies.ready = ReplyBuffer::default();
         self.close_behind(b"");
     }
 
-    /// Like [`Client::close_now`], but the requests that have arrived are still executed.
+    /// Like [`Client::close_now`], but requests that were already received are still executed.
     pub(in crate::data) fn lose_socket(&mut self) {
         self.replies.ready = ReplyBuffer::default();
         self.closes_when_idle = true;

@@ -1,21 +1,22 @@
-//! The bytes to write to a socket. They are in several pieces, so that long replies need not be copied,
-//! and so that all subscribers can share one long message.
+//! A connection's output buffer. It consists of several pieces, so that long replies need not be
+//! copied and all subscribers can share one long message.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// When a piece has reached this length, the next reply begins a new one.
+/// Once a piece reaches this length, the next reply starts a new one.
 const PIECE_BYTES: usize = 256 << 10;
 /// A shorter message is copied, because each piece needs its own write to the socket.
 const SHARED_BYTES_MIN: usize = 16 << 10;
 
-/// A message for many clients. The memory limit counts it once, until the last client has got it.
+/// A message shared by many clients. The memory limit counts it once, until it has been sent to the
+/// last of them.
 #[derive(Debug)]
 pub(in crate::data) struct SharedBytes {
     bytes: Vec<u8>,
-    /// The memory of all such messages.
+    /// Total memory used by all such messages.
     total_bytes: Arc<AtomicUsize>,
 }
 
@@ -27,17 +28,17 @@ enum Piece {
 
 #[derive(Debug, Default)]
 pub(super) struct ReplyBuffer {
-    /// The pieces that take no more bytes. None of them is empty.
+    /// Pieces that can no longer grow. None of them is empty.
     closed: VecDeque<Piece>,
-    /// The piece after them.
+    /// The last piece, which is still being appended to.
     open: Vec<u8>,
     /// Number of bytes of the first piece that were already written to the socket.
     sent_bytes: usize,
     /// The total length of `closed`.
     closed_bytes: usize,
-    /// The memory of the pieces in `closed` that are not shared.
+    /// Memory used by the unshared pieces in `closed`.
     own_bytes: usize,
-    /// The memory of the shared pieces.
+    /// Memory used by the shared pieces.
     shared_bytes: usize,
 }
 
@@ -71,12 +72,12 @@ impl Piece {
 }
 
 impl ReplyBuffer {
-    /// Number of bytes that are not sent yet.
+    /// Number of bytes not yet sent.
     pub(super) fn len(&self) -> usize {
         self.closed_bytes + self.open.len() - self.sent_bytes
     }
 
-    /// The memory without the shared messages.
+    /// Memory usage, excluding shared messages.
     pub(super) fn own_bytes(&self) -> usize {
         self.own_bytes + self.open.capacity()
     }
@@ -89,9 +90,10 @@ impl ReplyBuffer {
         self.copy_both(b"", bytes);
     }
 
-    /// Needs only one allocation for a header and its bytes.
+    /// Appends a header and its payload with at most one allocation.
     pub(super) fn copy_both(&mut self, header: &[u8], bytes: &[u8]) {
-        // A partly sent piece must not grow. Otherwise it would never be freed while a client reads slowly.
+        // A partially sent piece must not grow, or it would never be freed while the client reads
+        // slowly.
         let is_partly_sent = self.closed.is_empty() && self.sent_bytes > 0;
         if is_partly_sent || self.open.len() >= PIECE_BYTES {
             self.close_piece();
@@ -146,7 +148,7 @@ impl ReplyBuffer {
         }
     }
 
-    /// Removes the first `count` of [`ReplyBuffer::next_bytes`].
+    /// Consumes the first `count` bytes of [`ReplyBuffer::next_bytes`].
     pub(super) fn advance(&mut self, count: usize) {
         self.sent_bytes += count;
         if !self.next_bytes().is_empty() {

@@ -1,4 +1,4 @@
-//! The request with which a gateway continues the subscriptions of its client at this node.
+//! A gateway's request to resume its client's subscriptions on this node.
 
 use store::resp::gateway::{Position, Resumption};
 use store::resp::{CommandBuf, Reply};
@@ -10,12 +10,13 @@ use super::{Clients, RequestId};
 /// The commands for [`Resumption::names`].
 const COMMANDS: [&[u8]; 3] = [b"subscribe", b"psubscribe", b"ssubscribe"];
 
-/// A [`Resumption`] with its names as commands, so that they need the same rights.
+/// A [`Resumption`] whose names are expressed as subscribe commands, so that the same permissions
+/// apply.
 #[derive(Clone, Debug)]
 pub struct Resume {
     pub position: Position,
     pub seen_count: u32,
-    /// The memory of the subscriptions.
+    /// Memory used by the subscriptions.
     pub bytes: usize,
     commands: Vec<OwnedCommand>,
 }
@@ -24,11 +25,11 @@ impl Resume {
     pub fn new(Resumption { position, seen_count, names }: Resumption, bytes: usize) -> Resume {
         let mut commands = Vec::new();
         for (command, mut names) in COMMANDS.into_iter().zip(names) {
-            // The log would count a repeated name twice.
+            // The log would count a duplicate name twice.
             names.sort_unstable();
             names.dedup();
             if !names.is_empty() {
-                let spec = commands::lookup(command).expect("the table has this command");
+                let spec = commands::lookup(command).expect("the command is in the command table");
                 let words = [command].into_iter().chain(names.iter().map(Vec::as_slice));
                 commands.push(OwnedCommand::new(spec, CommandBuf::of(words)));
             }

@@ -1,4 +1,5 @@
-//! Counts the requests of this node's clients. No reply to a command on data depends on it.
+//! Statistics about the requests of this node's clients. They never affect the reply to a data
+//! command.
 
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use crate::status::metrics::{Code, Metrics, Op, RequestCounts};
 
 #[derive(Default)]
 pub struct Statistics {
-    /// `None` while the node loads its data, and in simulations.
+    /// `None` while the node is loading its data, and in simulations.
     pub metrics: Option<Arc<Metrics>>,
     pub request_counts: Option<RequestCounts>,
     /// What this node has executed, for `INFO`, `SLOWLOG` and `MONITOR`.
@@ -33,13 +34,13 @@ impl Statistics {
             tracing::warn!(
                 user,
                 gateway = %link.address,
-                "refused a new session, because all sessions are in use; let fewer clients of this user \
-                 write or wait at the same time{more}"
+                "rejected a new session because all sessions are in use; reduce the number of this \
+                 user's clients that write or block at the same time{more}"
             );
         });
     }
 
-    /// Counts a reply if it is an error. Returns its label for the metrics.
+    /// Counts a reply if it is an error, and returns its metrics label.
     pub(super) fn count_error(&mut self, error_code: Option<&str>) -> Code {
         if let Some(code) = error_code {
             self.activity.add_error(code);

@@ -1,5 +1,5 @@
-//! The open connections by their ids, with their memory. A part that only sends messages to clients, or closes
-//! them, needs no more than this table. It cannot add or answer a request.
+//! The open connections by ID, and their memory usage. Components that only send messages to
+//! clients or disconnect them need nothing but this table. It cannot add or complete requests.
 
 use rustc_hash::FxHashMap;
 use store::commands::ConnectionState;
@@ -16,13 +16,13 @@ pub struct ClientTable {
     dirty: Vec<ClientId>,
     pub memory: MemoryLimit,
     pub(super) relief: Relief,
-    /// When the data half was last called.
+    /// When the data side was last called.
     pub(in crate::data) now_us: u64,
 }
 
 impl ClientTable {
-    /// Gives this node its own range of ids. So the id of a connection to another node, as in `CLIENT
-    /// TRACKING ON REDIRECT`, does not name a connection here.
+    /// Gives this node its own ID range, so that the ID of a connection to another node (as in
+    /// `CLIENT TRACKING ON REDIRECT`) never matches a connection here.
     pub fn use_ids_of(&mut self, node: u32) {
         self.next_id = u64::from(node) * 1_000_000_000;
     }
@@ -37,7 +37,7 @@ impl ClientTable {
 
     pub(in crate::data) fn remove(&mut self, id: ClientId) -> Option<Client> {
         let mut client = self.by_id.remove(&id)?;
-        // This may free shared messages, so it comes before the count.
+        // This may free shared messages, so do it before updating the memory total.
         client.close_now();
         self.memory.count(client.memory.counted_bytes, 0);
         Some(client)
@@ -57,8 +57,8 @@ impl ClientTable {
         self.by_id.iter().map(|(id, client)| (*id, client))
     }
 
-    /// The clients for `CLIENT LIST`, `CLIENT KILL` and `INFO`. A heartbeat is none of them, because its end
-    /// would make its gateway suspect this node.
+    /// Returns the clients visible to `CLIENT LIST`, `CLIENT KILL` and `INFO`. Heartbeat
+    /// connections are excluded, because closing one would make its gateway suspect this node.
     pub fn listed(&self) -> impl Iterator<Item = &Client> {
         self.by_id.values().filter(|client| !client.is_heartbeat)
     }
@@ -75,7 +75,7 @@ impl ClientTable {
         self.get(id).is_some_and(|client| client.connection.is_blocked)
     }
 
-    /// Changes a connection, and updates the total memory.
+    /// Modifies a connection and updates the memory total.
     pub fn update<T>(&mut self, id: ClientId, change: impl FnOnce(&mut Client) -> T) -> Option<T> {
         let client = self.by_id.get_mut(&id)?;
         let result = change(client);
@@ -83,8 +83,8 @@ impl ClientTable {
         Some(result)
     }
 
-    /// Like [`ClientTable::update`], but also marks the connection, because it may have new bytes to
-    /// send.
+    /// Like [`ClientTable::update`], but also marks the connection as dirty, because it may have
+    /// new bytes to send.
     pub(super) fn change<T>(
         &mut self,
         id: ClientId,
@@ -109,7 +109,7 @@ impl ClientTable {
         }
         let clock_us = self.relief.clock_us();
         self.change(id, |client| {
-            // The time in which a client should read begins with its first unread reply.
+            // A client's read timeout starts with its first unread reply.
             if !client.has_unsent() {
                 client.memory.active_us = clock_us;
             }
@@ -126,14 +126,15 @@ impl ClientTable {
         dirty.append(&mut self.dirty);
     }
 
-    /// Closes a connection when the replies that are ready have been sent.
+    /// Closes a connection once the ready replies have been sent.
     pub(in crate::data) fn close_after_ready_replies(&mut self, id: ClientId) {
         self.change(id, |client| client.closing = true);
         self.progressed(id);
     }
 
-    /// Like [`ClientTable::close_after_ready_replies`], but leaves no write in doubt that is in a batch. It does
-    /// not wait for a blocking command, which may never end.
+    /// Like [`ClientTable::close_after_ready_replies`], but waits for writes that are in a batch,
+    /// so that their outcome is not left in doubt. Does not wait for a blocking command, which may
+    /// never complete.
     pub(in crate::data) fn close_after_sent_writes(&mut self, id: ClientId) {
         match self.get(id).is_some_and(|it| it.count_in_batches() > 0 && it.alone.is_none()) {
             true => self.close_after_replies(id),
@@ -149,7 +150,7 @@ impl ClientTable {
     pub(super) fn check_invariants(&self) {
         self.memory.check_invariants(self.by_id.values());
         for (id, client) in &self.by_id {
-            assert_eq!(client.dirty, self.dirty.contains(id), "{id:?} has a wrong flag `dirty`");
+            assert_eq!(client.dirty, self.dirty.contains(id), "`dirty` is wrong for {id:?}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Finds the messages that a subscriber has missed while its gateway moved it to this node.
+//! Finds the messages that a subscriber missed while its gateway rerouted it to this node.
 
 use rules::rule;
 use store::Topic;
@@ -9,14 +9,16 @@ use super::ring::Ring;
 use super::subscribers::{Subscribers, encode};
 use crate::data::clients::{ClientId, Resume};
 
-/// The most work for the patterns of one subscriber, because all other clients wait meanwhile.
+/// Maximum pattern-matching work for one subscriber, because all other clients wait in the
+/// meantime.
 const COMPARISONS_MAX: usize = 1 << 25;
 
-/// Returns the frames for a client that has its subscriptions again. Returns `None` if a message may be
-/// missing, or if the frames would be longer than `bytes_max`.
+/// Returns the missed frames for a client whose subscriptions have been restored. Returns `None` if
+/// a message may be missing, or if the frames would exceed `bytes_max`.
 ///
-/// The frames of a message have the same order as in the first delivery: the one for its channel, then
-/// those for the sorted patterns. So a count says which of them the client has.
+/// A message's frames are in the same order as in the original delivery: first the one for its
+/// channel, then those for the patterns in sorted order. A count is therefore enough to identify
+/// the frames that the client already has.
 pub(super) fn frames(
     ring: &Ring,
     subscribers: &Subscribers,

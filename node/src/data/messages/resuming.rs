@@ -1,8 +1,9 @@
-//! Subscribers behind gateways. A gateway knows the position of each subscriber. After a move, it asks the
-//! new node to *resume* there.
+//! Resumes subscribers behind gateways. A gateway tracks each subscriber's position. After
+//! rerouting it, the gateway asks the new node to *resume* from that position.
 //!
-//! This goes through the log like a `SUBSCRIBE`. So the node has applied all that the former node has
-//! delivered, and the missed messages end exactly where the new ones begin.
+//! The request goes through the log like a `SUBSCRIBE`. This guarantees that the new node has
+//! applied everything the previous node delivered, and that the missed messages end exactly where
+//! the new ones start.
 
 use rules::rule;
 use store::Users;
@@ -13,16 +14,16 @@ use super::{Messages, change_of, check_size, missed};
 use crate::data::batching::{Batches, UpdateCause};
 use crate::data::clients::{ClientId, ClientTable, Clients, RequestId, Resume, Stage};
 
-/// Time between two positions for a subscriber, if the log has advanced.
+/// Interval between position updates to a subscriber, provided the log has advanced.
 const POSITION_US: u64 = 1_000_000;
-/// Like `POSITION_US`, while the ring fills quickly.
+/// Like `POSITION_US`, while the ring is filling quickly.
 const URGENT_POSITION_US: u64 = 100_000;
-/// About the length of a frame with a position.
+/// Approximate length of a position frame.
 const POSITION_BYTES: usize = 32;
-/// A look at this many messages of the ring counts as one step of a batch.
+/// Scanning this many messages in the ring counts as one batch step.
 const MESSAGES_PER_STEP: usize = 16;
 
-/// The last time at which all subscribers were told their position.
+/// The last position announcement to all subscribers.
 #[derive(Debug, Default)]
 pub(super) struct Announcement {
     at_us: u64,
@@ -41,7 +42,7 @@ impl Messages {
     ) {
         let mut update = SubscriberUpdate::new(self.begins_numbers(batches));
         for call in resume.calls() {
-            let change = change_of(call.spec).expect("these commands subscribe");
+            let change = change_of(call.spec).expect("a resume contains only subscribe commands");
             for name in call.command.words_after(1) {
                 update.push(change, name);
             }
@@ -61,7 +62,7 @@ impl Messages {
         batches.add_steps(missed_count / MESSAGES_PER_STEP);
     }
 
-    /// Call this when the update of [`Messages::request_resume`] is applied.
+    /// Call this when the update from [`Messages::request_resume`] is applied.
     pub(super) fn resume(
         &mut self,
         clients: &mut Clients,
@@ -71,13 +72,14 @@ impl Messages {
     ) {
         let client_id = id.client_id;
         for call in resume.calls() {
-            let topic = change_of(call.spec).expect("these commands subscribe").topic;
+            let topic =
+                change_of(call.spec).expect("a resume contains only subscribe commands").topic;
             for name in call.command.words_after(1) {
                 self.subscribers.of_mut(topic).add(client_id, name);
             }
         }
         self.count_subscriptions(&mut clients.table, client_id);
-        // The rules may have changed since the request arrived.
+        // The ACL rules may have changed since the request arrived.
         if let Err(error) =
             rule!(ResumeNeedsRights, resume.check_rights(clients, users, id), instead_of = Ok(()))
         {
@@ -98,7 +100,8 @@ impl Messages {
         clients.complete_frames(id, vec![frames]);
     }
 
-    /// Call this at each tick. Otherwise the position of an idle subscriber would fall out of the rings.
+    /// Sends subscribers their current position. Call this on each tick, or an idle subscriber's
+    /// position would fall out of the nodes' rings.
     pub(in crate::data) fn announce_position(&mut self, clients: &mut ClientTable) {
         let (position, quarter_count) = (self.ring.end(), self.ring.quarter_count());
         let last = &self.announcement;
@@ -117,7 +120,7 @@ impl Messages {
         if !clients.is_link(id) {
             return;
         }
-        // A closing link gets no messages, so its position must not advance.
+        // A closing upstream connection gets no messages, so its position must not advance.
         if rule!(ClosingLinkGetsNoPosition, !clients.admit_unasked(id, POSITION_BYTES)) {
             return clients.end_link(id);
         }

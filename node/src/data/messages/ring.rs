@@ -1,7 +1,8 @@
-//! Gives each message its position, and keeps the newest messages for subscribers that move to this node.
+//! A ring buffer that assigns each message its position, and retains the newest messages for
+//! subscribers that are rerouted to this node.
 //!
-//! All nodes count the same messages, so they compute the same positions. But the ring is not replicated
-//! state: its size depends on the machine, and no snapshot contains it.
+//! All nodes count the same messages, so they compute the same positions. However, the ring is not
+//! replicated state: its size depends on the machine, and it is not part of snapshots.
 
 use std::collections::VecDeque;
 
@@ -10,9 +11,10 @@ use rules::rule;
 use store::resp::gateway::Position;
 use store::{Publication, Topic};
 
-/// About the memory of a kept message, without its bytes.
+/// Approximate memory overhead of a retained message.
 const MESSAGE_BYTES: usize = 128;
-/// A payload may take this part of the ring. So one huge message does not push out all others.
+/// A payload may use at most the ring's size divided by this, so that one huge message cannot evict
+/// all others.
 const PAYLOAD_DIVISOR: usize = 4;
 
 #[derive(Debug)]
@@ -20,20 +22,21 @@ pub(super) struct KeptMessage {
     pub(super) position: Position,
     pub(super) topic: Topic,
     pub(super) channel: Box<[u8]>,
-    /// `None` if it was too long. Then only the subscribers of this message cannot move.
+    /// `None` if the payload was too long. Only this message's subscribers are then unable to
+    /// resume.
     pub(super) payload: Option<Box<[u8]>>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Ring {
     messages: VecDeque<KeptMessage>,
-    /// The ring has all messages from this position on.
+    /// The ring contains all messages from this position on.
     start: Position,
     /// The position of the next message.
     end: Position,
     bytes: usize,
     bytes_max: usize,
-    /// The memory of all messages that were ever added.
+    /// Total memory of all messages ever added.
     added_bytes: usize,
 }
 
@@ -56,7 +59,7 @@ impl Ring {
         self.end
     }
 
-    /// Increases each time a quarter of the ring is filled with new messages.
+    /// Increases each time another quarter of the ring has been filled with new messages.
     pub(super) fn quarter_count(&self) -> usize {
         self.added_bytes / (self.bytes_max / 4).max(1)
     }
@@ -65,14 +68,14 @@ impl Ring {
         self.end = Position { slot: slot.0, index: 0 };
     }
 
-    /// Call this if messages before the end are missing.
+    /// Empties the ring. Call this if messages before the end position are missing.
     pub(super) fn clear(&mut self) {
         self.messages = VecDeque::new();
         self.start = self.end;
         self.bytes = 0;
     }
 
-    /// Call this if the store has lost messages. Together they take one position.
+    /// Call this if the store has lost messages. The whole gap occupies one position.
     pub(super) fn push_gap(&mut self) {
         self.end = behind(self.end);
         self.added_bytes += self.bytes_max;

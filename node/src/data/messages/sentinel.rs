@@ -1,8 +1,9 @@
-//! The message `+switch-master`, with which a Sentinel names a new master. Each node makes it for its own
-//! subscribers, so it is not in the log.
+//! The `+switch-master` message, with which Sentinel announces a new master. Each node generates it
+//! for its own subscribers, so it is not in the log.
 //!
-//! Most Sentinel clients do not log in. Such a client must not write to the log or get its messages.
-//! So the subscriptions of unauthenticated clients are kept apart, and get only this message.
+//! Most Sentinel clients do not authenticate, and such a client must neither write to the log nor
+//! receive messages from it. Their subscriptions are therefore kept separately and receive only
+//! this message.
 
 use store::commands::SubscriptionChange;
 use store::{Publication, Topic};
@@ -13,7 +14,7 @@ use crate::data::name_index::entry_bytes;
 const CHANNEL: &[u8] = b"+switch-master";
 /// Lettuce subscribes to this pattern. No other pattern gets the message.
 const PATTERN: &[u8] = b"*";
-/// Maximum memory of the subscriptions of an unauthenticated client: enough for a dozen channels.
+/// Maximum memory for an unauthenticated client's subscriptions: enough for a dozen channels.
 const UNAUTHENTICATED_BYTES_MAX: usize = 2 << 10;
 
 pub(super) fn switch_master(text: &str) -> Publication {
@@ -28,9 +29,10 @@ pub(super) fn switch_master(text: &str) -> Publication {
     }
 }
 
-/// Whether an unauthenticated client may send this command. `bytes` is the memory of its subscriptions.
+/// Whether an unauthenticated client may send this command. `bytes` is the memory used by its
+/// existing subscriptions.
 pub(super) fn allows(bytes: usize, call: Call<'_>, change: SubscriptionChange) -> bool {
-    // The names of all events of Sentinel begin with a sign.
+    // All Sentinel event names start with `+` or `-`.
     let is_of_sentinel = |name: &[u8]| match change.topic {
         Topic::Channel => name.starts_with(b"+") || name.starts_with(b"-"),
         _ => name == PATTERN,

@@ -1,4 +1,4 @@
-//! Which clients of this node have subscribed to which names, and how they get a message.
+//! Indexes this node's subscribers by channel and pattern, and delivers messages to them.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use store::{Publication, Topic};
 use crate::data::clients::{ClientId, ClientTable};
 use crate::data::name_index::NameIndex;
 
-/// An index for each topic.
+/// One index per topic.
 #[derive(Debug, Default)]
 pub(super) struct Subscribers([NameIndex; 3]);
 
@@ -42,8 +42,9 @@ impl Subscribers {
         self.0.iter().map(|index| index.bytes_of(id)).sum()
     }
 
-    /// Sends a message to the subscribers of its channel, then to those of its patterns. Returns their number.
-    /// A message that is not in the log has no position, and does not go to links.
+    /// Sends a message to the subscribers of its channel, then to those of matching patterns.
+    /// Returns the number of deliveries. A message that is not in the log has no position, and is
+    /// not sent on upstream connections.
     pub(super) fn deliver(
         &self,
         message: &Publication,

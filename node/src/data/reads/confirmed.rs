@@ -1,4 +1,4 @@
-//! The confirmed reads of each connection, and the queues in which the connections wait for their turn.
+//! Each connection's confirmed reads, and the queues in which connections wait to be served.
 
 use std::collections::VecDeque;
 
@@ -13,38 +13,38 @@ pub(in crate::data) struct WaitingRead {
     /// `None` for a barrier (`users.rs`).
     pub(in crate::data) command: Option<OwnedCommand>,
     pub(in crate::data) path: ReadPath,
-    /// When the node began to confirm the read.
+    /// When the node started confirming the read.
     pub(in crate::data) accepted_us: u64,
     /// The leader's log time when the read was confirmed.
     pub(in crate::data) clock_ms: u64,
-    /// Set if the read has found a key that has expired by `clock_ms`, but not in the log. The read
-    /// is tried again when this slot is applied. It must not wait for the deadline itself: if the
+    /// Set if the read found a key that has expired by `clock_ms` but not yet in the log. The read
+    /// is retried when this slot is applied. It must not wait for the expiry time itself: if the
     /// slot renews the key, the leader proposes no time mark.
     pub(in crate::data) retry_after: Option<Slot>,
-    /// Set if the read has turned out to be too long for the data thread.
+    /// Set if the read turned out to be too long for the data thread.
     pub(in crate::data) is_long: bool,
 }
 
 /// How a read is confirmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::data) enum ReadPath {
-    /// By a quorum round of the leader.
+    /// By the leader's quorum round.
     Round,
     /// By the leader's lease.
     Lease,
-    /// By a question of this follower to the leader.
+    /// By this follower's read index request to the leader.
     Follower,
 }
 
-/// What the next read of a connection waits for. Each variant has a queue in [`ConfirmedReads`].
+/// What a connection's next read is waiting for. Each variant has a queue in [`ConfirmedReads`].
 #[derive(Clone, Copy, Debug)]
 pub(in crate::data) enum Wait {
     Turn,
     /// The client must read earlier replies. Each tick retries the read.
     Client,
-    /// The read needs a newer time stamp in the log: see [`WaitingRead::retry_after`].
+    /// The read needs a newer timestamp in the log. See [`WaitingRead::retry_after`].
     TimeMark,
-    /// The read is a job (`background.rs`).
+    /// The read is a background task (`background.rs`).
     OtherThread,
 }
 
@@ -64,12 +64,12 @@ impl ConfirmedReads {
         reads.push_back(read);
     }
 
-    /// Removes the reads of the connection whose turn it is.
+    /// Removes and returns the reads of the next connection in round-robin order.
     pub(in crate::data) fn next_turn(&mut self) -> Option<VecDeque<WaitingRead>> {
         self.reads.remove(&self.queues[Wait::Turn as usize].pop_front()?)
     }
 
-    /// Puts the remaining reads of a connection back.
+    /// Puts back a connection's remaining reads.
     pub(in crate::data) fn put_back(&mut self, reads: VecDeque<WaitingRead>, wait: Wait) {
         let Some(id) = reads.front().map(|read| read.id.client_id) else { return };
         self.reads.insert(id, reads);
@@ -80,7 +80,7 @@ impl ConfirmedReads {
         &self.reads[&id][0]
     }
 
-    /// Removes the reads of a connection that is closed, or whose job has ended.
+    /// Removes the reads of a connection that has closed, or whose background task has finished.
     pub(in crate::data) fn remove(&mut self, id: ClientId) -> VecDeque<WaitingRead> {
         for ids in &mut self.queues {
             ids.retain(|other| *other != id);
@@ -88,13 +88,14 @@ impl ConfirmedReads {
         self.reads.remove(&id).unwrap_or_default()
     }
 
-    /// Gives a turn to the connections that wait for this reason. A read may then have to wait again.
+    /// Requeues the connections that are waiting for this reason. Their reads may have to wait
+    /// again.
     pub(in crate::data) fn retry(&mut self, wait: Wait) {
         let ids = std::mem::take(&mut self.queues[wait as usize]);
         self.queues[Wait::Turn as usize].extend(ids);
     }
 
-    /// Returns the first read of each connection that waits for a new time stamp.
+    /// Returns the first read of each connection that is waiting for a new timestamp.
     pub(in crate::data) fn past_deadline(&self) -> impl Iterator<Item = &WaitingRead> {
         self.queues[Wait::TimeMark as usize].iter().filter_map(|id| self.reads.get(id)?.front())
     }

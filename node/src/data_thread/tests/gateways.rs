@@ -1,4 +1,4 @@
-//! The links and the heartbeats of gateways, with real sockets.
+//! Tests gateways' upstream and heartbeat connections with real sockets.
 
 use store::resp::gateway::{Frame, LinkKind, Request, VERSION};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -9,11 +9,11 @@ use super::*;
 async fn send(stream: &mut TcpStream, request: Request) {
     let mut bytes = Vec::new();
     request.put(&mut bytes);
-    stream.write_all(&bytes).await.expect("it is open");
+    stream.write_all(&bytes).await.expect("the connection is open");
 }
 
 async fn link(alone: &Alone) -> TcpStream {
-    let mut link = TcpStream::connect(alone.listen().await).await.expect("it listens");
+    let mut link = TcpStream::connect(alone.listen().await).await.expect("the node is listening");
     send(
         &mut link,
         Request::Link { version: VERSION, cluster_uuid: String::new(), kind: LinkKind::Unstated },
@@ -25,7 +25,7 @@ async fn link(alone: &Alone) -> TcpStream {
 
 async fn rest(mut link: TcpStream) -> String {
     let mut rest = String::new();
-    link.read_to_string(&mut rest).await.expect("it is not reset");
+    link.read_to_string(&mut rest).await.expect("the connection is not reset");
     rest
 }
 
@@ -33,7 +33,7 @@ async fn beat(stream: &mut TcpStream) {
     send(stream, Request::Status { version: VERSION, with_commands: false }).await;
     let mut bytes = Vec::new();
     while !matches!(Frame::take(&mut &bytes[..]), Ok(Some(Frame::Status(_)))) {
-        assert_ne!(stream.read_buf(&mut bytes).await.expect("it is open"), 0);
+        assert_ne!(stream.read_buf(&mut bytes).await.expect("the connection is open"), 0);
     }
 }
 
@@ -41,7 +41,10 @@ async fn beat(stream: &mut TcpStream) {
 fn kill_and_quit_close_the_client_but_a_stop_only_ends_the_link() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let (killed, mut quitting) = (link(alone).await, link(alone).await);
-        quitting.write_all(b"CLIENT KILL TYPE normal\r\nQUIT\r\n").await.expect("it is open");
+        quitting
+            .write_all(b"CLIENT KILL TYPE normal\r\nQUIT\r\n")
+            .await
+            .expect("the connection is open");
         assert_eq!(rest(killed).await, "C\0\0\0\0");
         assert_eq!(rest(quitting).await, "R\x04\0\0\0:1\r\nR\x05\0\0\0+OK\r\nC\0\0\0\0");
         let moving = link(alone).await;
@@ -54,13 +57,13 @@ fn kill_and_quit_close_the_client_but_a_stop_only_ends_the_link() {
 fn kill_spares_a_heartbeat_but_no_client_that_imitates_one() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let address = alone.listen().await;
-        let mut heartbeat = TcpStream::connect(address).await.expect("it listens");
-        let mut imitator = TcpStream::connect(address).await.expect("it listens");
+        let mut heartbeat = TcpStream::connect(address).await.expect("the node is listening");
+        let mut imitator = TcpStream::connect(address).await.expect("the node is listening");
         beat(&mut heartbeat).await;
         beat(&mut imitator).await;
         assert_eq!(ask(&mut imitator, "PING\r\n").await, "+PONG\r\n");
         beat(&mut imitator).await;
-        let mut killer = TcpStream::connect(address).await.expect("it listens");
+        let mut killer = TcpStream::connect(address).await.expect("the node is listening");
         assert_eq!(ask(&mut killer, "CLIENT KILL TYPE normal\r\n").await, ":1\r\n");
         assert_eq!(rest(imitator).await, "");
         beat(&mut heartbeat).await;
@@ -73,9 +76,10 @@ fn new_links_neither_displace_nor_delay_the_heartbeat_of_their_gateway() {
         let address = alone.listen().await;
         alone.handle.thread.borrow_mut().set_open(false);
         alone.handle.thread.borrow_mut().behaviour.connections_max = 8;
-        let mut heartbeat = TcpStream::connect(address).await.expect("it listens");
+        let mut heartbeat = TcpStream::connect(address).await.expect("the node is listening");
         beat(&mut heartbeat).await;
-        let _links = [(); 20].map(|()| std::net::TcpStream::connect(address).expect("it listens"));
+        let _links = [(); 20]
+            .map(|()| std::net::TcpStream::connect(address).expect("the node is listening"));
         until(&alone.handle, |it| {
             it.data.clients.statistics.activity.totals.connections_received == 21
         })

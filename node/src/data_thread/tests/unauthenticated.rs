@@ -1,4 +1,4 @@
-//! Unauthenticated clients attack the node. They must get only little of its
+//! Tests attacks by unauthenticated clients, which must get only a small share of the node's
 //! memory, time and connections.
 
 use std::net::SocketAddr;
@@ -11,7 +11,7 @@ use crate::data::clients::Client;
 
 const PASSWORD: &str = "5f0c8a7e2b914d36a1c07f5be8d2943610fb6c7d58e94a23b7160c9df2a8e354";
 
-/// Closes the node, adds a user, and returns the address of a new port.
+/// Adds a user, makes authentication mandatory, and returns the address of a new listener.
 async fn listen_with_user(alone: &Alone) -> SocketAddr {
     let digest = hex::encode(ring::digest::digest(&ring::digest::SHA256, PASSWORD.as_bytes()));
     until(&alone.handle, |thread| thread.data.consensus_status.service.serves()).await;
@@ -21,12 +21,12 @@ async fn listen_with_user(alone: &Alone) -> SocketAddr {
     alone.listen().await
 }
 
-/// Connects with small buffers, so that few bytes wait in the kernel.
+/// Connects with small socket buffers, so that the kernel buffers few bytes.
 async fn connect(address: SocketAddr) -> TcpStream {
     let socket = TcpSocket::new_v4().expect("a socket");
     socket.set_send_buffer_size(16 << 10).expect("a small buffer");
     socket.set_recv_buffer_size(16 << 10).expect("a small buffer");
-    socket.connect(address).await.expect("it listens")
+    socket.connect(address).await.expect("the node is listening")
 }
 
 async fn log_in(address: SocketAddr) -> TcpStream {
@@ -42,8 +42,8 @@ async fn until_accepted(alone: &Alone, count: u64) {
     .await;
 }
 
-/// Moves the clock of the connections forward. It cannot stay paused, because Tokio would then jump to
-/// the next timeout while the test waits for a socket.
+/// Advances the connections' clock. It cannot stay paused, because Tokio would then jump to the
+/// next timeout while the test waits for a socket.
 async fn skip(time: Duration) {
     tokio::time::pause();
     tokio::time::advance(time).await;
@@ -57,8 +57,8 @@ async fn is_closed(stream: &mut TcpStream) -> bool {
     }
 }
 
-/// 150 clients send commands without a pause, and never read the replies. The node must stop
-/// reading from each of them after a few replies, must then close them, and must still serve a user.
+/// 150 clients send commands nonstop and never read the replies. The node must stop reading from
+/// each after a few replies, then disconnect them, and still serve an authenticated client.
 #[test]
 fn unauthenticated_clients_that_never_read_get_few_replies() {
     const UNAUTHENTICATED_CLIENTS: usize = 150;
@@ -75,7 +75,11 @@ fn unauthenticated_clients_that_never_read_get_few_replies() {
             let thread = alone.handle.thread.borrow();
             let clients = thread.data.clients.table.iter();
             let bytes: usize = clients.map(|(_, client)| client.reply_bytes()).sum();
-            assert_eq!(thread.data.clients.table.memory.bytes(), 0, "they take memory from users");
+            assert_eq!(
+                thread.data.clients.table.memory.bytes(),
+                0,
+                "they count against the client memory limit"
+            );
             assert!(
                 bytes < BYTES_MAX,
                 "{UNAUTHENTICATED_CLIENTS} unauthenticated clients hold {bytes} bytes"
@@ -93,10 +97,10 @@ fn unauthenticated_clients_that_never_read_get_few_replies() {
     });
 }
 
-/// The kernel enlarges a receive buffer by itself, even for bytes behind a missing segment, which the
-/// node cannot read. So the buffer of an unauthenticated client must have a fixed size. After the login
-/// it must grow again, or long values would arrive slowly.
-#[expect(unsafe_code, reason = "no socket library has a function for `SO_BUF_LOCK`")]
+/// The kernel grows receive buffers automatically, even for bytes after a missing segment, which
+/// the node cannot read. An unauthenticated client's buffer must therefore have a fixed size. After
+/// authentication it must be able to grow again, or long values would arrive slowly.
+#[expect(unsafe_code, reason = "no socket library wraps `SO_BUF_LOCK`")]
 #[test]
 fn kernel_keeps_few_bytes_of_an_unauthenticated_client() {
     use libc::{SO_BUF_LOCK, SOL_SOCKET, getsockopt};
@@ -104,7 +108,7 @@ fn kernel_keeps_few_bytes_of_an_unauthenticated_client() {
 
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let mut client =
-            TcpStream::connect(listen_with_user(alone).await).await.expect("it listens");
+            TcpStream::connect(listen_with_user(alone).await).await.expect("the node is listening");
         // Returns the size of the node's receive buffer, or `None` if the kernel may enlarge it.
         let fixed_bytes = || {
             let thread = alone.handle.thread.borrow();
@@ -131,7 +135,7 @@ fn only_the_setting_opens_a_node() {
         assert_eq!(alone.handle.thread.borrow_mut().set_open(false), 1);
         assert!(is_closed(&mut open).await);
         assert_eq!(ask(&mut user, "DEL k\r\n").await, ":0\r\n");
-        alone.administer("user", &["remove", "1", "app"]).await.expect("it exists");
+        alone.administer("user", &["remove", "1", "app"]).await.expect("the user exists");
         assert!(is_closed(&mut user).await);
         let mut late = connect(address).await;
         let login = format!("AUTH default {PASSWORD}\r\n");
@@ -141,8 +145,8 @@ fn only_the_setting_opens_a_node() {
     });
 }
 
-/// A user sends a write behind many reads, and does not read the replies. When it reads after its removal,
-/// the write must not be executed.
+/// A user sends a write after many reads, and does not read the replies. When it resumes reading
+/// after being removed, the write must not be executed.
 #[test]
 fn waiting_requests_of_a_removed_user_are_not_executed() {
     ["", "RESET\r\n"].into_iter().for_each(remove_user_with_waiting_requests);
@@ -156,20 +160,20 @@ fn remove_user_with_waiting_requests(last_request: &str) {
         let set = format!("*3\r\n$3\r\nSET\r\n$3\r\nbig\r\n$200000\r\n{value}\r\n");
         assert_eq!(ask(&mut removed, &set).await, "+OK\r\n");
         let requests = "GET big\r\n".repeat(200) + "SET planted 1\r\n" + last_request;
-        removed.write_all(requests.as_bytes()).await.expect("it is open");
+        removed.write_all(requests.as_bytes()).await.expect("the connection is open");
         let is_stuck = |client: &Client| client.has_held() && !client.reads_replies();
         until(&alone.handle, |thread| thread.data.clients.table.iter().any(|(_, it)| is_stuck(it)))
             .await;
-        alone.administer("user", &["remove", "1", "app"]).await.expect("it exists");
+        alone.administer("user", &["remove", "1", "app"]).await.expect("the user exists");
         let _ = removed.read_to_end(&mut Vec::new()).await;
         alone.handle.thread.borrow_mut().set_open(true);
         assert_eq!(ask(&mut connect(address).await, "EXISTS planted\r\n").await, ":0\r\n");
     });
 }
 
-/// One address opens more connections within a second than there are places. It must lose its own
-/// ones, and not push out an old client of Sentinel, also if only a few places are left for
-/// unauthenticated clients.
+/// Within one second, one address opens more connections than the limit allows. They must displace
+/// each other rather than an old Sentinel client, even if little room is left for unauthenticated
+/// clients.
 #[test]
 fn many_new_connections_do_not_displace_an_old_one_of_another_address() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
@@ -177,7 +181,7 @@ fn many_new_connections_do_not_displace_an_old_one_of_another_address() {
         alone.handle.thread.borrow_mut().behaviour.connections_max = 24;
         let socket = TcpSocket::new_v4().expect("a socket");
         socket.bind(([127, 0, 0, 2], 0).into()).expect("a loopback address");
-        let mut old = socket.connect(address).await.expect("it listens");
+        let mut old = socket.connect(address).await.expect("the node is listening");
         until_accepted(alone, 1).await;
         skip(Duration::from_secs(1)).await;
         let mut flood = Vec::new();
@@ -189,10 +193,10 @@ fn many_new_connections_do_not_displace_an_old_one_of_another_address() {
     });
 }
 
-/// A client continues to send after a protocol error. The node must soon close the connection.
+/// A client keeps sending after a protocol error. The node must close the connection soon.
 #[test]
 fn endless_bytes_after_a_protocol_error_are_not_read() {
-    /// Includes the bytes that wait in the buffers of both sockets.
+    /// Includes the bytes buffered in both sockets.
     const BYTES_MAX: usize = 2 << 20;
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let mut stream = connect(listen_with_user(alone).await).await;
@@ -201,7 +205,7 @@ fn endless_bytes_after_a_protocol_error_are_not_read() {
         let mut sent_bytes = 0;
         while let Ok(count) = stream.write(&[b'x'; 8 << 10]).await {
             sent_bytes += count;
-            assert!(sent_bytes < BYTES_MAX, "the node still reads after {sent_bytes} bytes");
+            assert!(sent_bytes < BYTES_MAX, "the node is still reading after {sent_bytes} bytes");
         }
     });
 }
@@ -212,19 +216,19 @@ fn endless_bytes_after_a_protocol_error_are_not_read() {
 fn user_can_read_the_error_after_a_too_long_command() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let address = listen_with_user(alone).await;
-        let mut user = TcpStream::connect(address).await.expect("it listens");
+        let mut user = TcpStream::connect(address).await.expect("the node is listening");
         assert_eq!(ask(&mut user, &format!("AUTH app {PASSWORD}\r\n")).await, "+OK\r\n");
         let value = vec![b'v'; 10 << 20];
         let header = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${}\r\n", value.len());
-        user.write_all(header.as_bytes()).await.expect("it is open");
+        user.write_all(header.as_bytes()).await.expect("the connection is open");
         user.write_all(&value).await.expect("the node reads the rest");
         let error = ask(&mut user, "\r\n").await;
         assert!(error.contains("command_bytes_max"), "{error}");
     });
 }
 
-/// All places are taken. A new client must get the place of the oldest unauthenticated client, but
-/// never the place of a user.
+/// The connection limit is reached. A new client must displace the oldest unauthenticated client,
+/// but never an authenticated one.
 #[test]
 fn unauthenticated_clients_never_take_the_places_of_users() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
@@ -234,7 +238,10 @@ fn unauthenticated_clients_never_take_the_places_of_users() {
         let mut unauthenticated_clients = [connect(address).await, connect(address).await];
         for unauthenticated_client in &mut unauthenticated_clients {
             users.push(log_in(address).await);
-            assert!(is_closed(unauthenticated_client).await, "it made room for a user");
+            assert!(
+                is_closed(unauthenticated_client).await,
+                "it should have been displaced by a user"
+            );
         }
         let refused = ask(&mut connect(address).await, "").await;
         assert!(refused.starts_with("-ERR max number of clients reached: 3"), "{refused}");
@@ -248,9 +255,9 @@ fn unauthenticated_clients_never_take_the_places_of_users() {
     });
 }
 
-/// Idle unauthenticated clients from several addresses have all places. A program opens its connections
-/// at once, so its address is the busiest one. They must get the places of the unauthenticated clients
-/// anyway, because they need only a quarter of the places.
+/// Idle unauthenticated clients from several addresses have used up the connection limit. An
+/// application opens all its connections at once, which makes its address the busiest. Its
+/// connections must still displace the idle clients, because they need only a quarter of the limit.
 #[test]
 fn new_connections_displace_idle_unauthenticated_clients_and_not_each_other() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
@@ -260,11 +267,12 @@ fn new_connections_displace_idle_unauthenticated_clients_and_not_each_other() {
         for host in 2..18 {
             let socket = TcpSocket::new_v4().expect("a socket");
             socket.bind(([127, 0, 0, host], 0).into()).expect("a loopback address");
-            idle.push(socket.connect(address).await.expect("it listens"));
+            idle.push(socket.connect(address).await.expect("the node is listening"));
         }
         until_accepted(alone, 16).await;
         skip(Duration::from_secs(1)).await;
-        let _pool = [(); 4].map(|()| std::net::TcpStream::connect(address).expect("it listens"));
+        let _pool =
+            [(); 4].map(|()| std::net::TcpStream::connect(address).expect("the node is listening"));
         for unauthenticated_client in &mut idle[..4] {
             assert!(is_closed(unauthenticated_client).await);
         }
@@ -288,7 +296,7 @@ fn unauthenticated_client_without_a_complete_request_is_disconnected() {
         while count() > 2 {
             assert!(count() == 5 || began.elapsed() >= IDLE_MAX, "closed too early");
             assert!(began.elapsed() < IDLE_MAX * 3 / 2, "{} connections are still open", count());
-            // These writes fail when the node has closed the connections.
+            // These writes fail once the node has closed the connections.
             let _ = trickling.write_all(b"x").await;
             let _ = blank.write_all(b"\r\n").await;
             assert_eq!(ask(&mut asking, "PING\r\n").await, "+PONG\r\n");
@@ -301,9 +309,9 @@ fn unauthenticated_client_without_a_complete_request_is_disconnected() {
     });
 }
 
-/// Many new connections wait at once. The node must accept them only while the scheduler lets
-/// connections work, so that the event loop runs in between. And it must use the turn of an
-/// unauthenticated client.
+/// Many new connections are waiting at once. The node must accept them only while the scheduler
+/// lets connections run, so that the event loop runs in between, and must do so in an
+/// unauthenticated client's turn.
 #[test]
 fn new_connections_wait_for_the_event_loop_and_for_other_unauthenticated_clients() {
     const CONNECTIONS: u64 = 100;
@@ -322,7 +330,7 @@ fn new_connections_wait_for_the_event_loop_and_for_other_unauthenticated_clients
                 .connections_received
         };
         let pass = scheduler.enter().await;
-        let connect = |_| std::net::TcpStream::connect(address).expect("it listens");
+        let connect = |_| std::net::TcpStream::connect(address).expect("the node is listening");
         let unauthenticated_client = async {
             let _pass = scheduler.enter_as_unauthenticated(&Default::default()).await;
             assert_eq!(received(), 0);
@@ -345,9 +353,9 @@ fn new_connections_wait_for_the_event_loop_and_for_other_unauthenticated_clients
     });
 }
 
-/// A password has arrived before the node accepts its connection. It must not wait behind the other
-/// unauthenticated clients of its address. Otherwise, the connections of a large pool would displace
-/// each other.
+/// A password arrives before the node accepts its connection. It must not wait behind the other
+/// unauthenticated clients from its address, or the connections of a large pool would displace each
+/// other.
 #[test]
 fn login_that_has_arrived_passes_the_unauthenticated_clients_of_its_address() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
@@ -356,13 +364,15 @@ fn login_that_has_arrived_passes_the_unauthenticated_clients_of_its_address() {
         until_accepted(alone, 1).await;
         let other = alone.handle.thread.borrow().connections.sockets.values().next().cloned();
         let _turn = other.as_ref().expect("a connection").turns[0].lock().await;
-        let mut client = std::net::TcpStream::connect(address).expect("it listens");
-        client.write_all(format!("AUTH app {PASSWORD}\r\n").as_bytes()).expect("it is open");
+        let mut client = std::net::TcpStream::connect(address).expect("the node is listening");
+        client
+            .write_all(format!("AUTH app {PASSWORD}\r\n").as_bytes())
+            .expect("the connection is open");
         until(&alone.handle, |thread| thread.connections.commands == 1).await;
     });
 }
 
-/// Users who log out count as unauthenticated clients, so they cannot exceed the limit for these.
+/// Users who log out count as unauthenticated clients, so they cannot exceed that limit.
 #[test]
 fn logout_displaces_an_unauthenticated_client_if_there_are_too_many() {
     crate::os::descriptors::raise_limit().expect("enough open files");
@@ -378,8 +388,8 @@ fn logout_displaces_an_unauthenticated_client_if_there_are_too_many() {
     });
 }
 
-/// Clients of Redis Sentinel send no password. They must get the address of the master, but no
-/// information about other clients.
+/// Redis Sentinel clients send no password. They must get the master's address, but no information
+/// about other clients.
 #[test]
 fn unauthenticated_clients_learn_nothing_about_other_clients() {
     live(&FaultyDisk::new(1), async |alone, _ended| {

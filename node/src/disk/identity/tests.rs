@@ -1,4 +1,4 @@
-//! Tests of the identity file and of the counter of starts.
+//! Tests of the identity file and the start counter.
 
 use config::Listen;
 
@@ -24,7 +24,7 @@ fn owner(data_dir: &Path) -> Owner {
     load(&config(data_dir.to_owned())).expect("an identity").owner()
 }
 
-/// Increments the counter of starts on the disk, like a real node after loading its data.
+/// Increments the on-disk start counter, as a real node does after loading its data.
 fn begin_process(data_dir: &Path) -> Result<Process> {
     let process = next_process(data_dir, owner(data_dir))?;
     count_process(data_dir, owner(data_dir), &process)?;
@@ -79,43 +79,42 @@ fn a_directory_is_formatted_once() {
     format(&config).expect("format");
     let before = fs::read(config.data_dir.join(IDENTITY)).expect("read");
     let error = format(&config).expect_err("a second time").to_string();
-    assert!(error.contains("already holds") && error.contains("formatted only once"), "{error}");
+    assert!(error.contains("already contains") && error.contains("formatted only once"), "{error}");
     assert_eq!(fs::read(config.data_dir.join(IDENTITY)).expect("read"), before);
 }
 
-/// `format` must refuse a directory that contains a file of an earlier node. A single file is
-/// enough.
+/// `format` must reject a directory that contains even a single file from a previous node.
 #[test]
 fn directory_with_files_of_an_earlier_node_is_refused() {
     for name in ["journal", "00000001.segment", "snapshots", STARTS, "identity", "unknown"] {
         let (_dir, config) = fresh();
         fs::create_dir_all(&config.data_dir).expect("create");
         fs::write(config.data_dir.join(name), "").expect("write");
-        let error = format(&config).expect_err("refused");
-        assert!(error.to_string().contains(&format!("already holds `{name}`")), "{error}");
+        let error = format(&config).expect_err("rejected");
+        assert!(error.to_string().contains(&format!("already contains `{name}`")), "{error}");
     }
     let (_dir, config) = fresh();
     fs::create_dir_all(config.data_dir.join("trace")).expect("create");
     fs::create_dir_all(config.data_dir.join("lost+found")).expect("create");
     fs::write(config.data_dir.join("node.toml"), "").expect("write");
-    format(&config).expect("these are harmless");
+    format(&config).expect("these files are allowed");
 }
 
 #[test]
 fn interrupted_format_and_lost_disk_have_different_errors() {
     let (_dir, config) = fresh();
     fs::create_dir_all(&config.data_dir).expect("create");
-    let unformatted = load(&config).expect_err("nothing there").to_string();
+    let unformatted = load(&config).expect_err("the directory is empty").to_string();
     assert!(unformatted.contains("never formatted") && unformatted.contains("member rebuild"));
     fs::write(config.data_dir.join(PARTIAL), "{").expect("write");
     for error in [load(&config).err(), format(&config).err()] {
-        let error = error.expect("half a format");
+        let error = error.expect("the format was interrupted");
         assert!(error.to_string().contains("was interrupted"), "{error}");
     }
 }
 
-/// PITFALLS 58: the test cuts the file at each byte and flips each bit. No damaged file may be read
-/// as another valid identity, and the node must not delete it.
+/// PITFALLS 58: truncates the file at every byte and flips every bit. A corrupt file must never be
+/// read as a different valid identity, and the node must not delete it.
 #[test]
 fn a_damaged_identity_is_refused_and_kept() {
     let (_dir, config) = fresh();
@@ -123,18 +122,18 @@ fn a_damaged_identity_is_refused_and_kept() {
     let path = config.data_dir.join(IDENTITY);
     let good = fs::read(&path).expect("read");
     let refused = |bytes: &[u8], what: String| {
-        // Write in place instead of truncating the file first, because some file systems sync a
-        // truncated file slowly.
+        // Write in place instead of truncating the file first, because some file systems are slow
+        // to flush a truncated file.
         let file = OpenOptions::new().write(true).open(&path).expect("open");
         file.write_all_at(bytes, 0).expect("write");
-        file.set_len(bytes.len() as u64).expect("cut");
+        file.set_len(bytes.len() as u64).expect("truncate");
         let error = load(&config).err().unwrap_or_else(|| panic!("{what} was accepted"));
-        assert!(error.to_string().contains("is damaged"), "{what}: {error}");
+        assert!(error.to_string().contains("is corrupt"), "{what}: {error}");
         assert!(error.to_string().contains("restore an exact copy"), "{error}");
-        assert_eq!(fs::read(&path).expect("read"), bytes, "the damaged file was touched");
+        assert_eq!(fs::read(&path).expect("read"), bytes, "the corrupt file was modified");
     };
     for len in 0..good.len() {
-        refused(&good[..len], format!("cut at {len}"));
+        refused(&good[..len], format!("truncated at {len}"));
     }
     for bit in 0..good.len() * 8 {
         let mut bytes = good.clone();
@@ -144,7 +143,7 @@ fn a_damaged_identity_is_refused_and_kept() {
     refused(&[&good[..], &good[..]].concat(), "twice".to_owned());
     refused(&vec![b'x'; 1 << 20], "a megabyte".to_owned());
     fs::write(&path, &good).expect("write");
-    load(&config).expect("the good one again");
+    load(&config).expect("the intact file loads again");
 }
 
 #[test]
@@ -160,8 +159,12 @@ fn another_nodes_data_is_refused() {
     let error = error.to_string();
     assert!(error.contains("belongs to node n3 of") && error.contains("for node n4 of"), "{error}");
     let invalid = NodeConfig { cluster_uuid: "demo".to_owned(), ..config };
-    assert!(load(&invalid).is_err_and(|error| error.to_string().contains("write 32 hex digits")));
-    assert!(format(&invalid).is_err_and(|error| error.to_string().contains("write 32 hex digits")));
+    assert!(
+        load(&invalid).is_err_and(|error| error.to_string().contains("expected 32 hex digits"))
+    );
+    assert!(
+        format(&invalid).is_err_and(|error| error.to_string().contains("expected 32 hex digits"))
+    );
 }
 
 #[test]
@@ -170,7 +173,7 @@ fn a_key_that_others_may_read_is_refused() {
     format(&config).expect("format");
     let path = config.data_dir.join(IDENTITY);
     fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).expect("chmod");
-    let error = load(&config).expect_err("refused").to_string();
+    let error = load(&config).expect_err("rejected").to_string();
     assert!(error.contains("mode 0640") && error.contains("chmod 600"), "{error}");
 }
 
@@ -181,7 +184,7 @@ fn an_identity_of_a_newer_release_is_named() {
     let path = config.data_dir.join(IDENTITY);
     let line = r#"{"schema":2,"something":"else"}"#;
     fs::write(&path, with_checksum(line)).expect("write");
-    let error = load(&config).expect_err("refused").to_string();
+    let error = load(&config).expect_err("rejected").to_string();
     for words in
         [&path.display().to_string(), "schema 2, this release reads up to 1", "start that release"]
     {
@@ -189,9 +192,8 @@ fn an_identity_of_a_newer_release_is_named() {
     }
 }
 
-/// The file `starts` has two entries. A newer release has written one of
-/// them. This release must refuse to start, because the entry that it can still read is out of
-/// date.
+/// A newer release wrote one of the two entries in the `starts` file. This release must refuse to
+/// start, because the entry that it can still read is out of date.
 #[test]
 fn starts_file_of_a_newer_release_is_refused_and_not_changed() {
     let (_dir, config) = fresh();
@@ -202,21 +204,21 @@ fn starts_file_of_a_newer_release_is_refused_and_not_changed() {
     for entry in [0, usize::try_from(ENTRY_LEN).expect("small")] {
         let mut bytes = good.clone();
         let newer = STARTS_VERSION + 1;
-        // Keep only the format version, because a newer release may use another layout for the
+        // Keep only the format version, because a newer release may use a different layout for the
         // rest.
         bytes[entry..entry + STARTS_LEN].fill(7);
         bytes[entry + STARTS_LEN..][..2].copy_from_slice(&[newer, !newer]);
         fs::write(&path, &bytes).expect("write");
-        let error = begin_process(&config.data_dir).expect_err("refused").to_string();
+        let error = begin_process(&config.data_dir).expect_err("rejected").to_string();
         let name = path.display().to_string();
         for words in [&name, "entry version 3, this release reads up to 2", "start that release"] {
             assert!(error.contains(words), "`{words}` is missing: {error}");
         }
-        assert_eq!(fs::read(&path).expect("read"), bytes, "it was touched");
+        assert_eq!(fs::read(&path).expect("read"), bytes, "the file was modified");
     }
 }
 
-/// The number of starts must not change if a start fails during loading.
+/// The start count must not change if startup fails during loading.
 #[test]
 fn start_counts_only_after_loading() {
     let (_dir, config) = fresh();
@@ -228,22 +230,22 @@ fn start_counts_only_after_loading() {
     assert_eq!((next().starts, next().former[0]), (2, process.nonce));
 }
 
-/// An old copy of the file `starts` may say that no process has run on this disk. If the journal is
-/// lost, the node would then start with an empty one and forget its promises. So the error must not
-/// advise to restore the file.
+/// An old copy of the `starts` file may claim that no process has run on this disk. If the journal
+/// is also lost, the node would start with an empty one and forget its promises. The error must
+/// therefore not suggest restoring the file.
 #[test]
 fn damaged_starts_file_needs_a_new_node_and_no_old_copy() {
     let (_dir, config) = fresh();
     format(&config).expect("format");
     fs::write(config.data_dir.join(STARTS), [0; 2 * ENTRY_LEN as usize]).expect("write");
     let error =
-        next_process(&config.data_dir, owner(&config.data_dir)).expect_err("refused").to_string();
+        next_process(&config.data_dir, owner(&config.data_dir)).expect_err("rejected").to_string();
     assert!(error.contains("`paxosctl member rebuild`"), "{error}");
     assert!(!error.to_lowercase().contains("restore"), "{error}");
 }
 
-/// PITFALLS 10: each start increments the number of starts in the file `starts`. The file has two
-/// entries, so an interrupted write damages only one of them.
+/// PITFALLS 10: every startup increments the count in the `starts` file. The file has two entries,
+/// so a torn write corrupts only one of them.
 #[test]
 fn starts_are_counted() {
     let (_dir, config) = fresh();
@@ -258,8 +260,8 @@ fn starts_are_counted() {
 
     let path = config.data_dir.join(STARTS);
     let good = fs::read(&path).expect("read");
-    // The third start begins with the second entry. If this write is interrupted at any
-    // byte, the next start gets the number 3 again.
+    // The third startup writes the second entry first. If that write is torn at any byte, the next
+    // startup gets number 3 again.
     for torn in 0..STARTS_LEN + 2 {
         let mut bytes = good.clone();
         let entry = usize::try_from(ENTRY_LEN).expect("small");

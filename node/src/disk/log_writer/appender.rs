@@ -1,5 +1,5 @@
-//! The logic of the sync thread, without the thread itself. While the disk is full, it keeps
-//! records waiting. It has no clock and never sleeps, so that a simulator can use it too.
+//! The sync thread's logic, without the thread. It queues records while the disk is full. It has no
+//! clock and never sleeps, so that a simulator can drive it too.
 //!
 //! To write records, call [`Appender::append_waiting`], then [`Appender::sync`] until it returns
 //! true, then [`Appender::settle`].
@@ -15,20 +15,20 @@ use crate::consensus::Effects;
 use crate::consensus::marker::Marker;
 use crate::wire::{self, JournalRecord, PeerDisks};
 
-/// All records of one iteration of the event loop. They are written together.
+/// All records of one event-loop iteration. They are written together.
 #[derive(Debug)]
 pub struct Append {
-    /// The sync thread encodes them, because this takes long for a long value.
+    /// Encoded on the sync thread, because encoding a large value is slow.
     pub records: Vec<JournalRecord>,
     pub checkpoint: Bytes,
     /// The replica's journal position after the last record.
     pub position: Position,
     /// Whether this group may use the reserved space if the disk is full.
     pub must_write: bool,
-    /// If set, the log was trimmed below this slot. When this group is durable, the journal can
-    /// delete segments that hold only earlier slots. The group contains a record of the trim.
-    /// Without this record, a restarted node would assume that it never accepted anything in the
-    /// deleted slots.
+    /// If set, the log was trimmed below this slot. Once this group is durable, the journal can
+    /// delete segments that hold only earlier slots. The group includes a record of the trim;
+    /// without it, a restarted node would assume that it never accepted anything in the deleted
+    /// slots.
     pub trim_below: Option<u64>,
 }
 
@@ -42,7 +42,7 @@ fn len_bytes(record: &JournalRecord) -> usize {
     }
 }
 
-/// Returns the bytes of a record with its label: its log slot, or 0 if it belongs to no slot.
+/// Returns a record's label (its log slot, or 0 if it has none) and its encoded bytes.
 fn encode(record: &JournalRecord) -> (u64, Vec<u8>) {
     let mut bytes = Vec::with_capacity(len_bytes(record));
     record.encode(&mut bytes);
@@ -81,7 +81,7 @@ impl Append {
         Some(Append { records, checkpoint, position: effects.position, must_write, trim_below })
     }
 
-    /// Approximate memory that these records take.
+    /// Approximate memory used by these records, in bytes.
     pub fn len_bytes(&self) -> u64 {
         (self.records.iter().map(len_bytes).sum::<usize>() + self.checkpoint.len()) as u64
     }
@@ -89,11 +89,12 @@ impl Append {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Settled {
-    /// Everything up to this position is durable. `None` if nothing new was synced.
+    /// Everything up to this position is durable. `None` if nothing new was fsynced.
     pub synced: Option<Position>,
     /// Sum of [`Append::len_bytes`] of the records that became durable.
     pub synced_bytes: u64,
-    /// Whether the disk had no space for a group of records. That group and all later ones wait.
+    /// Whether the disk had no space for a group of records. That group and all later ones remain
+    /// queued.
     pub waits_for_space: bool,
     /// Whether the disk is too full for writes that add data.
     pub full: bool,
@@ -101,12 +102,12 @@ pub struct Settled {
 
 pub struct Appender {
     pub journal: Journal,
-    /// Groups of records that are not appended to the journal yet, in order.
+    /// Groups of records not yet appended to the journal, in order.
     waiting: VecDeque<Append>,
-    /// Position after the last appended records. `None` if all appended records are synced.
+    /// Position after the last appended records. `None` if all appended records are durable.
     appended: Option<Position>,
     appended_bytes: u64,
-    /// The highest `trim_below` of the groups that are appended but not synced yet.
+    /// The highest `trim_below` among the groups that are appended but not yet fsynced.
     trim_below: Option<u64>,
     waits_for_space: bool,
 }
@@ -133,7 +134,7 @@ impl Appender {
         self.waiting.len()
     }
 
-    /// Appends the waiting groups in order, until the disk has no space for the next one.
+    /// Appends the queued groups in order, until the disk has no space for the next one.
     pub fn append_waiting(&mut self) -> Result<(), Error> {
         self.waits_for_space = false;
         while let Some(append) = self.waiting.pop_front() {
@@ -158,8 +159,8 @@ impl Appender {
         self.appended.is_some()
     }
 
-    /// Makes the appended records durable. Returns false if the disk has no space for them. The
-    /// caller can then try again. After any other error the node must stop.
+    /// Makes the appended records durable. Returns false if the disk has no space for them, in
+    /// which case the caller can retry. After any other error, the node must stop.
     pub fn sync(&mut self) -> Result<bool, Error> {
         match self.journal.sync() {
             Ok(()) => Ok(true),
@@ -168,8 +169,8 @@ impl Appender {
         }
     }
 
-    /// Call this function after a sync. It deletes journal segments that hold only trimmed entries,
-    /// because the record of the trim is now durable.
+    /// Call this after an fsync. Deletes journal segments that hold only trimmed entries, since the
+    /// record of the trim is now durable.
     pub fn settle(&mut self) -> Result<Settled, Error> {
         if let Some(below) = self.trim_below.take() {
             match self.journal.trim(below) {
@@ -196,16 +197,16 @@ impl Appender {
         !self.journal.can_grow()
     }
 
-    /// Called when no records wait. Writes a seal, and at the next call its echo. Prepares spare segments.
-    /// Returns whether the thread should call this function again soon.
+    /// Called when no records are queued. Writes a seal, and on the next call a redundant copy of
+    /// it, and prepares spare segments. Returns whether the thread should call this again soon.
     pub fn idle(&mut self) -> Result<bool, Error> {
         let has_written =
             unless_full(self.journal.seal())? || unless_full(self.journal.echo_seal())?;
         Ok(unless_full(self.journal.prepare(PREPARE_BYTES))? || has_written)
     }
 
-    /// Notes that the last records are durable, so that the next start does not take their damage for an
-    /// unfinished write. Call this before the node stops.
+    /// Seals the last records as durable, so that the next startup does not mistake corruption in
+    /// them for a torn write. Call this before the node stops.
     pub fn close(&mut self) -> Result<(), Error> {
         unless_full(self.journal.seal())?;
         unless_full(self.journal.echo_seal()).map(drop)
@@ -216,8 +217,7 @@ impl Appender {
         let records: Vec<(u64, &[u8])> =
             records.iter().map(|(label, bytes)| (*label, &bytes[..])).collect();
         let group = Group { records: &records, checkpoint: &append.checkpoint };
-        // Groups are written in order. So this group may use the reserved space if a later one may
-        // do so.
+        // Groups are written in order, so this group may use the reserved space if a later one may.
         let must_write = || append.must_write || self.waiting.iter().any(|later| later.must_write);
         match self.journal.append(group) {
             Err(error) if error.is_full() && must_write() => self.journal.append_reserved(group),

@@ -1,20 +1,19 @@
-//! Decides whether a node with a nearly full disk still takes part in the protocol.
+//! Decides whether a node with a nearly full disk still participates in the protocol.
 //!
-//! If only some disks are full, their nodes stop accepting proposals, and the other nodes continue
-//! without them (PITFALLS 59, 103). But if too many disks are full, not even a `DEL` could free
-//! space. So a node with a full disk takes part if the leader needs it for a quorum, or if there is
-//! no leader for 1.5 seconds.
+//! If only some disks are full, those nodes stop accepting proposals and the others continue
+//! without them (PITFALLS 59, 103). But if too many disks are full, not even a `DEL` could be
+//! chosen to free space. A node with a full disk therefore participates if the leader needs it for
+//! a quorum, or if there has been no leader for 1.5 seconds.
 //!
-//! If a node with a full disk takes part, the leader refuses writes that add data. But the node
-//! still accepts such writes if they were proposed before, because any new leader must finish them
-//! first.
+//! While such a node participates, the leader rejects writes that add data. The node still accepts
+//! those that were proposed earlier, because any new leader must complete them first.
 
 use paxos::{Now, Replica};
 
 use super::SyncState;
 
-/// After this time without a leader, a node with a full disk takes part. The time is long enough
-/// for the other nodes to elect a leader first.
+/// After this long without a leader, a node with a full disk participates. This gives the other
+/// nodes enough time to elect a leader first.
 const LEADERLESS_US: u64 = 1_500_000;
 
 #[derive(Debug, Default)]
@@ -24,7 +23,7 @@ pub struct DiskFullPolicy {
 }
 
 impl DiskFullPolicy {
-    /// Returns whether this node can accept proposals now.
+    /// Whether this node can currently accept proposals.
     pub fn can_accept(&mut self, state: &SyncState, replica: &Replica, now: Now) -> bool {
         if !state.is_full() {
             *self = DiskFullPolicy::default();
@@ -36,8 +35,8 @@ impl DiskFullPolicy {
         participates_when_full && state.can_write(now.mono_us)
     }
 
-    /// Whether this node takes part although its disk is full. `is_needed` says whether the leader
-    /// needs this node for a quorum. It is `None` without a leader.
+    /// Whether this node participates although its disk is full. `is_needed` is whether the leader
+    /// needs this node for a quorum, or `None` if there is no leader.
     fn participates_when_full(&mut self, now_us: u64, is_needed: Option<bool>) -> bool {
         match is_needed {
             Some(is_needed) => {
@@ -60,27 +59,30 @@ mod tests {
     fn node_with_a_full_disk_takes_part_only_if_it_is_needed() {
         let mut room = DiskFullPolicy::default();
         assert!(!room.participates_when_full(1, Some(false)), "others have space");
-        assert!(!room.participates_when_full(2, None), "they have time to take over");
-        assert!(!room.participates_when_full(LEADERLESS_US, Some(false)), "they did");
+        assert!(!room.participates_when_full(2, None), "the others get time to take over");
+        assert!(!room.participates_when_full(LEADERLESS_US, Some(false)), "another node took over");
         let begin_us = 2 * LEADERLESS_US;
         assert!(!room.participates_when_full(begin_us, None));
-        assert!(room.participates_when_full(begin_us + LEADERLESS_US, None), "nobody did");
+        assert!(
+            room.participates_when_full(begin_us + LEADERLESS_US, None),
+            "no other node took over"
+        );
         assert!(
             room.participates_when_full(begin_us + LEADERLESS_US, Some(true)),
-            "nor can anybody"
+            "the leader needs this node"
         );
         assert!(
             room.participates_when_full(begin_us + LEADERLESS_US + 1, None),
-            "until somebody says otherwise"
+            "it participates until a leader says otherwise"
         );
         assert!(!room.participates_when_full(begin_us + LEADERLESS_US + 2, Some(false)));
         assert!(
             !room.participates_when_full(begin_us + LEADERLESS_US + 3, None),
-            "and all begins anew"
+            "the leaderless timer restarts"
         );
         assert!(
             room.participates_when_full(begin_us + LEADERLESS_US + 4, Some(true)),
-            "a leader need not wait"
+            "a leader that needs this node does not wait"
         );
     }
 }

@@ -14,9 +14,9 @@ const OPTIONS: Options = Options {
     keep_free_bytes: 0,
 };
 
-/// PITFALLS 2: the next sync of the disk fails, with or without losing the data that the kernel had
-/// cached. The sync thread must report the failure once and end. It must not repeat the sync, and
-/// must not report further records as durable.
+/// PITFALLS 2: the next fsync fails, with or without losing the data in the page cache. The sync
+/// thread must report the failure once and exit. It must not retry the fsync, and must not report
+/// any further records as durable.
 #[test]
 fn failed_sync_is_reported_and_ends_the_sync_thread() {
     for manner in [FailedSync::KeepsDirty, FailedSync::DropsDirty] {
@@ -26,7 +26,7 @@ fn failed_sync_is_reported_and_ends_the_sync_thread() {
         let until = |holds: &dyn Fn() -> bool| {
             let began = Instant::now();
             while !holds() {
-                assert!(began.elapsed() < Duration::from_secs(120), "it never is so");
+                assert!(began.elapsed() < Duration::from_secs(120), "timed out");
                 std::thread::sleep(Duration::from_millis(1));
             }
         };
@@ -35,14 +35,14 @@ fn failed_sync_is_reported_and_ends_the_sync_thread() {
         disk.fail_sync_after(0, manner);
         append(&syncer, 2);
         until(&|| syncer.state.failure().is_some());
-        let failure = syncer.state.failure().expect("it was told");
+        let failure = syncer.state.failure().expect("the failure was reported");
         assert!(failure.contains("sync"), "{failure}");
         let syncs = || (disk.counts().data_syncs, disk.counts().directory_syncs);
         let syncs_then = syncs();
         append(&syncer, 3);
         until(&|| syncer.thread.as_ref().is_some_and(JoinHandle::is_finished));
         assert_eq!(syncer.state.synced(), Position(1), "{manner:?}");
-        assert_eq!(syncs(), syncs_then, "it was tried again, {manner:?}");
+        assert_eq!(syncs(), syncs_then, "the fsync was retried, {manner:?}");
         assert_eq!(syncer.state.failure(), Some(failure), "{manner:?}");
     }
 }
@@ -63,7 +63,7 @@ fn append(syncer: &LogWriter, position: u64) {
 }
 
 /// PITFALLS 59: a node that is told to stop must stop, even if its disk has no space for the
-/// waiting records. The space may be missing for a new segment, or for the write itself.
+/// pending records. The disk may be too full either for a new segment or for the write itself.
 #[test]
 fn a_full_disk_keeps_nobody_from_stopping() {
     for what in ["a new segment", "a write"] {
@@ -86,16 +86,19 @@ fn a_full_disk_keeps_nobody_from_stopping() {
             if syncer.state.blocked.load(Relaxed) {
                 break;
             }
-            assert!(began.elapsed() < Duration::from_secs(120), "no room for {what}: never full");
+            assert!(
+                began.elapsed() < Duration::from_secs(120),
+                "no space for {what}: the disk never filled up"
+            );
             std::thread::sleep(Duration::from_millis(1));
         }
         let (ended, has_ended) = channel();
         std::thread::spawn(move || {
             syncer.finish();
-            ended.send(()).expect("somebody waits for it");
+            ended.send(()).expect("the test is waiting");
         });
         let has_ended = has_ended.recv_timeout(Duration::from_secs(120));
-        assert!(has_ended.is_ok(), "no room for {what}: it never stops");
+        assert!(has_ended.is_ok(), "no space for {what}: the sync thread never stopped");
     }
 }
 
@@ -126,8 +129,8 @@ fn full_disk_takes_only_messages_that_add_no_data() {
     assert!(takes_in(&state, &accept(&[b"SET", b"k", b"v"])));
 }
 
-/// If a quorum needs a node with a full disk, this node must accept new values, even if they add
-/// data. But it must not use the disk space that is reserved for deletions.
+/// A node with a full disk that is needed for a quorum must accept new values, even if they add
+/// data. But it must not use the disk space reserved for deletions.
 #[test]
 fn needed_node_with_a_full_disk_accepts_values_in_flight() {
     let value = write(1, &["SET", "key", "job"]);
@@ -145,15 +148,19 @@ fn needed_node_with_a_full_disk_accepts_values_in_flight() {
     state.set_participates_when_full(true);
     assert_eq!(taken(), [true, true]);
     let count = (0..100).take_while(|_| taken()[1]).count();
-    assert!((5..10).contains(&count), "{count} more in one turn, each of which has room by itself");
+    assert!(
+        (5..10).contains(&count),
+        "{count} more in one iteration, each of which would fit on its own"
+    );
     state.hand_over(300, 1);
-    assert_eq!(taken(), [false, true], "what can wait leaves room for what cannot");
+    assert_eq!(taken(), [false, true], "deferrable records leave space for urgent ones");
     state.hand_over(700, 1);
-    assert_eq!(taken(), [false, false], "what waits for the disk will take up the room");
+    assert_eq!(taken(), [false, false], "pending records use up the space");
 }
 
-/// PITFALLS 44, 45, 59: peers repeat their messages to a node whose disk hangs or is full. These
-/// messages must not fill the node's memory. The node still processes messages that need no record.
+/// PITFALLS 44, 45, 59: peers keep resending messages to a node whose disk hangs or is full. These
+/// messages must not exhaust its memory. The node still processes messages that require no journal
+/// record.
 #[test]
 fn nothing_piles_up_in_front_of_the_disk() {
     let value = write(1, &["DEL", "k"]);
@@ -176,9 +183,13 @@ fn nothing_piles_up_in_front_of_the_disk() {
     };
     assert_eq!(taken(&state), [true, true, true, true]);
     state.set_full(true);
-    assert_eq!(taken(&state), [true, true, true, true], "nothing in them grows");
+    assert_eq!(taken(&state), [true, true, true, true], "none of the values adds data");
     state.settle(&Settled { waits_for_space: true, full: true, ..Settled::default() }, true, 1);
-    assert_eq!(taken(&state), [false, false, true, true], "a full disk may still promise");
+    assert_eq!(
+        taken(&state),
+        [false, false, true, true],
+        "a node with a full disk may still promise"
+    );
     state.settle(&Settled::default(), false, 1);
     state.hand_over(UNSYNCED_BYTES_MAX, 1);
     assert_eq!(taken(&state), [false, false, false, true], "the disk hangs");
@@ -199,7 +210,7 @@ fn disk_with_many_bytes_to_write_gets_more_time() {
     assert!(!can_write(100, UNSYNCED_US_MAX + 10));
     assert!(can_write(32 << 20, 2_000_000), "32 MiB at 16 MB/s");
     assert!(!can_write(32 << 20, 3_000_000), "the disk hangs");
-    // A leader with a hanging disk must not get more time because clients continue to write.
+    // A leader whose disk hangs must not get more time just because clients keep writing.
     let state = SyncState::default();
     state.hand_over(100, 1);
     state.hand_over(32 << 20, 2);

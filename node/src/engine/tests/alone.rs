@@ -1,4 +1,4 @@
-//! Tests a cluster of one node whose power fails during a configuration change. After the restart,
+//! Tests a single-node cluster that loses power during a configuration change. After the restart,
 //! the node must be able to lead again.
 
 use std::sync::Arc;
@@ -67,7 +67,7 @@ impl Alone {
         Ok(holds(&self.engine))
     }
 
-    /// Runs event loop iterations, and syncs the records of each one, until an iteration writes no
+    /// Runs event loop iterations, fsyncing the records of each, until an iteration writes no
     /// records.
     fn turns(&mut self) -> Result<(), Error> {
         loop {
@@ -78,8 +78,8 @@ impl Alone {
             };
             self.appender.take(append);
             self.appender.append_waiting()?;
-            assert!(self.appender.sync()?, "there is space");
-            let synced = self.appender.settle()?.synced.expect("it was just synced");
+            assert!(self.appender.sync()?, "the disk has space");
+            let synced = self.appender.settle()?.synced.expect("the journal was just synced");
             self.engine.synced(self.now, synced);
         }
     }
@@ -103,7 +103,7 @@ impl Alone {
             in_place_of: None,
             store_version: Some(STORE_VERSION_NEWEST),
         };
-        self.engine.change(self.now, &change).expect("it may be added");
+        self.engine.change(self.now, &change).expect("the member can be added");
         self.turns()
     }
 }
@@ -112,11 +112,13 @@ fn leads(engine: &Engine) -> bool {
     engine.replica.is_ready_to_serve()
 }
 
-/// PITFALLS 6, 101: the power fails during a configuration change, while the journal begins a new
-/// segment. The test tries many positions of the segment's end, and a power failure after each disk
-/// operation. The cluster must have a leader again after each restart. The new segment begins with
-/// a checkpoint. A power failure can leave the checkpoint on disk without the records after it. So
-/// the checkpoint must not contain the new configuration before its slot is chosen.
+/// PITFALLS 6, 101: power fails during a configuration change, just as the journal rolls over to a
+/// new segment. The test tries many positions for the end of the segment, and a power failure after
+/// each disk operation. The cluster must have a leader again after each restart.
+///
+/// The new segment starts with a checkpoint, and a power failure can leave that checkpoint on disk
+/// without the records after it. The checkpoint must therefore not contain the new configuration
+/// before its slot is chosen.
 #[test]
 fn single_node_leads_again_after_an_interrupted_change() {
     let (mut rolled, mut cuts) = (0, 0);
@@ -126,8 +128,8 @@ fn single_node_leads_again_after_an_interrupted_change() {
             drop(Journal::create(Arc::new(disk.clone()), OPTIONS, &[]).expect("create"));
             disk.kill();
             let mut alone = Alone::start(&disk, 1_000_000);
-            assert!(alone.until(leads).expect("the disk is well"));
-            alone.write(filling).expect("the disk is well");
+            assert!(alone.until(leads).expect("the disk is healthy"));
+            alone.write(filling).expect("the disk is healthy");
             let segments = alone.appender.journal.stats().segments;
 
             disk.stop_after(changes);
@@ -139,7 +141,7 @@ fn single_node_leads_again_after_an_interrupted_change() {
             let mut alone = Alone::start(&disk, later_us);
             let known = alone.engine.configuration().number;
             assert!(
-                alone.until(leads).expect("the disk is well"),
+                alone.until(leads).expect("the disk is healthy"),
                 "no leader under configuration {known}: {filling} bytes, then {changes} changes"
             );
             cuts += 1;
@@ -149,5 +151,5 @@ fn single_node_leads_again_after_an_interrupted_change() {
             }
         }
     }
-    assert!(rolled > 10 && cuts > 200, "{rolled} segments began, {cuts} cuts");
+    assert!(rolled > 10 && cuts > 200, "{rolled} segment rollovers, {cuts} power failures");
 }

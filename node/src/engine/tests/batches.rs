@@ -1,4 +1,4 @@
-//! Tests when a leader proposes the writes of its clients. The test plays the follower n2.
+//! Tests when a leader proposes its clients' writes. The test acts as the follower n2.
 
 use paxos::{Message, NodeId, Slot, Value};
 use store::resp::CommandBuf;
@@ -17,7 +17,8 @@ impl TestNode {
         node
     }
 
-    /// Gets one write in each iteration. Returns each new slot with its number of commands.
+    /// Submits one write per iteration. Returns each newly proposed slot with its number of
+    /// commands.
     fn proposals_for(&mut self, write_count: usize) -> Vec<(Slot, usize)> {
         for _ in 0..write_count {
             let client = self.connect();
@@ -36,7 +37,8 @@ impl TestNode {
         proposals
     }
 
-    /// Runs only the data half, so that no batch is executed. Returns the number of all sent batches.
+    /// Runs only the data side, so that no batch is executed. Returns the total number of sent
+    /// batches.
     fn turn_without_consensus(&mut self) -> usize {
         let engine = &mut self.engine;
         engine.data.turn(self.now, &mut engine.consensus.to_data, &mut Default::default());

@@ -1,11 +1,11 @@
-//! Tests that refused commands do not get into the log.
+//! Tests that rejected commands never enter the log.
 
 use super::TestNode;
 use crate::data::clients::ClientId;
 use store::STORE_VERSION_NEWEST;
 
 impl TestNode {
-    /// Sends commands that are separated by `; `. Returns the replies, and whether a slot was used.
+    /// Sends commands separated by `; `. Returns the replies, and whether a slot was used.
     fn run(&mut self, client: ClientId, lines: &str) -> (String, bool) {
         let before = self.engine.first_unapplied();
         for line in lines.split("; ") {
@@ -69,7 +69,7 @@ fn select_in_a_transaction_takes_effect_only_if_it_is_executed() {
     }
     assert!(
         !node.engine.data.clients.table.has_room(client),
-        "the next request needs its database"
+        "the next request must wait until its database is known"
     );
     assert!(node.run(other, "GET k").0.ends_with("in0\r\n"));
     assert!(node.engine.data.clients.table.has_room(client));

@@ -1,5 +1,5 @@
-//! Tests reads of a key that has expired by the leader's clock, but not by the time stamps in the
-//! log. Such a read has to wait until the log contains a new time stamp.
+//! Tests reads of a key that has expired by the leader's clock but not yet by the log's timestamps.
+//! Such a read has to wait until the log contains a new timestamp.
 
 use paxos::{Ballot, Message, NodeId, Slot};
 
@@ -16,7 +16,7 @@ fn leader_with_expired_key() -> (TestNode, ClientId) {
     (node, client)
 }
 
-/// Writes are throttled, but the leader must still propose the time stamp.
+/// Writes are throttled, but the leader must still propose the timestamp.
 #[test]
 fn read_of_expired_key_does_not_wait_for_throttled_writes() {
     for (command, reply) in [
@@ -39,11 +39,11 @@ fn read_of_expired_key_does_not_wait_for_throttled_writes() {
     }
 }
 
-/// A client sends two reads at once, and only the first one needs the new time stamp. Meanwhile,
+/// A client sends two reads at once, and only the first one needs the new timestamp. Meanwhile,
 /// another client creates the key `b`. If the first read sees `b`, the second one must see it too.
 #[test]
 fn later_read_sees_no_older_data_than_read_of_expired_key() {
-    // Another thread serves a read of 5 000 keys.
+    // Another thread serves a read of 5,000 keys.
     let many = [&[&b"EXISTS"[..], b"short"][..], &[&b"b"[..]; 5_000]].concat();
     for (first, reply) in [
         (&[&b"EXISTS"[..], b"short", b"b"][..], ":1\r\n"),
@@ -61,8 +61,8 @@ fn later_read_sees_no_older_data_than_read_of_expired_key() {
     }
 }
 
-/// The leader is deposed before its time stamp is chosen. The read and the later read of the same
-/// connection wait for the next leader. There is none, so both are refused.
+/// The leader is deposed before its timestamp is chosen. The read, and a later read on the same
+/// connection, wait for the next leader. There is none, so both are rejected.
 #[test]
 fn deposed_leader_gives_up_reads_that_wait_for_a_time_stamp() {
     let mut node = TestNode::new(3);

@@ -1,5 +1,5 @@
-//! Tests the reads of a follower. The test plays the leader n2, so it can delay, reorder and refuse
-//! the answers with the read index.
+//! Tests reads on a follower. The test acts as the leader n2, so it can delay, reorder and reject
+//! read index replies.
 
 use paxos::{Ballot, BatchId, Envelope, Heartbeat, Message, NodeId, Slot, Value};
 
@@ -14,8 +14,8 @@ pub(super) fn head() -> Head {
 }
 
 impl TestNode {
-    /// Lets this much time pass, while the leader n2 sends heartbeats to this node. The first entry
-    /// of n2 is chosen in slot 1.
+    /// Advances time by `us` while the leader n2 sends heartbeats to this node. n2's first entry is
+    /// chosen in slot 1.
     pub(super) fn follow(&mut self, us: u64) {
         self.follow_at(us, Slot(2));
     }
@@ -46,13 +46,13 @@ impl TestNode {
         }
     }
 
-    /// Returns the number of this follower's newest question for a read index.
+    /// Returns the number of this follower's latest read index request.
     pub(super) fn last_round(&self) -> u64 {
         let asked = self.effects.sends.iter().filter_map(|envelope| match envelope.message {
             Message::ReadIndex { read } => Some(read),
             _ => None,
         });
-        asked.max().expect("the leader is asked")
+        asked.max().expect("the follower sent a read index request")
     }
 
     pub(super) fn give_index(&mut self, read: u64, slot: Slot) {
@@ -64,7 +64,7 @@ impl TestNode {
         self.effects.sends.iter().filter(is_forward).count()
     }
 
-    /// Sends `GET k`. Returns the number of the question for its read index.
+    /// Sends `GET k`. Returns the number of its read index request.
     fn get(&mut self, client: ClientId) -> u64 {
         self.ask(client, &[b"GET", b"k"]);
         self.turn();
@@ -86,7 +86,7 @@ fn follower(seed: u64) -> (TestNode, ClientId) {
     (node, client)
 }
 
-/// The leader does not answer with a read index, or the follower cannot apply all slots up to the
+/// The leader does not reply with a read index, or the follower cannot apply all slots up to the
 /// read index in time.
 #[test]
 fn overdue_read_at_follower_is_refused() {
@@ -100,12 +100,12 @@ fn overdue_read_at_follower_is_refused() {
         let reply = node.read_text(client);
         assert!(reply.starts_with("-CLUSTERDOWN"), "{answer:?}: {reply}");
         node.give_index(node.last_round(), Slot::FIRST);
-        assert_eq!(node.read(client), b"", "a late answer has no effect");
+        assert_eq!(node.read(client), b"", "a late reply has no effect");
     }
 }
 
-/// A follower asks its leader n2 for a read index, and is then restarted. The answer of n2 arrives
-/// at the new process, which must not use it for one of its own reads.
+/// A follower requests a read index from its leader n2 and then restarts. n2's reply reaches the
+/// new process, which must not use it for one of its own reads.
 #[test]
 fn no_process_asks_under_the_numbers_of_the_one_before() {
     let (mut former, client) = follower(1);
@@ -113,13 +113,13 @@ fn no_process_asks_under_the_numbers_of_the_one_before() {
     let (mut node, client) = follower(2);
     let read = node.get(client);
     node.give_index(before, Slot::FIRST);
-    assert_eq!(node.read(client), b"", "asked under {read}, {before} was answered");
+    assert_eq!(node.read(client), b"", "requested {read}, but accepted the reply to {before}");
     node.give_index(read, Slot::FIRST);
     assert_eq!(node.read(client), b"$-1\r\n");
 }
 
-/// The answer for the second read comes first, then the key changes, and then the answer for the
-/// first read comes. The first read must not see newer data than the second one.
+/// The reply for the second read arrives first, then the key changes, and then the reply for the
+/// first read arrives. The first read must not see newer data than the second.
 #[test]
 fn reads_of_a_connection_stay_in_order_if_answers_are_reordered() {
     let (mut node, client) = follower(0);
@@ -130,7 +130,7 @@ fn reads_of_a_connection_stay_in_order_if_answers_are_reordered() {
     assert_eq!(node.read_text(client), "$-1\r\n$-1\r\n");
 }
 
-/// The leader refuses the first of two reads. The second read must not be served before the first
+/// The leader rejects the first of two reads. The second read must not be served before the first
 /// one, and a later write must wait for both.
 #[test]
 fn reads_of_a_connection_stay_in_order_if_an_answer_is_a_refusal() {
@@ -140,13 +140,13 @@ fn reads_of_a_connection_stay_in_order_if_an_answer_is_a_refusal() {
     node.receive(2, Message::ReadFrom { read: first, slot: None, clock_ms: 0 });
     node.give_index(second, Slot::FIRST);
     node.learn_increment();
-    assert_eq!(node.forwarded_count(), 0, "the write has overtaken the reads");
+    assert_eq!(node.forwarded_count(), 0, "the write overtook the reads");
     node.give_index(node.last_round(), Slot(2));
     assert_eq!(node.read_text(client), "$1\r\n1\r\n$1\r\n1\r\n");
     assert_eq!(node.forwarded_count(), 1);
 }
 
-/// The answer to an earlier question is not valid for a read that has arrived after this question.
+/// The reply to a read index request is not valid for a read that arrived after that request.
 #[test]
 fn read_does_not_use_the_index_of_an_earlier_round() {
     let (mut node, client) = follower(0);
@@ -158,7 +158,7 @@ fn read_does_not_use_the_index_of_an_earlier_round() {
     assert_eq!(node.read_text(client), "$1\r\n1\r\n");
 }
 
-/// The leader would execute the writes of this follower, but the follower could not answer them.
+/// The leader would execute this follower's writes, but the follower could not reply to them.
 #[test]
 fn follower_that_is_far_behind_refuses_requests() {
     // With a full disk, one missing slot is enough, even if the leader needs this follower.
@@ -175,7 +175,7 @@ fn follower_that_is_far_behind_refuses_requests() {
     }
 }
 
-/// One missing slot can hold megabytes, which need long on a slow link.
+/// A single missing slot can hold megabytes, which take a long time on a slow link.
 #[test]
 fn follower_that_lacks_one_slot_for_long_refuses_new_requests_but_leaves_no_write_in_doubt() {
     let (mut node, writer) = follower(0);

@@ -1,11 +1,12 @@
-//! Tests many clients at their common memory limit, in virtual time. The test plays their sockets.
+//! Tests many clients at the shared client memory limit, in virtual time. The test simulates their
+//! sockets.
 
 use super::TestNode;
 use crate::data::clients::ClientId;
 
 const LIMIT_BYTES: usize = 8 << 20;
 const WRITE_BYTES: usize = LIMIT_BYTES / 4;
-/// A socket delivers this many bytes in each tick.
+/// Bytes that a socket delivers per tick.
 const READ_BYTES: usize = 16 << 10;
 
 /// A client that sends a `SET` of `WRITE_BYTES`, or only its first `stops_at` bytes.
@@ -33,7 +34,7 @@ impl Writer {
 }
 
 impl TestNode {
-    /// Returns a node with the limit and the key `long`, and a client.
+    /// Returns a node with the memory limit set and the key `long` stored, and a client.
     fn with_limit() -> (TestNode, ClientId) {
         let (mut node, client) = TestNode::single();
         node.engine.data.clients.table.memory.limit_bytes(LIMIT_BYTES as u64);
@@ -43,7 +44,8 @@ impl TestNode {
         (node, client)
     }
 
-    /// Runs one iteration after this time. Returns the client that the node has closed.
+    /// Advances time by `us` and runs one iteration. Returns the client that the node evicted, if
+    /// any.
     pub(super) fn pass_and_evict(&mut self, us: u64) -> Option<ClientId> {
         self.pass(us);
         let (gone, _) = self.engine.data.clients.table.evict(self.now.mono_us)?;
@@ -51,7 +53,8 @@ impl TestNode {
         Some(gone)
     }
 
-    /// Connects a client that leaves replies unread, stops in a request, or writes a long value.
+    /// Connects a client that leaves replies unread, stalls in the middle of a request, or writes a
+    /// long value.
     fn connect_greedy(&mut self, kind: usize) -> Writer {
         let writer = Writer::new(self, [0, WRITE_BYTES / 2, WRITE_BYTES][kind % 3]);
         if writer.stops_at == 0 {
@@ -62,7 +65,7 @@ impl TestNode {
 }
 
 /// The limit is reached when each writer has sent a third of its value. Some iterations take three
-/// seconds, as with a long script. At first, the log takes no writes for four seconds.
+/// seconds, as with a long script. At first, the log accepts no writes for four seconds.
 #[test]
 fn long_writes_that_exceed_the_limit_together_finish_in_turns() {
     let (mut node, _) = TestNode::with_limit();
@@ -80,7 +83,7 @@ fn long_writes_that_exceed_the_limit_together_finish_in_turns() {
     }
 }
 
-/// 120 greedy clients connect again as soon as they are closed or answered.
+/// 120 greedy clients reconnect as soon as they are evicted or get their reply.
 #[test]
 fn normal_client_never_waits_for_greedy_ones_that_reconnect() {
     let (mut node, normal) = TestNode::with_limit();
@@ -129,7 +132,7 @@ fn progress_of_a_writer_does_not_save_clients_that_read_nothing() {
     assert_eq!(node.engine.data.store.peek(b"written").len(), WRITE_BYTES);
 }
 
-/// The node cannot see that a client has left while it does not read. So such connections add up.
+/// The node cannot notice a disconnect while it is not reading, so such connections accumulate.
 #[test]
 fn waiting_long_requests_leave_the_share_to_short_ones() {
     let (mut node, normal) = TestNode::with_limit();

@@ -1,4 +1,4 @@
-//! Tests how long a request waits before it is refused.
+//! Tests how long a request is held before it is rejected.
 
 use paxos::{Ballot, Message, NodeId, Slot};
 
@@ -8,9 +8,9 @@ use store::resp::Reply;
 
 const HOLD_US: u64 = 1_000_000;
 
-/// Two requests of one connection wait, and only the first one can be served later. The second one
-/// must be refused when it has itself waited for the maximum time. The waiting time of the first
-/// one does not matter.
+/// Two requests on one connection are held, and only the first can be served later. The second must
+/// be rejected once it has itself waited for the full timeout, regardless of how long the first one
+/// waited.
 #[test]
 fn second_request_is_refused_after_its_own_waiting_time() {
     let mut node = TestNode::new(3);
@@ -20,12 +20,12 @@ fn second_request_is_refused_after_its_own_waiting_time() {
     node.pass(HOLD_US - 200_000);
     node.ask(client, &[b"SET", b"k", b"1"]);
     let asked_us = node.now.mono_us;
-    // A leader answers the read, but then a full disk lets the write wait.
+    // A leader confirms the read, but a full disk then keeps the write held.
     node.follow(10_000);
     let read = node.last_round();
     node.engine.set_can_accept(false, true);
     node.give_index(read, Slot::FIRST);
-    assert_eq!(node.read(client), b"$-1\r\n", "the first was taken");
+    assert_eq!(node.read(client), b"$-1\r\n", "the first request was served");
     node.pass(250_000);
     assert_eq!(node.read(client), b"", "after {} us", node.now.mono_us - asked_us);
     node.pass(asked_us + HOLD_US - node.now.mono_us);
@@ -33,8 +33,8 @@ fn second_request_is_refused_after_its_own_waiting_time() {
     assert!(reply.starts_with("-CLUSTERDOWN"), "{reply}");
 }
 
-/// Replies of several MB wait behind a request, because there is no leader. The client cannot read
-/// them yet, so they must not extend the waiting time of the request.
+/// Several MB of replies are queued behind a request that is held because there is no leader. The
+/// client cannot read them yet, so they must not extend the request's timeout.
 #[test]
 fn replies_behind_a_waiting_request_do_not_extend_its_time() {
     let mut node = TestNode::new(3);
@@ -47,13 +47,13 @@ fn replies_behind_a_waiting_request_do_not_extend_its_time() {
     assert!(node.read_text(client).starts_with("-CLUSTERDOWN"));
 }
 
-/// A leader accepts a read and is then deposed, so the read waits for a new leader. Its maximum
-/// waiting time counts from its arrival, and not from the moment when the leader was deposed.
+/// A leader accepts a read and is then deposed, so the read waits for a new leader. Its timeout
+/// runs from its arrival, not from when the leader was deposed.
 #[test]
 fn waiting_time_of_a_read_counts_from_its_arrival() {
     let mut node = TestNode::new(3);
     let ballot = node.lead_under_a_lease();
-    // The lease expires, and no other node answers the quorum round for this read.
+    // The lease expires, and no other node replies in the quorum round for this read.
     node.pass(120_000);
     let client = node.connect();
     node.ask(client, &[b"GET", b"k"]);
@@ -73,7 +73,7 @@ fn waiting_time_of_a_read_counts_from_its_arrival() {
 }
 
 /// Clients send writes faster than the allowed rate. They get their replies at this rate, and
-/// writes that wait too long are refused as not executed. Reads are not throttled.
+/// writes that wait too long are rejected as not executed. Reads are not throttled.
 #[test]
 fn writers_keep_the_pace_they_are_given() {
     const TICK_US: u64 = 5_000;
@@ -92,7 +92,7 @@ fn writers_keep_the_pace_they_are_given() {
     assert_eq!(node.read(reader), b"$-1\r\n", "nothing was written, and a read does not wait");
     let (mut done, mut refused) = (0, 0);
     for _ in 0..400 {
-        // 500 bytes for each tick of 5 ms are 100 000 bytes per second.
+        // 500 bytes per 5 ms tick is 100,000 bytes per second.
         node.engine.throttle_writers(Some((500, 4 << 10)));
         node.pass(TICK_US);
         for client in &sessions {
@@ -107,8 +107,8 @@ fn writers_keep_the_pace_they_are_given() {
         }
     }
     assert_eq!(done + refused, 300);
-    // The four sent batches and the open batch hold 25 writes, which are not refused.
-    assert!((100..140).contains(&done), "{done} in the second that they may wait");
+    // The four sent batches and the open batch hold 25 writes, which are not rejected.
+    assert!((100..140).contains(&done), "{done} writes completed within the one-second timeout");
 
     node.engine.throttle_writers(None);
     node.turn();

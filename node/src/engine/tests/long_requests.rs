@@ -1,5 +1,5 @@
-//! Tests commands and replies that take long. They must not delay other clients more than
-//! necessary (PITFALLS 46).
+//! Tests slow commands and long replies, which must not delay other clients more than necessary
+//! (PITFALLS 46).
 
 use paxos::Slot;
 
@@ -26,7 +26,7 @@ impl TestNode {
         self.ask(client, &words);
     }
 
-    /// Creates 10 000 keys that live for this many milliseconds.
+    /// Creates 10,000 keys with this TTL in milliseconds.
     pub(super) fn set_expiring_keys(&mut self, client: ClientId, lifetime_ms: &str) {
         for number in 0..10_000 {
             let key = format!("k{number}");
@@ -35,7 +35,8 @@ impl TestNode {
         self.turn();
     }
 
-    /// Runs both halves until the data half leaves a read to another thread.
+    /// Runs both sides until the data side hands a read to a background thread, and returns that
+    /// task.
     pub(super) fn long_read(&mut self) -> Job {
         let mut effects = data::Effects::default();
         for _ in 0..6 {
@@ -43,12 +44,12 @@ impl TestNode {
             self.engine.synced(self.now, self.effects.position);
             self.engine.turn_data(self.now, &mut effects);
         }
-        self.engine.data.begin_job().expect("a read is left to another thread")
+        self.engine.data.begin_job().expect("a read is handed to a background thread")
     }
 }
 
-/// Another thread serves a long read from a copy of the store. Meanwhile, another client changes the
-/// keys. The read sees none of these changes, and the next read of its connection waits for it.
+/// Another thread serves a long read from a copy of the store. Meanwhile, another client changes
+/// the keys. The read sees none of these changes, and the next read on its connection waits for it.
 #[test]
 fn long_read_delays_only_its_own_connection() {
     let many = [&[&b"EXISTS"[..]][..], &[&b"long"[..]; 5_000]].concat();
@@ -88,7 +89,7 @@ fn script_that_its_own_pipeline_makes_endless_does_not_run_in_a_batch() {
     assert!(node.read_text(client).contains("it ran too long"));
 }
 
-/// Without the flag, this script would run for hours.
+/// Without cancellation, this script would run for hours.
 #[test]
 fn loop_in_lua_ends_when_its_job_is_cancelled() {
     let (mut node, client) = TestNode::single_with_steps(1 << 42);
@@ -97,13 +98,14 @@ fn loop_in_lua_ends_when_its_job_is_cancelled() {
     node.ask(client, &[b"EVAL_RO", b"while true do end", b"0"]);
     let job = node.long_read();
     let thread = std::thread::spawn(move || job.run());
-    // An earlier cancellation would end the job before its loop.
+    // Canceling earlier would stop the task before it enters its loop.
     std::thread::sleep(std::time::Duration::from_millis(100));
     node.engine.data.close(client);
     node.engine.data.finish_job(thread.join().unwrap());
 }
 
-/// A closed connection does not count for the memory limit. So its reads must not wait behind a long one.
+/// A closed connection does not count against the memory limit, so its reads must not stay queued
+/// behind a long read.
 #[test]
 fn reads_of_a_closed_connection_are_dropped() {
     let (mut node, first) = TestNode::single();
@@ -143,7 +145,7 @@ fn read_in_a_batch_is_not_the_last_write_of_its_client() {
     let (mut node, client) = TestNode::single();
     let write_slot = node.engine.first_unapplied();
     node.ask(client, &[b"SET", b"own", b"v"]);
-    // Propose the write, but do not sync it yet. So the read joins the next batch.
+    // Propose the write, but do not fsync it yet, so that the read joins the next batch.
     node.engine.turn(node.now, &mut node.effects);
     node.ask(client, &[b"GET", b"own"]);
     node.turn();
@@ -152,8 +154,9 @@ fn read_in_a_batch_is_not_the_last_write_of_its_client() {
     assert_eq!(Slot(last_write_slot), write_slot);
 }
 
-/// Four clients write 4 MB each, and each of the 16 parts needs two seconds. A small write waits only for
-/// the part in flight. The large writes are not refused, although they wait longer than `hold_ms`.
+/// Four clients write 4 MB each, and each of the 16 parts takes two seconds. A small write waits
+/// only for the part in flight. The large writes are not rejected, even though they wait longer
+/// than `hold_ms`.
 #[test]
 fn small_write_passes_large_writes_on_a_slow_link() {
     let (mut node, small) = TestNode::single();
@@ -174,8 +177,8 @@ fn small_write_passes_large_writes_on_a_slow_link() {
     }
 }
 
-/// A read of many keys takes long although its reply is short. So an iteration serves only a few of
-/// these reads (PITFALLS 46).
+/// A read of many keys is slow even though its reply is short, so an iteration serves only a few
+/// such reads (PITFALLS 46).
 #[test]
 fn iteration_serves_few_reads_of_many_keys() {
     const ASKED: usize = 20;
@@ -192,7 +195,7 @@ fn iteration_serves_few_reads_of_many_keys() {
     }
 }
 
-/// One client can watch as many keys as fit into a command. If a `WATCH` is refused, the next
+/// One client can watch as many keys as fit into a command. If a `WATCH` is rejected, the next
 /// transaction aborts.
 #[test]
 fn number_of_watched_keys_is_limited() {
@@ -213,8 +216,8 @@ fn number_of_watched_keys_is_limited() {
     assert_eq!(node.read_text(client), expected);
 }
 
-/// One connection sends a write and many reads. The leader puts them all into one batch, and makes
-/// all replies before the client can read one. Each read must get its value.
+/// One connection sends a write and many reads. The leader puts them all into one batch, and
+/// produces all replies before the client can read one. Each read must get its value.
 #[test]
 fn reads_in_the_batch_of_a_write_get_their_values() {
     const VALUE_BYTES: usize = 45_000;
@@ -230,7 +233,8 @@ fn reads_in_the_batch_of_a_write_get_their_values() {
     assert_eq!(node.read(client).len(), expected_bytes);
 }
 
-/// Reads of a large hash follow a write. In its batch, they would make all their replies at once.
+/// Reads of a large hash follow a write. If they joined its batch, all their replies would be
+/// produced at once.
 #[test]
 fn reads_of_a_large_hash_wait_for_the_client() {
     const ASKED: usize = 200;
@@ -240,12 +244,12 @@ fn reads_of_a_large_hash_wait_for_the_client() {
     node.ask(client, &[b"SET", b"x", b"1"]);
     (0..ASKED).for_each(|_| node.ask(client, &[b"HGETALL", b"h"]));
     let (received, longest) = node.read_on(client, 10 * ASKED);
-    assert!(received.len() > ASKED * 200_000, "some reads were refused");
-    assert!(longest <= 10 << 20, "{longest} bytes waited at once");
+    assert!(received.len() > ASKED * 200_000, "some reads were rejected");
+    assert!(longest <= 10 << 20, "{longest} bytes were buffered at once");
 }
 
-/// A short command repeats one value a thousand times. Many clients send it behind a write, and read
-/// nothing. Together they must not get much more than the memory for clients.
+/// A short command returns one value a thousand times. Many clients send it after a write and read
+/// nothing. Together they must not exceed the client memory limit by much.
 #[test]
 fn repeated_fields_count_for_the_memory_of_clients() {
     let fields = [&[&b"HMGET"[..], b"h"][..], &[&b"f"[..]; 1_000]].concat();
@@ -283,9 +287,9 @@ fn keys_has_one_limit_for_all_its_comparisons() {
     assert!(node.read_text(client).contains("it ran too long"));
 }
 
-/// Twenty clients request many long values and read no replies. The node keeps only a limited size
-/// of unread replies for each client, and lets its further reads wait. The waiting reads must not
-/// make the iterations longer.
+/// Twenty clients request many long values and read no replies. The node buffers only a limited
+/// amount of unread replies per client, and makes the client's remaining reads wait. Those waiting
+/// reads must not slow down iterations.
 #[test]
 fn unread_replies_cost_an_iteration_nothing() {
     const VALUE_BYTES: usize = 1 << 20;
@@ -301,14 +305,14 @@ fn unread_replies_cost_an_iteration_nothing() {
     for client in &greedy {
         (0..ASKED).for_each(|_| node.ask(*client, &[b"GET", b"long"]));
     }
-    // The connections take turns. So this client gets its reply before the earlier reads of the
-    // other clients are finished.
+    // Connections are served round-robin, so this client gets its reply before the other clients'
+    // earlier reads have finished.
     node.ask(innocent, &[b"GET", b"short"]);
     let turns = (1..).find(|_| {
         node.engine.turn(node.now, &mut node.effects);
         !node.read(innocent).is_empty()
     });
-    assert!(turns.is_some_and(|turns| turns <= greedy.len() + 2), "after {turns:?} turns");
+    assert!(turns.is_some_and(|turns| turns <= greedy.len() + 2), "after {turns:?} iterations");
     node.turn();
     assert!(!node.effects.more);
     let held =
@@ -317,7 +321,7 @@ fn unread_replies_cost_an_iteration_nothing() {
     assert!(
         held.map(crate::data::clients::Client::reply_bytes).sum::<usize>() < 20 * 10 * VALUE_BYTES
     );
-    // One of the clients begins to read. It gets all replies that it has not read yet, in order.
+    // One of the clients starts reading. It gets all its outstanding replies, in order.
     let (received, _) = node.read_on(greedy[0], 500);
     assert_eq!(received.len(), ASKED * (VALUE_BYTES + "$1048576\r\n\r\n".len()));
 }
@@ -342,9 +346,9 @@ fn key_may_be_as_long_as_a_value() {
     assert_eq!(node.read_text(client), ":2\r\n:2\r\n");
 }
 
-/// The replies to later reads are ready before a search through all keys ends. Together they are
-/// longer than the limit for unread replies. But the client cannot read them yet, so they must not
-/// delay the reply to the search.
+/// The replies to later reads are ready before a scan of all keys finishes. Together they exceed
+/// the limit for unread replies, but the client cannot read them yet, so they must not delay the
+/// reply to the scan.
 #[test]
 fn replies_behind_a_search_do_not_delay_it() {
     const VALUE_BYTES: usize = 10_000;

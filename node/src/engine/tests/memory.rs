@@ -1,4 +1,4 @@
-//! Tests the memory limits for the data and for the clients (PITFALLS 42, 45).
+//! Tests the data and client memory limits (PITFALLS 42, 45).
 
 use paxos::{Heartbeat, Message, Slot, Value};
 
@@ -10,7 +10,7 @@ use store::commands::ConnectionState;
 const MIB: usize = 1 << 20;
 
 impl TestNode {
-    /// Creates a cluster of one node that can store `bytes` more bytes of data before it reaches
+    /// Creates a single-node cluster that can store `bytes` more bytes of data before it reaches
     /// its memory limit.
     fn with_store_room(bytes: usize) -> TestNode {
         let mut node = TestNode::new(1);
@@ -21,15 +21,15 @@ impl TestNode {
         node
     }
 
-    /// Returns the replies to all requests so far, one for each line.
+    /// Returns the replies to all requests so far, split into lines.
     fn answers(&mut self, client: ClientId) -> Vec<String> {
         self.turn();
-        let replies = String::from_utf8(self.read(client)).expect("text");
+        let replies = String::from_utf8(self.read(client)).expect("valid UTF-8");
         replies.lines().map(str::to_owned).collect()
     }
 
-    /// Sends all commands together and returns how many were executed. All other commands must get
-    /// the error that Redis uses when its memory is full.
+    /// Pipelines all commands and returns how many were executed. The others must get Redis's
+    /// out-of-memory error.
     #[track_caller]
     fn done_of(&mut self, client: ClientId, commands: &[Vec<Vec<u8>>]) -> usize {
         for command in commands {
@@ -48,7 +48,8 @@ impl TestNode {
     }
 }
 
-/// The node reads from no client while the limit is reached, so idle clients must not reach it.
+/// The node stops reading from clients at the memory limit, so idle clients must not be able to
+/// reach it.
 #[test]
 fn idle_client_keeps_no_memory_of_its_pipeline() {
     let (mut node, client) = TestNode::single();
@@ -86,11 +87,11 @@ fn many(line: impl Fn(usize) -> String) -> Vec<Vec<Vec<u8>>> {
     (0..100).map(|nth| words(&line(nth))).collect()
 }
 
-/// PITFALLS 45: a short command can add a lot of data. A client sends many of these commands
-/// together. The node must execute only as many as fit into its memory.
+/// PITFALLS 45: a short command can add a lot of data. A client pipelines many such commands. The
+/// node must execute only as many as fit into its memory.
 #[test]
 fn a_store_that_is_full_refuses_what_grows_however_little_asks_for_much() {
-    // A record with a value of this length fills a block of the allocator.
+    // A record with a value of this length fills one allocator block.
     const LENGTH: usize = 4 * MIB - 4096;
     let mut node = TestNode::with_store_room(32 * MIB);
     let client = node.connect();
@@ -104,7 +105,7 @@ fn a_store_that_is_full_refuses_what_grows_however_little_asks_for_much() {
     assert_eq!(node.done_of(client, &many(|nth| format!("COPY k0 copy{nth}"))), 6);
     assert_eq!(node.done_of(client, &many(|nth| format!("DEL copy{nth}"))), 100);
 
-    // The copied value is not in the store yet when the leader takes the copies.
+    // The source value is not in the store yet when the leader admits the `COPY` commands.
     let mut commands = many(|nth| format!("COPY new copy{nth}"));
     commands.insert(0, vec![b"SET".to_vec(), b"new".to_vec(), vec![b'v'; 4 * MIB]]);
     assert!(node.done_of(client, &commands) > 1);
@@ -128,8 +129,9 @@ fn a_store_that_is_full_refuses_what_grows_however_little_asks_for_much() {
     assert_eq!(node.done_of(client, &[words("SET k v")]), 1);
 }
 
-/// PITFALLS 42: a short write creates a long value, and later commands of the same batch return it again
-/// and again. The node makes only as many replies as it has memory for, and executes all writes.
+/// PITFALLS 42: a short write creates a long value, and later commands in the same batch return it
+/// repeatedly. The node produces only as many replies as it has memory for, but executes all
+/// writes.
 #[test]
 fn replies_to_a_batch_stay_near_the_memory_limit() {
     for lines in [&["GETEX k"][..], &["MULTI", "GET k", "EXEC"]] {
@@ -161,9 +163,9 @@ fn memory_limit_counts_all_digits_of_a_float() {
     assert!(node.engine.data.store.memory_bytes() as u64 <= limit, "{limit}");
 }
 
-/// A follower has less memory than the leader. The leader writes the follower's limit into its
-/// batches. If this limit is already reached, it refuses writes that add data at once, but still
-/// accepts deletions.
+/// A follower has less memory than the leader, so the leader writes the follower's limit into its
+/// batches. If that limit is already reached, the leader immediately rejects writes that add data,
+/// but still accepts deletions.
 #[test]
 fn leader_refuses_data_that_a_follower_has_no_memory_for() {
     let mut node = TestNode::new(3);
@@ -207,8 +209,8 @@ fn leader_refuses_data_that_a_follower_has_no_memory_for() {
     assert_eq!(limit, Some(1 << 30));
 }
 
-/// While the machine has little memory left, the data must not become larger than it was when the
-/// shortage began.
+/// While the machine is low on memory, the data must not grow beyond its size at the start of the
+/// shortage.
 #[test]
 fn data_does_not_grow_while_little_memory_is_left() {
     let mut node = TestNode::with_store_room(32 * MIB);
@@ -224,8 +226,8 @@ fn data_does_not_grow_while_little_memory_is_left() {
     assert_eq!(node.done_of(client, &[words("SET new v")]), 1);
 }
 
-/// A node applies a batch with the limit in this batch, and not with its own. Otherwise its state
-/// would differ from that of the other nodes.
+/// A node applies a batch with the limit stored in that batch, not with its own. Otherwise its
+/// state would diverge from the other nodes.
 #[test]
 fn batch_is_applied_with_the_limit_of_its_leader() {
     for (own, of_leader, key_count) in [(Some(1), 0, 1), (None, 1, 0)] {
@@ -242,8 +244,8 @@ fn batch_is_applied_with_the_limit_of_its_leader() {
     }
 }
 
-/// The limit of 8 MiB applies to the value that a command really finds. The value that the leader
-/// sees when the command arrives does not matter.
+/// The 8 MiB limit applies to the value at the time the command is applied, not to the value that
+/// the leader sees when the command arrives.
 #[test]
 fn length_of_a_value_is_checked_when_the_command_is_applied() {
     let (mut node, client) = TestNode::single();
@@ -261,9 +263,9 @@ fn length_of_a_value_is_checked_when_the_command_is_applied() {
     assert!(answers[3].starts_with("-ERR string exceeds maximum allowed size"), "{answers:?}");
 }
 
-/// PITFALLS 42: many clients do not read their replies. Each client is within its own limit, but
-/// together they reach the common limit. The node then stops reading from all clients, and closes
-/// clients that do not read, until there is memory again. A client that reads gets all its replies.
+/// PITFALLS 42: many clients do not read their replies. Each is within its own limit, but together
+/// they reach the shared limit. The node then stops reading from all clients, and evicts those that
+/// do not read until memory is available again. A client that does read gets all its replies.
 #[test]
 fn clients_that_do_not_read_take_no_more_together_than_they_may() {
     const BUDGET: usize = 32 * MIB;
@@ -287,26 +289,25 @@ fn clients_that_do_not_read_take_no_more_together_than_they_may() {
         most = most.max(node.engine.data.clients.table.memory.bytes());
         if let Some((gone, because)) = node.engine.data.clients.table.evict(node.now.mono_us) {
             assert_ne!(gone, good);
-            assert_eq!(because, "the client does not read its replies");
-            // The test closes the client here. In a real node, the task of its connection does
-            // this.
+            assert_eq!(because, "the client is not reading its replies");
+            // In a real node, the connection's task does this.
             node.engine.data.close(gone);
             evicted += 1;
         }
         received += node.read(good).len();
         node.engine.data.clients.table.recount(good);
     }
-    // The node checks the limit before it makes a reply. So the memory may exceed the limit by one
+    // The node checks the limit before it produces a reply, so usage may exceed the limit by one
     // reply.
     assert!(most <= BUDGET + 3 * MIB, "{most} bytes");
     assert!(most >= BUDGET, "{most} bytes");
-    assert!(evicted > 50, "{evicted} were closed");
+    assert!(evicted > 50, "{evicted} clients were evicted");
     assert_eq!(received, MIB + "$1048576\r\n\r\n".len());
     assert!(node.engine.data.clients.table.has_room(good), "there is room again");
 }
 
-/// Greedy clients hold all memory for clients. A modest one is served without delay, and its progress
-/// does not save them from being closed.
+/// Greedy clients hold all client memory. A client below the memory floor is served without delay,
+/// and its progress does not prevent their eviction.
 #[test]
 fn modest_client_does_not_notice_greedy_ones() {
     let (mut node, modest) = TestNode::single();
@@ -339,9 +340,9 @@ fn idle_connections_do_not_use_up_a_small_limit() {
     assert!(node.engine.data.clients.table.has_room(client));
 }
 
-/// PITFALLS 45: a client has sent half a command. This node has stopped reading from the client,
-/// because the memory limit is reached while the disks are slow. So the client cannot complete its
-/// command, and the node must not close it while another client's write is in progress.
+/// PITFALLS 45: a client has sent half a command, and the node has stopped reading from it because
+/// slow disks caused the memory limit to be reached. The client cannot complete its command, so the
+/// node must not evict it while another client's write is in progress.
 #[test]
 fn client_is_not_closed_while_the_node_does_not_read() {
     let mut node = TestNode::new(3);
@@ -359,8 +360,8 @@ fn client_is_not_closed_while_the_node_does_not_read() {
     assert_eq!((0..110).find_map(|_| node.pass_and_evict(10_000)), Some(begun));
 }
 
-/// Many clients that have not logged in hold all the memory that they can get. A user must not
-/// notice this. But a user cannot hide memory from the limit by logging out.
+/// Many unauthenticated clients hold as much memory as they can. This must not affect authenticated
+/// clients. However, a client cannot hide memory from the limit by logging out.
 #[test]
 fn unauthenticated_clients_do_not_use_up_the_memory_of_users() {
     let mut node = TestNode::new(1);
@@ -376,8 +377,8 @@ fn unauthenticated_clients_do_not_use_up_the_memory_of_users() {
     assert!(node.engine.data.clients.table.memory.is_reached());
 }
 
-/// Many clients have sent only a part of a long command, and reach the memory limit together. The
-/// node closes some of them. It closes no client whose commands are complete.
+/// Many clients have each sent only part of a long command, and together reach the memory limit.
+/// The node evicts some of them, but no client whose commands are complete.
 #[test]
 fn incomplete_commands_have_a_common_limit() {
     let mut node = TestNode::new(1);
@@ -390,7 +391,7 @@ fn incomplete_commands_have_a_common_limit() {
     }
     assert!(!node.engine.data.clients.table.has_room(begun[0]));
     for _ in 0..3 {
-        assert_eq!(node.pass_and_evict(50_000), None, "they are given time");
+        assert_eq!(node.pass_and_evict(50_000), None, "clients get a grace period");
     }
     node.pass(50_000);
     let mut evicted = Vec::new();
@@ -399,15 +400,15 @@ fn incomplete_commands_have_a_common_limit() {
         node.engine.data.close(gone);
         evicted.push(gone);
     }
-    // The node closes the clients with the most memory first, and no more clients than necessary.
+    // The node evicts the clients with the most memory first, and no more than necessary.
     assert_eq!(evicted.first(), begun.last());
     assert_eq!(evicted.len(), 40 - 15, "{evicted:?}");
     assert!(node.engine.data.clients.table.memory.take_relieved());
     assert!(node.engine.data.clients.table.has_room(good));
 }
 
-/// The memory limit for clients is reduced. The new limit also applies to memory that the clients
-/// already hold.
+/// The client memory limit is lowered. The new limit also applies to memory that clients already
+/// hold.
 #[test]
 fn lower_limit_applies_to_memory_in_use() {
     let mut node = TestNode::new(1);
@@ -421,8 +422,8 @@ fn lower_limit_applies_to_memory_in_use() {
     assert!(node.engine.data.clients.table.has_room(client));
 }
 
-/// The node drops the replies of a client, because they take too much memory. The client must not
-/// get the reply to a later request either: it would take it for the reply to an earlier one.
+/// The node drops a client's replies because they use too much memory. The client must not get the
+/// reply to a later request either, because it would mistake it for the reply to an earlier one.
 #[test]
 fn client_without_its_first_replies_gets_no_later_ones() {
     let (mut node, client) = TestNode::single();
@@ -478,7 +479,7 @@ fn long_reads_wait_for_memory_one_by_one() {
     assert_eq!(served, clients.len());
 }
 
-/// PITFALLS 42: a client never reads a long reply. It keeps its connection for a minute, but only for
+/// PITFALLS 42: a client never reads a long reply. It stays connected for a minute, but only for
 /// ten seconds if the connection is closing.
 #[test]
 fn client_that_leaves_replies_unread_is_closed_after_a_time_limit() {
@@ -499,7 +500,8 @@ fn client_that_leaves_replies_unread_is_closed_after_a_time_limit() {
     }
 }
 
-/// The node has lost its leader for a moment, so the `EXEC` waits. It has taken the watched keys from its connection.
+/// The node has briefly lost its leader, so the `EXEC` is held. It has already taken over its
+/// connection's watched keys.
 #[test]
 fn watched_keys_of_a_waiting_transaction_are_counted() {
     let (mut node, client) = TestNode::single();
@@ -515,7 +517,8 @@ fn watched_keys_of_a_waiting_transaction_are_counted() {
     assert!(node.engine.data.clients.table.memory.bytes() < 60_000);
 }
 
-/// A batch keeps these requests also if their connections close. So they must fill it.
+/// A batch keeps these requests even if their connections close, so they must count toward its
+/// size.
 #[test]
 fn long_requests_fill_a_batch_even_if_they_are_not_in_the_log() {
     let key = [b'k'; 60_000];

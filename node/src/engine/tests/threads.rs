@@ -1,15 +1,15 @@
-//! Tests what the consensus half does while the data half does not run.
+//! Tests the consensus side while the data side is not running.
 
 use paxos::{Message, Slot};
 
 use super::TestNode;
 
-/// The data half stands still for two seconds, as behind a long command (PITFALLS 46). The leader
-/// goes on with its heartbeats, and the waiting write gets its answer afterwards.
+/// The data side stalls for two seconds, as it would during a long command (PITFALLS 46). The
+/// leader keeps sending heartbeats, and the waiting write gets its reply afterward.
 #[test]
 fn heartbeats_go_on_while_the_data_half_stands_still() {
     let (mut node, client) = TestNode::single();
-    let ballot = node.engine.replica.leading().expect("it leads");
+    let ballot = node.engine.replica.leading().expect("the node is the leader");
     node.ask(client, &[b"INCR", b"n"]);
     node.engine.turn_data(node.now, &mut Default::default());
     for _ in 0..400 {
@@ -19,12 +19,16 @@ fn heartbeats_go_on_while_the_data_half_stands_still() {
         node.engine.synced(node.now, node.effects.position);
     }
     assert_eq!(node.engine.replica.leading(), Some(ballot));
-    assert!(node.engine.first_unpassed() > node.engine.first_unapplied(), "the write waits");
+    assert!(
+        node.engine.first_unpassed() > node.engine.first_unapplied(),
+        "the write is waiting to be applied"
+    );
     node.turn();
     assert_eq!(node.read_text(client), ":1\r\n");
 }
 
-/// While a snapshot replaces the store, a command of a later store version waits like any other.
+/// While a snapshot is replacing the store, a command that requires a later store version is held
+/// like any other.
 #[test]
 fn node_without_a_store_keeps_its_store_version() {
     let mut node = TestNode::new(3);
@@ -37,8 +41,8 @@ fn node_without_a_store_keeps_its_store_version() {
     assert_eq!(node.engine.data.store.version(), store::STORE_VERSION_NEWEST);
 }
 
-/// Waking a thread takes longer than applying a slot. So slots for which no client of this node
-/// waits wake the data thread only once per tick.
+/// Waking a thread takes longer than applying a slot, so slots that no local client is waiting for
+/// wake the data thread only once per tick.
 #[test]
 fn slots_of_other_nodes_wake_the_data_thread_once_per_tick() {
     let mut node = TestNode::new(3);

@@ -1,6 +1,6 @@
-//! Checks every state of [`Order`] against an adversary that may append any entry to the log, in
-//! any order and any number of times. This covers everything that lost messages, new leaders and
-//! restarts can do to the log. `cargo xtask model` prints the number of states.
+//! Exhaustive model check of [`Order`] against an adversary that may append any entry to the log,
+//! in any order and any number of times. This covers every effect that lost messages, leader
+//! changes and restarts can have on the log. `cargo xtask model` prints the number of states.
 
 use std::collections::HashSet;
 
@@ -8,7 +8,7 @@ use super::*;
 
 const ROUNDS: u64 = 3;
 const NODES: u32 = 2;
-/// The processes of each node. The last one runs on a copy of the disk of the second one.
+/// The processes of each node. The last one runs on a copy of the second one's disk.
 const PROCESSES: [ProcessId; 3] = [
     ProcessId { start: 1, nonce: 7 },
     ProcessId { start: 2, nonce: 3 },
@@ -31,7 +31,7 @@ fn all_names() -> impl Iterator<Item = BatchName> {
     })
 }
 
-/// Appends an entry with one batch, and compares the result with what clients are promised.
+/// Appends an entry with one batch and checks the result against the guarantees given to clients.
 fn append(state: &State, round: u64, name: BatchName) -> Result<State, String> {
     let mut next = state.clone();
     let ballot = Ballot { round, ..Ballot::ZERO };
@@ -44,9 +44,9 @@ fn append(state: &State, round: u64, name: BatchName) -> Result<State, String> {
         true if round < state.round => Some("an old write takes effect under a new leader"),
         true if name.number < own_count => Some("a batch is executed twice"),
         true if name.number > own_count => Some("a batch overtakes an earlier one"),
-        true if is_replaced => Some("a write of an earlier process overtakes a restart"),
+        true if is_replaced => Some("a write from before a restart is executed after a newer one"),
         false if round >= state.round && name.number == own_count && !is_replaced => {
-            Some("the next batch of a node is not executed")
+            Some("a node's next batch is not executed")
         }
         _ => None,
     };
@@ -78,7 +78,7 @@ fn search() -> Result<usize, String> {
 #[test]
 fn batches_are_executed_once_and_in_order_in_every_log() {
     let states = search().unwrap_or_else(|violation| panic!("{violation}"));
-    eprintln!("order of batches: {states} states, none left out");
+    eprintln!("batch order: {states} states, exhaustive");
     assert!(states > 1_000, "only {states} states");
 }
 
@@ -94,7 +94,7 @@ fn every_mutant_of_the_order_is_detected() {
         EarlierProcessIsVoid,
     ] {
         crate::break_rules(&[rule]);
-        let violation = search().expect_err("a broken rule does harm");
+        let violation = search().expect_err("breaking the rule must cause a violation");
         let harm = violation.split(':').next().unwrap_or_default();
         eprintln!("mutant: {:36} {harm}", format!("{rule:?} (model)"));
     }

@@ -1,61 +1,61 @@
-//! The content of the file `applying`, and the rules that blame a request for crashes.
+//! The contents of the `applying` file, and the rules for attributing crashes to a request.
 //!
-//! Any crash can happen during a request by chance. So a request is blamed only if several processes
-//! have ended in it, and none has completed its slot since.
+//! Any crash can coincide with a request by chance. A request is therefore blamed only if several
+//! processes died while applying it and none has completed its slot since.
 
 use api::crash::{Cause, Crash, CrashReport, Position};
 use borsh::{BorshDeserialize, BorshSerialize};
 
 const VERSION: u64 = 1;
 pub(super) const NAME_BYTES: usize = 24;
-/// A request is blamed after this many panics, faults or kills for lack of memory.
+/// A request is blamed after this many panics, fatal signals or OOM kills.
 const CRASHES_MIN: u64 = 2;
-/// A request is blamed after this many other kills. They count at all, because the request may never
-/// end, or a program such as `systemd-oomd` may kill the node.
+/// A request is blamed after this many other kills. These count because the request may never
+/// finish, or a daemon such as `systemd-oomd` may kill the node.
 const KILLS_MIN: u64 = 3;
 
-/// How a process has ended. All other numbers are signals.
+/// Codes for how a process terminated. Any other value is a signal number.
 pub(super) mod ending {
-    /// No signal handler has run.
+    /// No signal handler ran.
     pub(crate) const KILLED: u64 = 0;
     pub(crate) const PANIC: u64 = 256;
     pub(crate) const OUT_OF_MEMORY: u64 = 257;
-    /// A thread has crashed that applies no requests.
+    /// The crash occurred on a thread that does not apply requests.
     pub(crate) const OTHER_THREAD: u64 = 258;
 }
 
 #[derive(Clone, Copy, Debug, Default, BorshSerialize, BorshDeserialize)]
 pub(super) struct Machine {
     pub(super) boot_id: u128,
-    /// The time of the boot, in milliseconds since 1970.
+    /// Boot time, in milliseconds since the Unix epoch.
     pub(super) boot_ms: u64,
-    /// How many processes the kernel has killed for lack of memory since the boot.
+    /// The number of OOM kills since boot.
     pub(super) oom_kills: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, BorshSerialize, BorshDeserialize)]
 struct RecordedRequest {
-    /// 0 stands for no request.
+    /// 0 means no request.
     slot: u64,
-    /// The other fields of the [`Position`], and the wall time of the entry.
+    /// The remaining fields of the [`Position`], followed by the entry's wall time.
     details: [u64; 5],
     name: [u8; NAME_BYTES],
 }
 
-/// The fields up to `applying` must match [`super::Page`]. A record fits into one sector of a disk, so
-/// a power cut does not tear it.
+/// The fields up to `applying` must match [`super::Page`]. A record fits in one disk sector, so a
+/// power failure cannot tear it.
 #[derive(Debug, Default, BorshSerialize, BorshDeserialize)]
 pub(super) struct Record {
     version: u64,
     applied_slot: u64,
     ending: u64,
-    /// How many processes have ended in `crashed`. It becomes 0 when this slot is applied.
+    /// How many processes died while applying `crashed`. Reset to 0 when that slot is applied.
     crash_count: u64,
     applying: RecordedRequest,
     crashed: RecordedRequest,
     crash_ending: u64,
     uncertain_before_ms: u64,
-    /// The machine at the start of the last process.
+    /// The machine's state when the most recent process started.
     machine: Machine,
 }
 
@@ -71,11 +71,12 @@ impl Record {
         Record { version: VERSION, uncertain_before_ms, ..Record::default() }
     }
 
-    /// Returns `None` if the file is damaged, or has another version.
+    /// Returns `None` if the file is corrupt or has a different version.
     pub(super) fn read(mut bytes: &[u8], machine: Machine) -> Option<Record> {
         let mut record = Record::deserialize(&mut bytes).ok().filter(|it| it.version == VERSION)?;
         if record.machine.boot_id != machine.boot_id {
-            // After a power cut, the file may be outdated. Only changes of `crash_count` are synced.
+            // After a power failure the file may be outdated, because only changes to `crash_count`
+            // are fsynced.
             record.applying = RecordedRequest::default();
             if record.crash_count == 0 {
                 record.uncertain_before_ms = machine.boot_ms;
@@ -84,7 +85,7 @@ impl Record {
         Some(record)
     }
 
-    /// Counts the end of the last process, and prepares the record for a new one.
+    /// Accounts for how the previous process terminated and prepares the record for a new one.
     pub(super) fn begin_process(&mut self, machine: Machine, skipped: &[Position]) {
         let request = std::mem::take(&mut self.applying);
         let ending = match std::mem::replace(&mut self.ending, ending::KILLED) {
@@ -103,7 +104,8 @@ impl Record {
     fn count_crash(&mut self, request: RecordedRequest, ending: u64) {
         let is_kill = ending == ending::KILLED;
         let had_fault = self.crash_count > 0 && self.crash_ending != ending::KILLED;
-        // An operator who stops a crashing node must neither hide the cause nor confirm it.
+        // If an operator kills a crashing node, the kill must neither hide the cause nor confirm
+        // it.
         if is_kill && (had_fault || self.crash().is_some()) {
             return;
         }
@@ -117,7 +119,7 @@ impl Record {
         self.crashed.slot
     }
 
-    /// Returns the request that is to blame, if there is one.
+    /// Returns the request that is to blame, if any.
     pub(super) fn crash(&self) -> Option<Crash> {
         let (cause, count_min) = match self.crash_ending {
             ending::KILLED => (Cause::Killed, KILLS_MIN),
@@ -155,7 +157,7 @@ mod tests {
         PowerCut,
     }
 
-    /// Returns the report after processes that have ended in requests of these slots.
+    /// Returns the report after a series of processes died while applying these slots.
     fn after(ends: &[(End, u64)]) -> CrashReport {
         let (mut record, mut machine) = (Record::new(0), Machine::default());
         for &(end, slot) in ends {

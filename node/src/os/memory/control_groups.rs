@@ -1,15 +1,16 @@
-//! The control groups that limit the memory of this process: its own group and all groups above it.
+//! Finds the control groups (cgroups) that limit this process's memory: its own and all its
+//! ancestors.
 //!
-//! Each control group is a folder. Version 1 of control groups has a separate hierarchy for memory,
-//! and other file names. In a container, the top folder may describe the group of the container.
+//! Each cgroup is a directory. cgroup v1 has a separate memory hierarchy and different file names.
+//! In a container, the top-level directory may represent the container's cgroup.
 
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
 
 use super::number_after;
 
-/// Returns all control groups that can limit the memory of this process. `mounted` is the folder
-/// `/sys/fs/cgroup`, `memberships` is the content of `/proc/self/cgroup`.
+/// Returns all cgroups that can limit this process's memory. `mounted` is the `/sys/fs/cgroup`
+/// directory, and `memberships` is the contents of `/proc/self/cgroup`.
 pub(super) fn find(mounted: &Path, memberships: &str) -> Vec<PathBuf> {
     let mut groups = Vec::new();
     for line in memberships.lines() {
@@ -27,19 +28,19 @@ pub(super) fn find(mounted: &Path, memberships: &str) -> Vec<PathBuf> {
     groups
 }
 
-/// Returns the lowest of the group's memory limits. Above `memory.high`, the kernel slows the
-/// group's processes down almost to a stop. Above the other limits, it kills a process.
+/// Returns the group's lowest memory limit. Above `memory.high`, the kernel throttles the group's
+/// processes almost to a halt. Above the other limits, it kills a process.
 pub(super) fn limit_bytes(group: &Path) -> Option<u64> {
     let limits = ["memory.max", "memory.high", "memory.limit_in_bytes"];
-    // Version 1 shows a number near 2^63 if there is no limit.
+    // cgroup v1 reports a number close to 2^63 if there is no limit.
     limits.iter().filter_map(|name| number(group, name)).filter(|bytes| *bytes < 1 << 62).min()
 }
 
-/// Returns how much more memory this group may use. Cached pages of files count as free.
+/// Returns how much more memory this group may use. The page cache counts as free.
 pub(super) fn left_bytes(group: &Path) -> Option<u64> {
     let limit_bytes = limit_bytes(group)?;
     let stat = read_to_string(group.join("memory.stat")).ok()?;
-    // In version 1, only the entries that begin with "total" include the groups below this one.
+    // In cgroup v1, only the entries prefixed with "total" include descendant groups.
     let pages = |total, own| number_after(total, &stat).or_else(|| number_after(own, &stat));
     let active = pages("total_active_file", "active_file").unwrap_or(0);
     let inactive = pages("total_inactive_file", "inactive_file").unwrap_or(0);
@@ -48,7 +49,7 @@ pub(super) fn left_bytes(group: &Path) -> Option<u64> {
     Some(limit_bytes.saturating_sub(used_bytes.saturating_sub(active + inactive)))
 }
 
-/// Returns `None` if the file does not exist, or contains "max", which means no limit.
+/// Returns `None` if the file does not exist or contains "max" (no limit).
 fn number(group: &Path, name: &str) -> Option<u64> {
     read_to_string(group.join(name)).ok()?.trim().parse().ok()
 }
@@ -59,8 +60,8 @@ mod tests {
 
     use super::*;
 
-    /// Creates control groups as files in a temporary folder. Each item of `files` is (group, file,
-    /// content).
+    /// Creates a fake cgroup hierarchy in a temporary directory. Each item of `files` is (group,
+    /// file, contents).
     fn hierarchy(files: &[(&str, &str, &str)]) -> tempfile::TempDir {
         let root = tempfile::tempdir().unwrap();
         for (group, name, content) in files {
@@ -103,10 +104,10 @@ mod tests {
             ("", "memory.max", "512\n"),
         ]);
         assert_eq!(limit(root.path(), "4:memory:/docker/4f1c\n"), Some(4096));
-        // The process sees its own group as "/", because the container has a namespace of its own.
+        // The container has its own cgroup namespace, so the process sees its group as "/".
         assert_eq!(limit(root.path(), "0::/\n"), Some(512));
-        // The process's group may also be outside of the container's namespace. Its path then
-        // begins with "..".
+        // The process's group may also be outside the container's namespace, in which case its path
+        // starts with "..".
         assert_eq!(limit(root.path(), "0::/../../other\n"), Some(512));
     }
 

@@ -1,12 +1,12 @@
-//! Checks how much memory is really left. If there is too little, writes that add data are refused.
+//! Monitors how much memory is actually free. When it runs low, writes that add data are rejected.
 
-/// Limits the data while little memory is free. The default value has no reserve, so it never
-/// limits the data.
+/// Caps the data size while free memory is low. The default value has no reserve, so it never
+/// imposes a cap.
 #[derive(Debug, Default)]
 pub struct MemoryGuard {
-    /// The node is short of memory while fewer bytes than this are free.
+    /// Memory is low while fewer than this many bytes are free.
     reserve_bytes: u64,
-    /// `None` before the first check, and if the free memory cannot be measured.
+    /// Free memory. `None` before the first check, or if it cannot be measured.
     left_bytes: Option<u64>,
     next_look_us: u64,
     stopped: Option<Stopped>,
@@ -15,17 +15,17 @@ pub struct MemoryGuard {
 #[derive(Clone, Copy, Debug)]
 struct Stopped {
     data_bytes_max: u64,
-    /// The lowest free memory since the node began to refuse writes that add data.
+    /// The lowest free memory seen since the node started rejecting writes that add data.
     left_bytes: u64,
 }
 
 const LOOK_EVERY_US: u64 = 100_000;
-/// Interval between two checks while more than half of the memory is free.
+/// Check interval while more than half of the memory is free.
 const RELAXED_LOOK_EVERY_US: u64 = 500_000;
-/// Interval between two checks while more than 6 GiB is free. A check reads about ten files.
+/// Check interval while more than 6 GiB is free. Each check reads about ten files.
 const RARE_LOOK_EVERY_US: u64 = 2_000_000;
 const RESERVE_BYTES_MAX: u64 = 1 << 30;
-/// Interval between two checks while scripts run on copies of the store.
+/// Check interval while scripts are running on copies of the store.
 const COPY_LOOK_EVERY_US: u64 = 10_000;
 
 fn reserve_bytes() -> u64 {
@@ -37,23 +37,23 @@ impl MemoryGuard {
         MemoryGuard { reserve_bytes: reserve_bytes(), ..MemoryGuard::default() }
     }
 
-    /// Whether little memory is left. The node then throttles writers earlier during a snapshot.
+    /// Whether memory is low. If so, the node throttles writers earlier during a snapshot.
     pub fn is_short(&self) -> bool {
         self.left_bytes.is_some_and(|left_bytes| left_bytes < self.reserve_bytes)
     }
 
-    /// Returns how many bytes are free above the reserve; `u64::MAX` if this is unknown.
+    /// Returns how many bytes are free beyond the reserve, or `u64::MAX` if unknown.
     pub fn spare_bytes(&self) -> u64 {
         self.left_bytes.map_or(u64::MAX, |left_bytes| left_bytes.saturating_sub(self.reserve_bytes))
     }
 
-    /// Checks how much memory is left. Returns the maximum size of the data, or `None` if only the
-    /// configured limit applies. Call this function at each tick.
+    /// Checks free memory. Returns the cap on the data size, or `None` if only the configured limit
+    /// applies. Call this on every tick.
     ///
-    /// When less than `reserve_bytes` is free, the current size of the data becomes its maximum.
-    /// New data can then only use the memory of deleted keys. If the free memory shrinks further,
-    /// the maximum is lowered. If `log_is_large` is true, the next snapshot will free memory. So
-    /// the data is limited only when less than half of `reserve_bytes` is free.
+    /// When less than `reserve_bytes` is free, the data is capped at its current size, so new data
+    /// can only reuse the memory of deleted keys. If free memory shrinks further, the cap is
+    /// lowered. If `log_is_large` is true, the next snapshot will free memory, so the cap applies
+    /// only when less than half of `reserve_bytes` is free.
     pub fn look(&mut self, now_us: u64, data_bytes: u64, log_is_large: bool) -> Option<u64> {
         if now_us >= self.next_look_us && self.reserve_bytes > 0 {
             let left_bytes = super::left_bytes();
@@ -65,7 +65,7 @@ impl MemoryGuard {
             self.next_look_us = now_us + every_us;
             if let Some(left_bytes) = left_bytes {
                 if left_bytes < 2 * self.reserve_bytes {
-                    // The next check will count the memory that this call returns to the kernel.
+                    // The next check will see the memory that this call returns to the kernel.
                     super::take_back_freed();
                 }
                 self.judge(data_bytes, left_bytes, log_is_large);
@@ -77,21 +77,21 @@ impl MemoryGuard {
     fn judge(&mut self, data_bytes: u64, left_bytes: u64, log_is_large: bool) {
         self.left_bytes = Some(left_bytes);
         let reserve_bytes = if log_is_large { self.reserve_bytes / 2 } else { self.reserve_bytes };
-        // If a node has little data, other programs use most of the memory. Such a node should
-        // still accept writes. So the reserve is never larger than the data.
+        // If the node holds little data, other processes are using most of the memory, and the node
+        // should still accept writes. The reserve is therefore never larger than the data.
         let reserve_bytes = reserve_bytes.min(data_bytes);
         match &mut self.stopped {
             None if left_bytes < reserve_bytes => {
                 tracing::warn!(
                     left_bytes,
                     data_bytes,
-                    "little memory is left: writes that add data are refused until keys are deleted or \
-                     memory is free again"
+                    "memory is low: rejecting writes that add data until keys are deleted or \
+                     memory is freed"
                 );
                 self.stopped = Some(Stopped { data_bytes_max: data_bytes, left_bytes });
             }
             Some(_) if left_bytes > 2 * reserve_bytes => {
-                tracing::info!(left_bytes, "there is enough memory again: all writes are accepted");
+                tracing::info!(left_bytes, "memory is no longer low: accepting all writes");
                 self.stopped = None;
             }
             Some(stopped) if left_bytes + reserve_bytes / 16 < stopped.left_bytes => {
@@ -103,11 +103,13 @@ impl MemoryGuard {
     }
 }
 
-/// Ends the scripts on copies of the store, if possible before [`MemoryGuard`] refuses the writes of others.
+/// Aborts scripts running on copies of the store when memory runs low, ideally before
+/// [`MemoryGuard`] starts rejecting other clients' writes.
 #[derive(Debug, Default)]
 pub struct CopyGuard {
     reserve_bytes: u64,
-    /// The scripts end below this much free memory. It is set at the first check after they have begun.
+    /// Scripts are aborted when free memory drops below this value. Set at the first check after
+    /// they start.
     left_bytes_min: Option<u64>,
     next_look_us: u64,
 }
@@ -117,7 +119,7 @@ impl CopyGuard {
         CopyGuard { reserve_bytes: reserve_bytes(), ..CopyGuard::default() }
     }
 
-    /// Call this in each iteration of the data thread. `measure` returns the free memory.
+    /// Call this on every iteration of the data thread. `measure` returns the free memory in bytes.
     pub fn must_end_scripts(
         &mut self,
         now_us: u64,
@@ -133,7 +135,8 @@ impl CopyGuard {
         }
         self.next_look_us = now_us + COPY_LOOK_EVERY_US;
         let Some(left_bytes) = measure() else { return false };
-        // If memory was short before, a script may still take half of the rest, because it may drain a queue.
+        // Even if memory was already low, a script may use half of what remains, because it may be
+        // draining a queue.
         let half_bytes = (left_bytes / 2).clamp(self.reserve_bytes / 4, 2 * self.reserve_bytes);
         left_bytes < *self.left_bytes_min.get_or_insert(half_bytes)
     }
@@ -143,8 +146,8 @@ impl CopyGuard {
 mod tests {
     use super::*;
 
-    /// Returns the data limit after each check. Each item of `looks` is the size of the data and
-    /// the free memory. The reserve is 1 000 bytes.
+    /// Returns the data cap after each check. Each item of `looks` is (data size, free memory). The
+    /// reserve is 1,000 bytes.
     fn limits(looks: &[(u64, u64)]) -> Vec<Option<u64>> {
         let mut guard = MemoryGuard { reserve_bytes: 1_000, ..MemoryGuard::default() };
         let looks = looks.iter().map(|(data_bytes, left_bytes)| {
@@ -158,7 +161,7 @@ mod tests {
     fn scripts_on_copies_end_before_the_memory_does() {
         let mut guard = CopyGuard { reserve_bytes: 1_000, ..CopyGuard::default() };
         for (first_bytes, last_bytes) in [(9_000, 1_900), (3_000, 1_400), (800, 300), (200, 200)] {
-            assert!(!guard.must_end_scripts(0, false, || panic!("no script runs")));
+            assert!(!guard.must_end_scripts(0, false, || panic!("no script is running")));
             let (mut now_us, mut left_bytes) = (10_000, first_bytes);
             while !guard.must_end_scripts(now_us, true, || Some(left_bytes)) {
                 now_us += 10_000;
@@ -174,17 +177,16 @@ mod tests {
         assert_eq!(limits(&looks), [None, Some(6_000), Some(6_000), None, None]);
     }
 
-    /// After deletions, the allocator keeps the freed memory for this process, so the kernel
-    /// reports no more free memory than before. The data limit must stay the same, because new data
-    /// can use the freed memory.
+    /// After deletions, the allocator retains the freed memory, so the kernel reports no more free
+    /// memory than before. The data cap must not change, because new data can reuse that memory.
     #[test]
     fn data_limit_stays_the_same_after_deletions() {
         let looks = [(6_000, 900), (4_000, 900), (6_000, 890)];
         assert_eq!(limits(&looks), [Some(6_000); 3]);
     }
 
-    /// A node that cannot measure its free memory must assume that enough is free. Otherwise it
-    /// would refuse writes and most clients.
+    /// A node that cannot measure its free memory must assume there is enough. Otherwise it would
+    /// reject writes and most clients.
     #[test]
     fn unknown_memory_limits_nothing() {
         let mut guard = MemoryGuard { reserve_bytes: 1_000, ..MemoryGuard::default() };
@@ -201,7 +203,7 @@ mod tests {
         guard.judge(4_000, 500, true);
         assert!(guard.is_short() && guard.stopped.is_none());
         guard.judge(4_000, 499, true);
-        assert!(guard.stopped.is_some(), "it does not wait until nothing is left");
+        assert!(guard.stopped.is_some(), "the cap applies before memory runs out");
         guard.judge(4_000, 1_001, true);
         assert!(guard.stopped.is_none());
         guard.judge(4_000, 999, false);

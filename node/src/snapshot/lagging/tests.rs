@@ -1,4 +1,5 @@
-//! A peer receives first a snapshot file and then the log at a fixed speed, while clients write.
+//! Tests in which a peer receives a snapshot file and then the log at a fixed rate, while clients
+//! write.
 
 use super::*;
 
@@ -17,7 +18,7 @@ struct Race {
     leads: bool,
     is_connected: bool,
     is_queued: bool,
-    /// Whether the peer still loads the file when it has all of it.
+    /// Whether the peer is still loading the file after receiving all of it.
     loads: bool,
     lag_most: u64,
     slowed_us: u64,
@@ -49,7 +50,7 @@ impl Race {
         }
     }
 
-    /// Runs for at most `seconds`. `link` and `writers` are bytes per second.
+    /// Runs for at most `seconds`. `link` and `writers` are rates in bytes per second.
     fn run(&mut self, seconds: u64, link: u64, writers: u64) -> Option<End> {
         for _ in 0..seconds * 1_000_000 / TICK_US {
             self.now_us += TICK_US;
@@ -113,14 +114,14 @@ fn writers_that_the_link_can_carry_are_not_slowed() {
     assert_eq!(race.slowed_us, 0);
 }
 
-/// The disk of the peer hangs, while it receives the file or the log.
+/// The peer's disk hangs while it receives the file or the log.
 #[test]
 fn a_peer_that_takes_nothing_in_slows_nobody_for_long() {
     for file_bytes in [MIB, 100 * MIB] {
         let mut race = Race::new(1 << 30, file_bytes);
         assert_eq!(race.run(4, MIB, 10 * MIB), None);
         assert_eq!(race.run(11, 0, 10 * MIB), Some(End::GivenUp));
-        // The writers fill the link again. That must not throttle them once more.
+        // The writers saturate the link again. That must not bring the throttling back.
         race.is_queued = true;
         assert_eq!(race.run(1, 0, 10 * MIB), Some(End::GivenUp));
         assert_eq!(race.peer.room_bytes, None);
@@ -137,7 +138,7 @@ fn writers_continue_slowly_if_the_link_is_very_slow() {
     assert_eq!(race.run(3_000, 1_000, 10 * MIB), Some(End::GivenUp));
 }
 
-/// Values of clients fill the queue, so that no part of the file passes for a long time.
+/// Client values fill the queue, so that no part of the file gets through for a long time.
 #[test]
 fn log_is_kept_while_values_of_clients_fill_the_queue() {
     let mut race = Race::new(1 << 30, 20 * MIB);
@@ -146,8 +147,8 @@ fn log_is_kept_while_values_of_clients_fill_the_queue() {
     assert!(race.written < 6 * EVERY, "{} bytes of log", race.written);
 }
 
-/// The peer loads the file for longer than the time limit. Writers do not wait for it meanwhile.
-/// Afterwards they get half of the link at once.
+/// The peer takes longer than the stall timeout to load the file. Writers do not wait for it in the
+/// meantime, and afterwards they immediately get half of the bandwidth.
 #[test]
 fn log_is_kept_for_a_peer_that_reads_the_file_for_a_long_time() {
     let mut race = Race::new(1 << 30, MIB);

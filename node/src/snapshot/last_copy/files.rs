@@ -1,4 +1,5 @@
-//! The files of `last_copy.rs`: their names, and the work on them, which the snapshot thread does.
+//! The files used by `last_copy.rs`: their names, and the operations that the snapshot thread
+//! performs on them.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -17,7 +18,8 @@ use crate::snapshot::file::{Writer, remove_if_there};
 const SAVED_PREFIX: &str = "last-copy-";
 const PROVISIONAL_PREFIX: &str = "provisional-";
 const EXTENSION: &str = ".paxos";
-/// A provisional copy is written only if this many would fit, so that snapshots still have space.
+/// A provisional copy is written only if this many copies would fit, so that snapshots still have
+/// space.
 const PROVISIONAL_SPACE_FACTOR: u64 = 4;
 
 /// Returns the name of a saved state. `below` is the first slot that the node had not applied.
@@ -69,7 +71,7 @@ impl Listing {
     }
 }
 
-/// The file in which a state is saved.
+/// The file that a state is saved to.
 pub(super) enum Target {
     Reported(Slot),
     Provisional(Provisional),
@@ -80,7 +82,7 @@ pub struct Task(pub(super) Action);
 pub(super) enum Action {
     List,
     Save(Box<Save>),
-    /// Gives a provisional copy the name of a reported one.
+    /// Renames a provisional copy to a reported one.
     Report(Provisional),
     Remove(Vec<String>),
 }
@@ -94,7 +96,7 @@ pub(super) struct Save {
 
 /// The result of a [`Task`].
 pub struct Outcome {
-    /// The files after the task. `None` if the directory cannot be read.
+    /// The directory listing after the task. `None` if the directory cannot be read.
     pub(super) listing: Option<Listing>,
     pub(in crate::snapshot) error: Option<io::Error>,
 }
@@ -134,13 +136,14 @@ impl Save {
             return Ok(());
         }
         let state = Engine::apply_tail(self.state, self.tail, self.now);
-        // An attempt that fills the disk would also stop the journal.
+        // Check first: a write that fills the disk would also block the journal.
         let (needed, free) = (factor * state.store.memory_bytes() as u64, disk.free_bytes()?);
         if free < needed {
-            let text = format!("{name} needs {needed} bytes of free space, but there are {free}");
+            let text =
+                format!("{name} needs {needed} bytes of free space, but only {free} are available");
             return Err(io::Error::new(io::ErrorKind::StorageFull, text));
         }
-        // The install waits for this file, so it is written without pauses.
+        // The installation is waiting for this file, so it is written unthrottled.
         let (below, head) = (state.below, state.head());
         let mut writer = Writer::create_as(disk, &name, below, &head, &state.configuration, None)?;
         state.store.snapshot_chunks(|chunk| writer.chunk(chunk))?;

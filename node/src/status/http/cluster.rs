@@ -1,5 +1,6 @@
-//! Reads the state of all nodes for the page `/`, as `paxosctl status` does: from their `/status`
-//! pages. The nodes are read while a browser waits. All browsers share one reading for [`AGE_MAX`].
+//! Collects the state of all nodes for the status page by scraping their `/status` endpoints, as
+//! `paxosctl status` does. The nodes are scraped on demand, while a browser waits, and the result
+//! is shared by all browsers for [`AGE_MAX`].
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,13 +17,14 @@ use crate::os::memory;
 use store::commands::split_address;
 
 const AGE_MAX: Duration = Duration::from_millis(800);
-/// A peer that has not answered after this time is shown as silent.
+/// A peer that does not respond within this time is shown as not responding.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
-/// How often a node compares its status with the one before, to remember the last hour.
+/// How often the node compares its status with the previous one, to build the history of the last
+/// hour.
 const OBSERVE_EVERY: Duration = Duration::from_millis(500);
 
 impl Pages {
-    /// Returns the newest status of this node, with the fields that the event loop does not set.
+    /// Returns this node's latest status, adding the fields that the event loop does not set.
     pub(super) fn own_status(&self) -> Result<NodeStatus, String> {
         Ok(NodeStatus {
             memory_free_bytes: memory::left_bytes().unwrap_or(0),
@@ -30,14 +32,14 @@ impl Pages {
             has_changed_program: crate::os::program::is_changed(),
             backup: crate::status::backup_files::installed_report(),
             needs_host_check: crate::os::program::needs_host_check(),
-            events: self.history.lock().expect("no holder of this lock panics").events(),
+            events: self.history.lock().expect("lock is not poisoned").events(),
             ..self.latest_status.newest()?
         })
     }
 
-    /// Returns the content of the page `/cluster`, or the reason why there is none yet.
+    /// Returns the body of `/cluster`, or the reason it is not available yet.
     pub(super) async fn overview(self: &Arc<Self>) -> Result<String, String> {
-        // Other browsers wait for this lock, and then get the same reading.
+        // Concurrent requests wait for this lock and then share the result.
         let mut newest = Arc::clone(&self.newest_overview).lock_owned().await;
         if let Some((read_at, json)) = &*newest
             && read_at.elapsed() < AGE_MAX
@@ -45,14 +47,14 @@ impl Pages {
             return Ok(json.clone());
         }
         let (pages, status) = (Arc::clone(self), self.latest_status.newest()?);
-        // This task keeps the lock, also if the request loses its connection. Otherwise each new request
-        // would connect to all peers, and many of them would use up the open files of the node.
+        // This task holds the lock even if the client disconnects. Otherwise every new request
+        // would connect to all peers, and a flood of requests would exhaust the node's file
+        // descriptors.
         let reading = tokio::spawn(async move {
             let samples = pages.read(&status).await;
             let histories = pages.histories(&samples, status.id).await;
             let overview = overview::overview(&samples, &histories, status.id);
-            let json =
-                serde_json::to_string(&overview).expect("an overview can be written as JSON");
+            let json = serde_json::to_string(&overview).expect("an overview serializes to JSON");
             *newest = Some((Instant::now(), json.clone()));
             json
         });
@@ -62,18 +64,19 @@ impl Pages {
     pub(super) async fn remember_last_hour(self: Arc<Self>) {
         loop {
             if let Ok(status) = self.latest_status.newest() {
-                self.graphs.lock().expect("no holder of this lock panics").observe(&status);
-                self.history.lock().expect("no holder of this lock panics").observe(status);
+                self.graphs.lock().expect("lock is not poisoned").observe(&status);
+                self.history.lock().expect("lock is not poisoned").observe(status);
             }
             tokio::time::sleep(OBSERVE_EVERY).await;
         }
     }
 
     pub(super) fn own_points(&self) -> Vec<Point> {
-        self.graphs.lock().expect("no holder of this lock panics").points()
+        self.graphs.lock().expect("lock is not poisoned").points()
     }
 
-    /// Returns the points of this node, and of the other nodes whose status was read.
+    /// Returns the graph points of this node and of every other node whose status was scraped
+    /// successfully.
     async fn histories(&self, samples: &[Sample], own: u32) -> Vec<Vec<Point>> {
         let mut requests = JoinSet::new();
         for sample in samples.iter().filter(|it| it.target.id != own && it.outcome.is_ok()) {
@@ -85,7 +88,8 @@ impl Pages {
         of_others.chain([self.own_points()]).collect()
     }
 
-    /// Reads all members of the newest configuration that this node knows. `own` is its own status.
+    /// Scrapes all members of the newest configuration known to this node. `own` is this node's
+    /// status.
     async fn read(&self, own: &NodeStatus) -> Vec<Sample> {
         let target = |member: &Member| Target {
             node: member.name.clone(),
@@ -97,7 +101,7 @@ impl Pages {
         let others =
             members.iter().filter(|member| member.id != own.id).map(target).collect::<Vec<_>>();
         let mut samples = scrape::scrape_all(&others, Deadlines::within(ANSWER_MAX), None).await;
-        // A node that was removed is not in the configuration, but shows its own state too.
+        // A removed node is not in the configuration, but still shows its own state.
         let removed = || Target { node: own.name.clone(), id: own.id, ..Target::default() };
         let target = own.configuration.member(own.id).map_or_else(removed, target);
         let reading = |status| Reading { status, via: Via::Http };

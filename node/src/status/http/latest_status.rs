@@ -1,4 +1,4 @@
-//! The newest status of the node. Other threads hold its lock only to copy one pointer.
+//! The node's latest status, shared with other threads. They hold its lock only to copy a pointer.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::status::metrics::Metrics;
 
-/// After this time without a new status, the event loop counts as stopped.
+/// The event loop is considered stopped if it publishes no status for this long.
 const SILENCE_MS_MAX: u128 = 2_000;
 
 pub struct LatestStatus {
@@ -22,8 +22,8 @@ impl LatestStatus {
         LatestStatus { metrics, started: Instant::now(), newest: Default::default() }
     }
 
-    /// Stores a new status. The consensus thread calls this every 100 ms, and if the leader or the
-    /// verdict changes.
+    /// Publishes a new status. The consensus thread calls this every 100 ms, and whenever the
+    /// leader or the node's readiness changes.
     pub fn store(&self, status: NodeStatus) {
         self.newest.send_replace(Some((Instant::now(), Arc::new(status))));
     }
@@ -39,7 +39,7 @@ impl LatestStatus {
         Ok(NodeStatus { age_ms, ..NodeStatus::clone(&status) })
     }
 
-    /// Returns an error if the event loop has published a status before, but no longer does.
+    /// Returns an error if the event loop has stopped publishing its status.
     pub fn check_age(&self) -> Result<(), String> {
         match self.newest.borrow().as_ref().map(|(stored, _)| stored.elapsed().as_millis()) {
             Some(age_ms) if age_ms > SILENCE_MS_MAX => {

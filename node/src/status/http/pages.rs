@@ -1,5 +1,5 @@
-//! The HTML pages. They contain no data of the cluster: the script of the page `/` reads it from
-//! `/cluster`, and inserts it as text.
+//! The static HTML pages. They contain no cluster data: the status page's script fetches it from
+//! `/cluster` and inserts it as text.
 
 use std::sync::LazyLock;
 
@@ -15,9 +15,8 @@ pub(super) static CLUSTER: LazyLock<String> = LazyLock::new(|| {
     page.replace("/* cluster.js */", SCRIPT)
 });
 
-/// The runbook of all alerts. Each section has the name of its alert in lower case as its `id`, so
-/// that alerts can link to it. The unchanged name is an `id` too, because Grafana's links cannot
-/// convert it.
+/// The runbook for all alerts. Each section's `id` is its alert name in lowercase, so that alerts
+/// can link to it. The original name is an `id` too, because Grafana links cannot convert case.
 pub(super) static RUNBOOK: LazyLock<String> = LazyLock::new(|| {
     let mut events: Vec<Event> = Parser::new_ext(monitoring::RUNBOOK, Options::empty()).collect();
     for index in 0..events.len() - 1 {
@@ -29,7 +28,7 @@ pub(super) static RUNBOOK: LazyLock<String> = LazyLock::new(|| {
                 events[index] = Event::Start(Tag::Heading { level, id, classes, attrs });
                 events[index + 1] = Event::InlineHtml(title.into());
             }
-            // Begin a new line for each part of a section, such as **Look:**.
+            // Start each bold label in a section on a new line.
             [Event::SoftBreak, Event::Start(Tag::Strong)] => events[index] = Event::HardBreak,
             _ => {}
         }
@@ -40,8 +39,8 @@ pub(super) static RUNBOOK: LazyLock<String> = LazyLock::new(|| {
     page.replace("<!-- RUNBOOK.md -->", &text)
 });
 
-/// HTTP headers that protect every page. The browser executes only the script and the style of this
-/// module, and loads nothing from other servers.
+/// Security headers for every response. The browser runs only this module's script and stylesheet,
+/// and loads nothing from other servers.
 pub(super) static PROTECTION: LazyLock<Vec<(&str, String)>> = LazyLock::new(|| {
     let hash = |text: &str| BASE64_STANDARD.encode(digest(&SHA256, text.as_bytes()));
     let (script, style) = (hash(SCRIPT), hash(STYLE));

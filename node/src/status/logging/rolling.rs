@@ -1,5 +1,5 @@
-//! The files with the text output of a node: `node.000001.log`, `node.000002.log`, … The size of
-//! each file and the number of files are limited (PITFALLS 11).
+//! Log file rotation: `node.000001.log`, `node.000002.log`, … Both the size of each file and the
+//! number of files are limited (PITFALLS 11).
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -33,7 +33,7 @@ impl Rolling {
 }
 
 impl Write for Rolling {
-    /// Writes a line. If the disk is full, the line is lost and the node continues.
+    /// Writes a line. If the disk is full, the line is dropped and the node continues.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let written = self.file.metadata()?.len();
         if written > 0 && written + line.len() as u64 > self.file_bytes_max {
@@ -52,7 +52,7 @@ impl Write for Rolling {
     }
 }
 
-/// Returns the file to which the next process appends, if there is one.
+/// Returns the file that the next process will append to, if any.
 pub(crate) fn newest_file(dir: &Path) -> Option<PathBuf> {
     Some(path(dir, *numbers(dir).ok()?.last()?))
 }
@@ -65,7 +65,7 @@ fn open(dir: &Path, number: u64) -> io::Result<File> {
     OpenOptions::new().create(true).append(true).open(path(dir, number))
 }
 
-/// Numbers of the existing files, oldest first.
+/// Returns the sequence numbers of the existing files, oldest first.
 fn numbers(dir: &Path) -> io::Result<Vec<u64>> {
     let mut numbers = Vec::new();
     for entry in fs::read_dir(dir)? {
@@ -88,7 +88,7 @@ mod tests {
         (numbers, text)
     }
 
-    /// PITFALLS 11: the text output of a node must not fill the disk.
+    /// PITFALLS 11: a node's log files must not fill the disk.
     #[test]
     fn newest_lines_are_kept_within_the_size_limit() {
         let dir = tempfile::tempdir().unwrap();

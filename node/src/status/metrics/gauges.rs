@@ -1,4 +1,4 @@
-//! The gauges, computed from the newest status when Prometheus reads the page `/metrics`.
+//! Computes the gauges from the latest status whenever Prometheus scrapes `/metrics`.
 
 use api::backup_job::FailureKind;
 use api::status::{NodeStatus, Role};
@@ -56,9 +56,10 @@ pub(super) fn set(e: &Exposition, status: &NodeStatus) {
         e.gauge_with(&table::CHAOS_ACTIVE, &[kind]).set(is_active.into());
     }
     set_backup(e, status);
-    // Remove the series of former members. Their last lag could keep an alert firing.
+    // Remove the series of past members, whose last lag value could keep an alert firing.
     e.remove_gauges_with("peer");
-    // A member and its replacement may share a name. The replacement is later in the list.
+    // A member and its replacement may share a name. The replacement comes later in the list, so it
+    // wins.
     for peer in &status.peers {
         let is_refused = status.refused.iter().any(|refused| refused.name == peer.name);
         let is_older_copy =

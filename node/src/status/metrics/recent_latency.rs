@@ -1,30 +1,31 @@
-//! The latest durations of syncs. They show how fast the disk is *now*, unlike a histogram.
+//! Recent fsync latencies. Unlike a cumulative histogram, they show how fast the disk is *now*.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-/// Durations that are older than this are ignored.
+/// Samples older than this are ignored.
 const AGE_MAX: Duration = Duration::from_secs(60);
 const ENTRIES_MAX: usize = 1_024;
 
-/// For each sync, oldest first: when it ended, and how long it took.
+/// The completion time and duration of each fsync, oldest first.
 #[derive(Default)]
 pub(crate) struct RecentLatency(Mutex<VecDeque<(Instant, Duration)>>);
 
 impl RecentLatency {
     pub(super) fn record(&self, now: Instant, took: Duration) {
-        let mut syncs = self.0.lock().expect("no holder of this lock panics");
+        let mut syncs = self.0.lock().expect("lock is not poisoned");
         if syncs.len() == ENTRIES_MAX {
             syncs.pop_front();
         }
         syncs.push_back((now, took));
     }
 
-    /// The 99th percentile of the last minute, in microseconds. `None` if there are no durations.
+    /// Returns the 99th percentile over the last minute, in microseconds, or `None` if there are no
+    /// samples.
     pub(crate) fn p99_us(&self, now: Instant) -> Option<u64> {
-        // Work on a copy, so that the next sync does not wait for the lock.
-        let mut syncs = Vec::from(self.0.lock().expect("no holder of this lock panics").clone());
+        // Work on a copy, so that the next fsync does not wait for the lock.
+        let mut syncs = Vec::from(self.0.lock().expect("lock is not poisoned").clone());
         syncs.retain(|(ended, _)| now.duration_since(*ended) <= AGE_MAX);
         syncs.sort_unstable_by_key(|(_, took)| *took);
         let rank = (syncs.len() * 99).div_ceil(100);

@@ -1,4 +1,4 @@
-//! Sends chunks on a link, and waits for their frames.
+//! Helpers that send chunks on an upstream connection and wait for the reply frames.
 
 use store::resp::CommandBuf;
 use store::resp::gateway::{Chunk, ChunkId, Frame, Request, SessionId};
@@ -8,7 +8,7 @@ use crate::exactly_once::links::{Link, parse};
 
 pub(crate) const SESSION: SessionId = SessionId(7);
 
-/// A semicolon and a space separate the commands in `further`.
+/// Builds a chunk. The commands in `further` are separated by "; ".
 pub(crate) fn chunk(number: u64, further: &str) -> Chunk {
     let id = ChunkId { session: SESSION, number };
     let mut chunk = Chunk { id, waited_ms: 0, further: Vec::new() };
@@ -18,7 +18,7 @@ pub(crate) fn chunk(number: u64, further: &str) -> Chunk {
     chunk
 }
 
-/// Settles a chunk on a new link.
+/// Settles a chunk on a new upstream connection.
 pub(crate) fn settle(cluster: &mut Cluster, place: usize, number: u64) -> String {
     let link = Link::open(cluster, place);
     link.request(cluster, &Request::Settle(ChunkId { session: SESSION, number }));
@@ -49,7 +49,8 @@ impl Link {
         self.answer(cluster)
     }
 
-    /// Returns the frames when all requests are answered, one of them sleeps, or the link has ended.
+    /// Waits until every request has a reply, one of them blocks, or the connection is closing.
+    /// Returns the frames received.
     pub(crate) fn answer(self, cluster: &mut Cluster) -> String {
         for _ in 0..4_000 {
             let client = cluster.nodes[self.place].data.clients.table.get(self.id).unwrap();
@@ -58,10 +59,11 @@ impl Link {
             }
             cluster.step();
         }
-        panic!("the link gets no answer");
+        panic!("no reply on the upstream connection");
     }
 
-    /// Shows each [`Frame::Executed`] in brackets, and leaves out the lengths of strings.
+    /// Formats the received frames, with each [`Frame::Executed`] in brackets and without the
+    /// lengths of bulk strings.
     fn short_frames(self, cluster: &mut Cluster) -> String {
         let clients = &mut cluster.nodes[self.place].data.clients;
         let bytes = clients.table.update(self.id, |client| client.take_replies()).unwrap();

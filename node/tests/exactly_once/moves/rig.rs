@@ -1,4 +1,5 @@
-//! A real gateway with a client and its neighbour, in front of three nodes. A test decides which bytes arrive.
+//! A test rig that runs a real gateway in front of three nodes. It has two clients: the one under
+//! test and its *neighbor*. The test controls which bytes are delivered.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use store::resp::{RequestLimits, RequestParser};
 use crate::exactly_once::answering;
 use crate::exactly_once::cluster::{Cluster, as_text, configuration, id_of};
 
-/// The address of the client. Its neighbour has none.
+/// The client's address. The neighbor has none.
 pub(crate) const ADDRESS: &str = "10.0.0.9:4711";
 const STEPS_MAX: usize = 1_000;
 
@@ -21,7 +22,7 @@ pub(crate) enum Way {
     FromNode,
 }
 
-/// The link breaks when this many more bytes have gone this way.
+/// A scheduled break: the upstream connection breaks after this many more bytes in this direction.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Break {
     pub(crate) way: Way,
@@ -31,19 +32,19 @@ pub(crate) struct Break {
 pub(crate) struct Rig {
     pub(crate) cluster: Cluster,
     pub(crate) leader: usize,
-    /// The coming breaks. The last one comes first.
+    /// The scheduled breaks, consumed from last to first.
     pub(crate) breaks: Vec<Break>,
-    /// The bytes between the gateway and the node at this place wait.
+    /// The index of a node whose traffic to and from the gateway is held back.
     pub(crate) stalled: Option<usize>,
-    /// What the client has got.
+    /// The bytes that the client has received.
     pub(crate) received: Vec<u8>,
     pub(crate) is_closed: bool,
     pub(crate) settled_count: usize,
     pub(crate) doubt_count: usize,
     received_by_neighbour: Vec<u8>,
-    /// What each client of [`Rig::add_worker`] has got.
+    /// The bytes received by each client added with [`Rig::add_worker`].
     pub(crate) workers: BTreeMap<Socket, Vec<u8>>,
-    /// Whether the client has closed, but the gateway has not read this yet.
+    /// Whether the client has closed its connection without the gateway having read the EOF yet.
     has_unread_end: bool,
     gateway: Gateway,
     client: Socket,
@@ -58,7 +59,7 @@ struct Wire {
     id: ClientId,
     unread: Vec<u8>,
     is_heartbeat: bool,
-    /// Whether the gateway has closed it. The node still reads what was sent.
+    /// Whether the gateway has closed the connection. The node still reads what was already sent.
     is_left: bool,
 }
 
@@ -91,13 +92,13 @@ impl Rig {
             wires: BTreeMap::new(),
             next_tick_us: 0,
         };
-        // This opens a session, so that the next write is sent at once.
+        // This opens a session, so that the next write is sent immediately.
         rig.step();
         assert_eq!(rig.ask("DEL nothing"), ":0");
         rig
     }
 
-    /// Sends commands as one pipeline. A semicolon and a space separate them.
+    /// Sends commands, separated by "; ", as one pipeline.
     pub(crate) fn send(&mut self, lines: &str) {
         self.send_as(self.client, lines);
     }
@@ -113,7 +114,8 @@ impl Rig {
         self.send_as(worker, lines);
     }
 
-    /// The neighbour and then the client send commands at the same moment. Returns the replies of each.
+    /// Sends commands from the neighbor and then from the client, at the same instant. Returns the
+    /// replies to each.
     pub(crate) fn ask_both(&mut self, of_neighbour: &str, own: &str) -> [String; 2] {
         self.send_as(self.neighbour, of_neighbour);
         let own = self.ask(own);
@@ -127,13 +129,13 @@ impl Rig {
         }
     }
 
-    /// Returns the number of commands that were sent on shared links.
+    /// Returns the number of commands that were sent on shared upstream connections.
     pub(crate) fn shared_count(&self) -> u64 {
         self.gateway.stats().shared_count
     }
 
-    /// Like [`Rig::ask_both`], but the own link of the client breaks when the commands are sent. The neighbour
-    /// sends its command twice.
+    /// Like [`Rig::ask_both`], but the client's dedicated upstream connection breaks as the
+    /// commands are sent. The neighbor sends its command twice.
     pub(crate) fn ask_both_without_own_link(
         &mut self,
         of_neighbour: &str,
@@ -143,11 +145,12 @@ impl Rig {
         self.send(own);
         self.carry_out();
         let links = self.wires.iter().filter(|(_, wire)| !wire.is_heartbeat);
-        let oldest = *links.map(|(socket, _)| socket).next().expect("the client has a link");
+        let oldest =
+            *links.map(|(socket, _)| socket).next().expect("the client has an upstream connection");
         self.gateway.failed(self.now_us(), oldest, "reset");
-        // The new link is slow, and the neighbour writes again meanwhile.
+        // The new connection is slow, and the neighbor writes again in the meantime.
         self.carry_out();
-        let newest = self.wires.values().last().expect("the client has a new link");
+        let newest = self.wires.values().last().expect("the client has a new upstream connection");
         self.stalled = Some(newest.place);
         self.await_neighbour();
         self.send_as(self.neighbour, of_neighbour);
@@ -180,7 +183,7 @@ impl Rig {
         self.replies()
     }
 
-    /// Waits for a second, which is enough for a move. Returns what the client has got.
+    /// Waits one second, which is long enough for a reroute. Returns what the client has received.
     pub(crate) fn replies(&mut self) -> String {
         let end_us = self.now_us() + 10 * TICK_US;
         while self.now_us() < end_us {
@@ -189,7 +192,8 @@ impl Rig {
         as_text(std::mem::take(&mut self.received))
     }
 
-    /// Runs until the client has this many bytes and nothing else happens, but not for ever.
+    /// Runs until the client has received this many bytes and the rig is idle, for at most
+    /// `STEPS_MAX` steps.
     pub(crate) fn await_bytes(&mut self, count: usize) {
         for _ in 0..STEPS_MAX {
             let is_busy = self.step() || self.gateway.stats().moving_count > 0;
@@ -199,7 +203,8 @@ impl Rig {
         }
     }
 
-    /// Sends commands of another client directly to the leader. The gateway does not run meanwhile.
+    /// Sends commands from another client directly to the leader. The gateway does not run in the
+    /// meantime.
     pub(crate) fn tell(&mut self, lines: &str) -> String {
         let other = self.cluster.client(self.leader);
         let replies = self.cluster.ask(self.leader, other, lines);
@@ -216,7 +221,7 @@ impl Rig {
         self.gateway.retransmitted(*found.expect("each node gets heartbeats").0);
     }
 
-    /// Returns the place of the node for each own and each shared link.
+    /// Returns the node index of every upstream connection, whether dedicated or shared.
     pub(crate) fn link_places(&self) -> Vec<usize> {
         self.wires.values().filter(|wire| !wire.is_heartbeat).map(|wire| wire.place).collect()
     }
@@ -225,12 +230,13 @@ impl Rig {
         self.gateway.ended(self.now_us(), self.client);
     }
 
-    /// Like [`Rig::hang_up`], but the gateway notices it only when it reads from the client.
+    /// Like [`Rig::hang_up`], but the gateway only notices when it next reads from the client.
     pub(crate) fn hang_up_behind_input(&mut self) {
         self.has_unread_end = true;
     }
 
-    /// Afterwards, no node has a reply or a message from before. The gateway does not run meanwhile.
+    /// Restarts all nodes from snapshots, so that none retains an earlier reply or Pub/Sub message.
+    /// The gateway does not run in the meantime.
     pub(crate) fn restart_all_from_snapshots(&mut self) {
         self.cluster.wait(200);
         for place in 0..3 {
@@ -243,7 +249,7 @@ impl Rig {
         }
     }
 
-    /// Lets the gateway run for some ticks in which no node reads or answers.
+    /// Runs the gateway for some ticks during which no node reads or replies.
     pub(crate) fn pass_without_nodes(&mut self, ticks: u64) {
         for _ in 0..ticks {
             self.cluster.wait(TICK_US / 1_000);
@@ -256,7 +262,7 @@ impl Rig {
         self.cluster.now(0).mono_us
     }
 
-    /// Makes one round trip. Returns whether a node has sent something.
+    /// Performs one round trip. Returns whether any node sent something.
     pub(crate) fn step(&mut self) -> bool {
         if self.now_us() >= self.next_tick_us {
             self.gateway.tick(self.now_us());
@@ -344,7 +350,7 @@ impl Rig {
             self.wires.remove(&socket);
             return false;
         }
-        let client = data.clients.table.get_mut(id).expect("it is open");
+        let client = data.clients.table.get_mut(id).expect("the client is connected");
         let (is_closing, mut bytes) = (client.is_closing(), client.take_replies());
         data.clients.table.recount(id);
         let breaks = self.cut_at_break(socket, Way::FromNode, &mut bytes);
@@ -355,7 +361,7 @@ impl Rig {
         !bytes.is_empty()
     }
 
-    /// Removes the bytes behind the next break. Returns whether the link breaks now.
+    /// Truncates `bytes` at the next scheduled break. Returns whether the connection breaks now.
     fn cut_at_break(&mut self, socket: Socket, way: Way, bytes: &mut Vec<u8>) -> bool {
         let counts = !self.wires[&socket].is_heartbeat && !bytes.is_empty();
         let Some(next) = self.breaks.last_mut().filter(|it| counts && it.way == way) else {

@@ -1,4 +1,5 @@
-//! Clients at all nodes keep caches, as the client guide describes it, while others write and nodes fail.
+//! A randomized test in which clients on all nodes maintain caches, as described in the client
+//! guide, while other clients write and nodes fail.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -21,7 +22,7 @@ enum Use {
     Ignore,
     /// Caches the reply, or the first reply of a transaction.
     Cache(String),
-    /// Removes a key that it has written, because `NOLOOP` hides the invalidation.
+    /// Removes a key that the client itself wrote, because `NOLOOP` suppresses the invalidation.
     Remove(String),
     CacheAndRemove {
         read: String,
@@ -33,9 +34,9 @@ struct CachingClient {
     place: usize,
     options: &'static str,
     id: ClientId,
-    /// The connection that gets the invalidations, with `REDIRECT`.
+    /// With `REDIRECT`, the connection that receives the invalidations.
     target: Option<ClientId>,
-    /// One for each unanswered request.
+    /// One entry per pending request.
     uses: VecDeque<Use>,
     cache: BTreeMap<String, Reply>,
 }
@@ -54,7 +55,7 @@ fn receive(cluster: &mut Cluster, place: usize, id: ClientId) -> Vec<(bool, Repl
             bytes[start] = b'*';
         }
         let mut rest = &bytes[start..];
-        replies.push((is_push, Reply::take(&mut rest).expect("a whole reply")));
+        replies.push((is_push, Reply::take(&mut rest).expect("a complete reply")));
         start = bytes.len() - rest.len();
     }
     replies
@@ -87,7 +88,8 @@ impl CachingClient {
         self.uses.push_back(reply_use);
     }
 
-    /// Reads a key in one of several ways. Like a real cache, it never reads a key that it has.
+    /// Reads a key in one of several ways. Like a real cache, it never reads a key that is already
+    /// cached.
     fn read(&mut self, cluster: &mut Cluster, random: &mut SmallRng) {
         let way = random.random_range(0..6);
         let key = if way == 5 { STREAM.to_owned() } else { random_key(random) };
@@ -141,7 +143,7 @@ impl CachingClient {
                 self.cache.insert(read, replies[0].clone());
                 written
             }
-            // An error and a timeout are no values.
+            // Errors and timeouts are not cached.
             (Use::Cache(key), Reply::Null | Reply::NullArray) if key == STREAM => return,
             (Use::Cache(key), reply) if !reply.is_error() => {
                 self.cache.insert(key, reply);
@@ -172,7 +174,7 @@ impl CachingClient {
         }
     }
 
-    /// Compares each cached value with that of a new read. Returns the number of values.
+    /// Compares each cached value with a fresh read. Returns the number of values checked.
     fn check(&self, cluster: &mut Cluster, leader: usize) -> usize {
         assert!(self.uses.is_empty(), "a request has no reply");
         let probe = cluster.client(leader);
@@ -207,7 +209,7 @@ fn random_write(random: &mut SmallRng) -> String {
     }
 }
 
-/// Lets the clients work for 0.8 s, with one fault.
+/// Runs the clients for 0.8 s and injects one fault.
 fn work(cluster: &mut Cluster, clients: &mut [CachingClient], random: &mut SmallRng) {
     let writers = [0, 1, 2].map(|place| cluster.client(place));
     let (fault, victim) = (random.random_range(0..3), random.random_range(0..3));

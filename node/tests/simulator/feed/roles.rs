@@ -1,4 +1,4 @@
-//! What the clients of the feed send, and what they must get.
+//! What each feed client sends, and what it must receive.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 use redis_client::resp::Reply;
 
 pub const COUNT_KEY: &str = "feed:count";
-/// It has no spaces, because spaces separate the words of a command here.
+/// The writer's script. It contains no spaces, because commands are split on spaces here.
 const SCRIPT: &str = "local\tn=redis.call('INCR',KEYS[1]);\
     redis.call('XADD',KEYS[2],'MAXLEN',500,n..'-0','n',n);\
     redis.call('PUBLISH','feed:news',n);\
@@ -14,7 +14,7 @@ const SCRIPT: &str = "local\tn=redis.call('INCR',KEYS[1]);\
 /// The subscriber gets each number through its channel and through two patterns.
 const NAME_COUNT: usize = 3;
 
-/// Bounds for the newest number of the feed.
+/// Lower and upper bounds on the feed's latest number.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Written {
     acknowledged: u64,
@@ -32,7 +32,7 @@ pub enum Role {
     },
     Reader {
         asked_at: u64,
-        /// The meaning of `$`, as the gateway has heard it first.
+        /// The id that `$` resolved to, as first reported to the gateway.
         blocked_at: Option<u64>,
     },
     Cache {
@@ -72,7 +72,8 @@ impl Role {
         lines.iter().map(|line| (*line).to_owned()).collect()
     }
 
-    /// Returns whether `reply` answers a command, or else the broken promise.
+    /// Checks a reply or a push. Returns true for a reply to a command and false for a push, or an
+    /// error that names the violated guarantee.
     pub fn receive(&mut self, reply: &Reply, written: &mut Written) -> Result<bool, &'static str> {
         let items = if let Reply::Array(items) = reply { &items[..] } else { &[] };
         match (self, items) {
@@ -95,15 +96,15 @@ impl Role {
                     names.clear();
                 }
                 if number != *due || !names.insert(name.clone()) {
-                    return Err("a subscriber has a gap or a double");
+                    return Err("a subscriber has a gap or a duplicate");
                 }
                 return Ok(false);
             }
-            (Role::Subscriber { .. }, _) => return Err("a reply is impossible"),
+            (Role::Subscriber { .. }, _) => return Err("impossible reply"),
             (Role::Reader { asked_at, blocked_at }, _) => {
                 let number = last_number(reply);
                 if number <= *asked_at || blocked_at.is_some_and(|at| number != at + 1) {
-                    return Err("a reader has not got the next entry");
+                    return Err("a reader did not get the next entry");
                 }
             }
             (Role::Cache { cached, .. }, [Reply::Bulk(kind), _]) if kind == "invalidate" => {
@@ -116,7 +117,7 @@ impl Role {
         Ok(true)
     }
 
-    /// Whether this client lacks nothing, if `newest` is the last number of the feed.
+    /// Whether this client is up to date, given that `newest` is the feed's latest number.
     pub fn is_current(&self, newest: u64) -> bool {
         match self {
             Role::Writer => false,

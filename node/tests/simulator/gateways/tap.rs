@@ -1,4 +1,4 @@
-//! Reads along on a connection between a gateway and a node, to count the rare cases.
+//! Passively observes a connection between a gateway and a node in order to count rare events.
 
 use bytes::{Buf, BytesMut};
 use store::resp::gateway::{Frame, LinkKind, Request};
@@ -8,9 +8,9 @@ use crate::coverage::{Coverage, Rare};
 
 #[derive(Default)]
 pub struct Tap {
-    /// The last request of the gateway, until its answer is complete.
+    /// The gateway's last request, until its reply is complete.
     request: Option<Request>,
-    /// The number of replies that the gateway has got for `request`.
+    /// The number of replies that the gateway has received for `request`.
     executed_count: usize,
     /// Whether the last of these replies was `QUEUED`.
     is_in_transaction: bool,
@@ -20,7 +20,7 @@ pub struct Tap {
 }
 
 impl Tap {
-    /// `bytes` must be whole commands.
+    /// `bytes` must be complete commands.
     pub fn gateway_writes(&mut self, mut bytes: &[u8]) {
         let (mut parser, limits) =
             (RequestParser::default(), RequestLimits::authenticated(1 << 20));
@@ -35,7 +35,7 @@ impl Tap {
         }
     }
 
-    /// Returns the command that has begun to wait, if there is one.
+    /// Observes bytes from the node. Returns the command that has just blocked, if any.
     pub fn gateway_reads(&mut self, bytes: &[u8], coverage: &mut Coverage) -> Option<CommandBuf> {
         self.unread.extend_from_slice(bytes);
         let (mut rest, mut blocked) = (&self.unread[..], None);
@@ -81,7 +81,7 @@ impl Tap {
                     let is_inside = resumption.seen_count == 2;
                     coverage.add(Rare::ResumedInsideMessage, is_inside.into());
                 }
-                (Frame::Close, _) => panic!("a node has forbidden a client to move"),
+                (Frame::Close, _) => panic!("a node forbade rerouting a client"),
                 _ => {}
             }
         }
@@ -97,7 +97,7 @@ impl Tap {
         first.is_some_and(|first| Command::decode(first).len() > 1)
     }
 
-    /// Call this with the bytes that the node writes after the gateway has left.
+    /// Call this with the bytes that the node writes after the gateway has disconnected.
     pub fn node_writes_late(&self, mut bytes: &[u8], coverage: &mut Coverage) {
         if let Some(Request::Chunk(_) | Request::Blocks(_)) = self.request {
             coverage

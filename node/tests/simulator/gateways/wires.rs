@@ -1,5 +1,6 @@
-//! The connections of gateways. Like TCP, they keep the order of the bytes, but delay them and split them
-//! anywhere. If a connection breaks, any number of its last bytes is lost in each direction.
+//! The gateways' simulated connections, called *wires*. Like TCP, they preserve byte order but may
+//! delay the bytes and split them anywhere. If a connection breaks, any number of its trailing
+//! bytes may be lost in each direction.
 
 use bytes::BytesMut;
 use gateway_core::Socket;
@@ -11,9 +12,9 @@ use crate::chance::Chance;
 use crate::machine::Connection;
 use crate::simulation::{Event, Simulation};
 
-/// Bytes that cannot arrive yet are tried again within this time.
+/// Maximum delay before retrying the delivery of bytes that cannot be delivered yet.
 const RETRY_US: u64 = 40 * MS;
-/// The last bytes of a connection reach the node within this time, and then its end.
+/// Maximum delay before a closed connection's last bytes reach the node, followed by the EOF.
 const LATE_US: u64 = 150 * MS;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,7 +27,7 @@ pub struct Wire {
     pub gateway: usize,
     /// `None` after the gateway has closed the connection, or has crashed.
     pub socket: Option<Socket>,
-    /// `None` for the connection of a client.
+    /// `None` for a client's connection.
     pub node: Option<NodeId>,
     pub tap: Tap,
     /// Whether the node or the client has closed the connection.
@@ -38,7 +39,7 @@ pub struct Wire {
 #[derive(Default)]
 struct Pipe {
     bytes: BytesMut,
-    /// Whether the end of the connection follows `bytes`.
+    /// Whether an EOF follows `bytes`.
     ends: bool,
     is_scheduled: bool,
 }
@@ -108,7 +109,7 @@ impl Simulation {
     }
 
     pub(super) fn break_wire(&mut self, connection: Connection) {
-        let wire = self.gateways.wires.get_mut(&connection).expect("the caller has found it");
+        let wire = self.gateways.wires.get_mut(&connection).expect("the wire exists");
         for pipe in &mut wire.pipes {
             pipe.lose_tail(&mut self.chance);
         }
@@ -117,7 +118,7 @@ impl Simulation {
         self.end_pipe(connection, Way::FromGateway);
     }
 
-    /// Call this when the process of a node has ended.
+    /// Call this when a node's process has exited.
     pub(crate) fn break_wires_of(&mut self, node: NodeId) {
         let wires = self.gateways.wires.iter().filter(|(_, wire)| wire.node == Some(node));
         for connection in Vec::from_iter(wires.map(|(connection, _)| *connection)) {
@@ -127,14 +128,14 @@ impl Simulation {
     }
 
     fn end_pipe(&mut self, connection: Connection, way: Way) {
-        let wire = self.gateways.wires.get_mut(&connection).expect("the caller has found it");
+        let wire = self.gateways.wires.get_mut(&connection).expect("the wire exists");
         if !std::mem::replace(&mut wire.pipes[way as usize].ends, true) {
             self.schedule_flow(connection, way);
         }
     }
 
     fn schedule_flow(&mut self, connection: Connection, way: Way) {
-        let wire = self.gateways.wires.get_mut(&connection).expect("the caller has found it");
+        let wire = self.gateways.wires.get_mut(&connection).expect("the wire exists");
         if std::mem::replace(&mut wire.pipes[way as usize].is_scheduled, true) {
             return;
         }
@@ -152,7 +153,8 @@ impl Simulation {
     fn is_held_up(&self, wire: &Wire, way: Way) -> bool {
         let host = &self.gateways.hosts[wire.gateway];
         let is_cut = |node| {
-            // Without `hints`, the machine of a dead process answers nothing.
+            // Without `hints`, a dead process's machine stays silent instead of closing the
+            // connection.
             let is_dead = !self.plan.hints && self.process(node).is_none() && wire.socket.is_some();
             is_dead || host.cut_until_us.get(&(node, way)) > Some(&self.time_us)
         };
@@ -165,14 +167,14 @@ impl Simulation {
             }
     }
 
-    /// Delivers some bytes, or the end of the connection.
+    /// Delivers some bytes, or the EOF.
     pub(crate) fn flow(&mut self, connection: Connection, way: Way) {
         let Some(wire) = self.gateways.wires.get(&connection) else { return };
         if self.is_held_up(wire, way) {
             let delay_us = self.chance.between(MS, RETRY_US);
             return self.after(delay_us, Event::Flow { connection, way });
         }
-        let wire = self.gateways.wires.get_mut(&connection).expect("it was just found");
+        let wire = self.gateways.wires.get_mut(&connection).expect("the wire exists");
         let pipe = &mut wire.pipes[way as usize];
         pipe.is_scheduled = false;
         if pipe.bytes.is_empty() {
@@ -201,7 +203,7 @@ impl Simulation {
         match (way, socket) {
             (Way::ToGateway, None) => {}
             (Way::ToGateway, Some(socket)) => {
-                self.trace(|| format!("wire {} ends at the gateway", connection.0));
+                self.trace(|| format!("wire {} EOF at the gateway", connection.0));
                 self.at_gateway(gateway, |gateway, now_us| gateway.ended(now_us, socket));
             }
             // The gateway notices a break before the node does.

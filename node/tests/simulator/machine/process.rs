@@ -1,4 +1,5 @@
-//! The running node of a machine: what it receives, does and sends in virtual time.
+//! The node process on a simulated machine: its input, event-loop iterations and output, in virtual
+//! time.
 
 use bytes::{Bytes, BytesMut};
 use journal::Disk;
@@ -24,7 +25,7 @@ impl Process {
         self.links.met(from);
         self.decoder.spare().extend_from_slice(frame);
         let read = self.decoder.next_frame();
-        assert_eq!(self.decoder.spare().len(), 0, "more than a frame of {from}");
+        assert_eq!(self.decoder.spare().len(), 0, "more than one frame from {from}");
         match read {
             Ok(Some(Frame::Paxos(message))) => {
                 self.links.heard(from, &message);
@@ -44,7 +45,7 @@ impl Process {
                     self.send_states();
                 }
             }
-            other => panic!("a frame of {from} cannot be read: {other:?}"),
+            other => panic!("cannot decode a frame from {from}: {other:?}"),
         }
     }
 
@@ -72,8 +73,8 @@ impl Process {
         self.read_requests(now, connection);
     }
 
-    /// Passes on the received requests of a connection. Like a real node, it reads no request behind a
-    /// blocked one.
+    /// Dispatches the requests received on a connection. Like a real node, it stops reading after a
+    /// blocked request.
     fn read_requests(&mut self, now: Now, connection: Connection) {
         let Some(client) = self.clients.get_mut(&connection) else { return };
         let node = &mut self.node;
@@ -247,8 +248,8 @@ impl Process {
         turned.is_gone =
             turned.notes.iter().any(|note| matches!(note, paxos::Note::Removed { .. }));
         self.node.take_outcomes();
-        // A real node shows these counters on its status pages. The simulator counts them as events
-        // instead.
+        // A real node exposes these counters on its HTTP endpoints. The simulator counts them as
+        // events instead.
         turned.counts = std::mem::take(&mut self.node.counts);
         turned.slows = self.snapshots.slowed_for().next().is_some();
         turned.frames = std::mem::take(&mut self.outbox.frames.borrow_mut());
@@ -281,7 +282,8 @@ impl Process {
 
     // ---- disk work ----------------------------------------------------------------------------
 
-    /// Reads the large files, and begins their repair if one is damaged. Returns true if all are whole.
+    /// Verifies the journal segments and snapshots, and starts a repair if any is corrupt. Returns
+    /// true if all are intact.
     pub fn scrub(&mut self, snapshots: &dyn Disk) -> bool {
         if self.snapshots.is_renewing() {
             return false;
@@ -299,7 +301,7 @@ impl Process {
         is_whole
     }
 
-    /// Returns true if there is a job on a snapshot file.
+    /// Returns true if a snapshot file task is pending.
     pub fn has_file_work(&mut self) -> bool {
         if self.job.is_none() {
             self.job = self.jobs.received.try_recv().ok();
@@ -307,24 +309,24 @@ impl Process {
         self.job.is_some()
     }
 
-    /// Returns true if the next job checks a snapshot file before it is sent.
+    /// Returns true if the next task checks a snapshot file before it is sent.
     pub fn is_checking(&self) -> bool {
         matches!(self.job, Some(Job::Check { .. }))
     }
 
-    /// Does the next job on a snapshot file. The result must be passed to [`Process::filed`].
+    /// Runs the next snapshot file task. The result must be passed to [`Process::filed`].
     pub fn file_work(&mut self) -> Option<Done> {
         let job = self.job.take()?;
         self.files.work(job)
     }
 
-    /// Passes the result of a file job to the snapshot logic.
+    /// Passes the result of a file task to the snapshot logic.
     pub fn filed(&mut self, done: Done) {
-        self.jobs.results.send(done).expect("the core is there");
+        self.jobs.results.send(done).expect("the snapshot logic holds the receiver");
     }
 
-    /// Returns the error if a sync of a snapshot has failed. The event loop of a real node then
-    /// ends the process.
+    /// Returns the error if a snapshot fsync has failed. A real node's event loop then exits the
+    /// process.
     pub fn disk_failure(&self) -> Option<String> {
         self.snapshots.failure.clone()
     }
@@ -333,8 +335,8 @@ impl Process {
         self.snapshots.is_installing()
     }
 
-    /// Ends a process that was told to stop. It first writes and syncs all waiting records, as far
-    /// as the disk has space.
+    /// Shuts down a process that was told to stop. It first writes and fsyncs all pending records,
+    /// as far as disk space allows.
     pub fn finish(&mut self) -> Result<(), journal::Error> {
         // First finish the write that is already running, then write the records that wait for it.
         self.finish_write()?;
@@ -355,12 +357,12 @@ impl Process {
         self.synced
     }
 
-    /// Returns true if the disk is neither full nor slow, as far as this process knows.
+    /// Returns true if the disk is neither full nor slow, as far as this process can tell.
     pub fn has_good_disk(&self, now: Now) -> bool {
         !self.state.is_full() && self.state.can_write(now.mono_us)
     }
 
-    /// Returns true if no client waits for a reply from this process.
+    /// Returns true if no client is waiting for a reply from this process.
     pub fn is_quiet(&self) -> bool {
         self.node.data.pending_count() == 0 && self.node.data.clients.holding_count() == 0
     }

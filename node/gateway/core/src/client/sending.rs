@@ -1,4 +1,5 @@
-//! Decides how the next commands of a client travel: plainly, as a chunk, or on a shared link.
+//! Decides how to send a client's next commands: as plain commands, as a chunk, or on a shared
+//! upstream connection.
 
 use resp::gateway::{Abilities, Chunk, Request};
 use rules::{required, rule};
@@ -9,7 +10,7 @@ use crate::new_chunk::{self, Form};
 use crate::sent_chunk::SentChunk;
 use crate::state::Effect;
 
-/// Maximum number of unanswered commands on a link that are *plain*: sent outside a chunk.
+/// Maximum number of in-flight *plain* commands (sent outside a chunk) per upstream connection.
 const PLAIN_MAX: usize = 1_024;
 
 impl Client {
@@ -17,7 +18,7 @@ impl Client {
         let is_sharing = self.is_sharing();
         let Some(link) = self.link.as_mut().filter(|_| !is_sharing) else { return };
         if let Some(chunk) = &mut self.chunk {
-            // The chunk was sent on another link.
+            // The chunk was sent on a different connection, so settle it on this one.
             if !matches!(link.awaited.back(), Some(Awaited::Chunk(_) | Awaited::Settle)) {
                 let request =
                     chunk.begin_settle(shared.nodes.has(link.node, Abilities::RELEASE_0_3));
@@ -25,8 +26,8 @@ impl Client {
             }
             return;
         }
-        // A new link gets the state only after the chunk is settled, because an `EXEC` in the chunk
-        // changes the state.
+        // Restore the client's state on a new connection only after the chunk is settled, because
+        // an `EXEC` in the chunk changes that state.
         if !link.has_state {
             link.restore(&self.state, &mut shared.sockets);
         }
@@ -39,7 +40,8 @@ impl Client {
             Some(Awaited::Plain) => {}
             Some(_) => return,
         }
-        // A busy node would execute a write even after its client has given up, and has repeated it.
+        // Send nothing to an unresponsive node. If it is merely busy, it could execute a write
+        // after the client has timed out and retried.
         if !self.requests.is_empty()
             && rule!(SilentNodeGetsNoWrite, shared.nodes.is_silent(link.node))
         {
@@ -54,7 +56,8 @@ impl Client {
         }
     }
 
-    /// Whether the nodes take commands of this client. Otherwise its writes need no chunk.
+    /// Whether the client is authenticated or the cluster needs no authentication. Otherwise nodes
+    /// reject its writes, so they need no chunk.
     pub(super) fn has_access(&self, shared: &Shared) -> bool {
         shared.nodes.cluster().is_some_and(|cluster| cluster.is_open)
             || self.state.login().is_some()
@@ -62,7 +65,7 @@ impl Client {
 
     fn send_on_own_link(&mut self, shared: &mut Shared) {
         let has_access = self.has_access(shared);
-        let link = self.link.as_mut().expect("the caller has a link");
+        let link = self.link.as_mut().expect("the caller has an upstream connection");
         while link.awaited.len() < PLAIN_MAX
             && let Some(command) = self.requests.get(link.awaited.len())
         {
@@ -106,15 +109,19 @@ impl Client {
         }
     }
 
-    /// Sends the next `count` commands as a chunk. If no session is free, only asks the node to open one.
+    /// Sends the next `count` commands as a chunk. If no session is free, asks the node to open one
+    /// instead.
     fn send_chunk(&mut self, form: Form, count: usize, shared: &mut Shared) {
-        assert!(self.chunk.is_none(), "a chunk is sent while the last one has no known outcome");
-        let link = self.link.as_mut().expect("the caller has a link");
+        assert!(
+            self.chunk.is_none(),
+            "a chunk was sent while the outcome of the previous one was unknown"
+        );
+        let link = self.link.as_mut().expect("the caller has an upstream connection");
         let Some(id) = shared.sessions.take() else {
             let id = shared.sessions.new_id();
             return link.ask(&Request::Open(id), Some(Awaited::Open(id)), &mut shared.sockets);
         };
-        assert!(id.number > 0, "a chunk has the number 0, which the store never executes");
+        assert!(id.number > 0, "a chunk has number 0, which the store never executes");
         let waited_us = shared.now_us - *self.first_sent_us.get_or_insert(shared.now_us);
         let chunk = Chunk { id, waited_ms: waited_us / 1_000, further: Vec::new() };
         let commands = self.requests.iter().skip(link.awaited.len()).take(count);

@@ -1,4 +1,4 @@
-//! A client's side of the shared links. `shared_links.rs` has the rules.
+//! The per-client side of shared upstream connections. The rules are in `shared_links.rs`.
 
 use std::ops::Range;
 
@@ -11,27 +11,29 @@ use crate::offers::{Key, Kind, Offer, REPLY_BYTES_MAX};
 use crate::sent_chunk::SentChunk;
 use crate::sockets::Socket;
 
-/// A client that has delayed others uses only its own link for this long.
+/// How long a client that delayed others is restricted to its own upstream connection.
 const ALONE_US: u64 = 10_000_000;
 
-/// Where the oldest command of a client is.
+/// The sharing state of a client's oldest pending command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) enum Sharing {
-    /// The client has not offered it.
+    /// The command has not been offered.
     #[default]
     No,
     Offered(Key, Offer),
-    /// It is in a batch of the shared link with this socket.
+    /// The command is in a batch on the shared connection with this socket.
     Lent(Socket),
-    /// It has come back, and needs the client's own link.
+    /// The command was returned to the client, and must be sent on the client's own connection.
     Returned,
 }
 
 impl Client {
-    /// Offers the unanswered commands, if they can share a link. Call this while the own link has nothing to do.
+    /// Offers the pending commands if they are eligible for a shared connection. Call this only
+    /// while the client's own upstream connection is idle.
     pub(super) fn offer(&mut self, shared: &mut Shared) {
         let Some(link) = self.link.as_ref().filter(|_| self.sharing == Sharing::No) else { return };
-        // Only an answer shows that the node knows this client.
+        // Wait for a first reply on the client's own connection. Only that proves that the node
+        // knows about this client.
         if link.input_tick.is_none()
             || self.requests.is_empty()
             || !required!(OnlyPlainClientShares, self.state.moves_freely())
@@ -52,7 +54,7 @@ impl Client {
         self.sharing = Sharing::Offered(key, offer);
     }
 
-    /// Whether the oldest command waits for a shared link, or is on one.
+    /// Whether the oldest command is waiting for a shared connection or is in flight on one.
     pub(super) fn is_sharing(&self) -> bool {
         matches!(self.sharing, Sharing::Offered(..) | Sharing::Lent(_))
     }
@@ -78,7 +80,8 @@ impl Client {
         }
     }
 
-    /// Call this when the offered commands are sent. Writes have a `chunk`, and these `indexes` in it.
+    /// Call this when the offered commands are sent. For writes, `chunk` is the shared chunk and
+    /// `indexes` are their positions in it.
     pub(crate) fn lend(
         &mut self,
         link: Socket,
@@ -86,7 +89,10 @@ impl Client {
         indexes: Range<usize>,
         now_us: u64,
     ) {
-        assert!(self.chunk.is_none(), "a write is lent while the last one has no known outcome");
+        assert!(
+            self.chunk.is_none(),
+            "a write joined a batch while the outcome of the previous one was unknown"
+        );
         self.sharing = Sharing::Lent(link);
         self.first_sent_us.get_or_insert(now_us);
         let indexes = rule!(SettleSkipsRepliesOfOthers, indexes, instead_of = 0..indexes.len());
@@ -108,7 +114,8 @@ impl Client {
         }
     }
 
-    /// Call this if a shared chunk has ended before the oldest command. A long read would end each chunk.
+    /// Call this when a shared chunk ended just before this client's oldest command. If that is a
+    /// read, the client stops sharing, because a long read would cut every chunk short.
     pub(crate) fn note_cut(&mut self, shared: &Shared) {
         let is_read =
             |command| shared.nodes.is_shareable(command) && shared.nodes.is_repeatable(command);
@@ -117,7 +124,8 @@ impl Client {
         }
     }
 
-    /// Ends the wait for a shared link. A write that may be executed keeps its chunk, which is settled next.
+    /// Stops waiting for a shared connection. A write that may have been executed keeps its chunk,
+    /// which is settled next.
     pub(crate) fn take_back(&mut self, link: Socket, may_be_executed: bool) {
         if self.has_lent_to(link) {
             self.sharing = Sharing::Returned;
@@ -125,7 +133,7 @@ impl Client {
         }
     }
 
-    /// Whether the client settles a shared chunk, and the next reply belongs to another client.
+    /// Whether the client is settling a shared chunk whose next reply belongs to another client.
     pub(crate) fn skips_next_reply(&self) -> bool {
         self.chunk.as_ref().is_some_and(SentChunk::skips_next_reply)
     }

@@ -1,4 +1,4 @@
-//! The memory of a gateway.
+//! Tests for the gateway's memory limit and backpressure.
 
 use gateway_core::Reason;
 use resp::gateway::Frame::{End, Postponed, Reply};

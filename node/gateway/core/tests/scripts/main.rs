@@ -1,4 +1,5 @@
-//! Scripts in which the test plays the nodes. `node/tests` runs the gateway against real nodes.
+//! Scripted tests in which the test plays the role of the nodes. `node/tests` runs the gateway
+//! against real nodes.
 
 mod limits;
 mod members;

@@ -1,4 +1,4 @@
-//! Which node a gateway uses.
+//! Tests for node selection and membership changes.
 
 use gateway_core::{Reason, Socket};
 use resp::gateway::Frame::Reply;

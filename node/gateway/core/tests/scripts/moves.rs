@@ -1,4 +1,4 @@
-//! What a client's link carries, before and after a move.
+//! Tests for what is sent on a client's upstream connection, before and after a reroute.
 
 use gateway_core::{Reason, Socket};
 use resp::CommandBuf;
@@ -6,7 +6,7 @@ use resp::gateway::Frame::{Blocked, Close, End, Executed, Reply, Unknown};
 
 use crate::stage::{HOLD_TICKS, OK, Stage};
 
-/// Returns a client whose write is on its way to n1.
+/// Returns a client with a write in flight to n1.
 fn writing(command: &str) -> (Stage, Socket) {
     let mut stage = Stage::new(&["n1"]);
     let client = stage.gateway.accept();
@@ -210,7 +210,8 @@ fn write_of_a_closed_client_is_repeated_unless_it_has_timed_out() {
 
 #[test]
 fn write_is_not_repeated_if_its_client_times_out_at_a_silent_node() {
-    // The client gives up before the gateway suspects the node, or while no node serves.
+    // The client disconnects either before the gateway suspects the node, or while no node is
+    // serving.
     for ticks in [2, 30] {
         let (mut stage, client) = writing("SET k old");
         stage.nodes.clear();

@@ -1,11 +1,11 @@
-//! Lossy paths, late nodes, and stalls of the gateway.
+//! Tests for lossy network paths, slow nodes and gateway stalls.
 
 use gateway_core::Socket;
 use resp::gateway::Frame::{End, Executed, Reply};
 
 use crate::stage::{OK, Stage};
 
-/// Returns the node that gets the next read of this client.
+/// Returns the node that receives this client's next read.
 fn node_of(stage: &mut Stage, client: Socket) -> String {
     stage.send(client, "GET k");
     let (link, address) = stage.link();
@@ -73,7 +73,7 @@ fn late_answers_stalls_and_rare_losses_move_nobody() {
 
 #[test]
 fn reply_that_has_waited_for_a_stalled_gateway_is_in_doubt_if_its_client_has_closed() {
-    // A client that closes much later was still there, and has got the reply.
+    // A client that disconnects much later was still connected, and received the reply.
     for (stall_ticks, open_ticks, doubt_count) in [(10, 0, 1), (10, 10, 0), (0, 0, 0)] {
         let mut stage = Stage::new(&["n1"]);
         let client = stage.gateway.accept();

@@ -1,4 +1,5 @@
-//! What a shared link carries, and what becomes of its commands if something is unusual.
+//! Tests for what is sent on a shared upstream connection, and what happens to its commands when
+//! something goes wrong.
 
 use gateway_core::{Reason, Socket};
 use resp::CommandBuf;
@@ -9,7 +10,8 @@ use crate::stage::{MEMORY_BYTES_MAX, OK, Stage};
 
 const TRANSACTION: &str = "MULTI; INCR n; EXEC";
 
-/// Three clients with their own links, and a shared link on which `command` can go.
+/// Three clients with their own upstream connections, and a shared connection that can carry
+/// `command`.
 struct Crowd {
     stage: Stage,
     clients: [Socket; 3],
@@ -18,7 +20,7 @@ struct Crowd {
 }
 
 impl Crowd {
-    /// The nodes have release 0.2.
+    /// The nodes run release 0.2.
     fn new(command: &str) -> Crowd {
         Crowd::on(Stage::sharing(), command)
     }
@@ -40,7 +42,7 @@ impl Crowd {
             stage.replies(client);
             stage.link().0
         });
-        // The first commands do not wait until the shared link is open.
+        // The first commands do not wait for the shared connection to open.
         for client in clients {
             stage.send(client, command);
         }
@@ -58,7 +60,7 @@ impl Crowd {
         Crowd { stage, clients, own, shared }
     }
 
-    /// Each client has a write in the chunk 3.2.
+    /// Each client has one write in flight, in chunk 3.2.
     fn writing() -> Crowd {
         let mut crowd = Crowd::new("INCR n");
         crowd.send_all("INCR n");
@@ -173,7 +175,10 @@ fn slow_read_delays_its_neighbours_only_once() {
         crowd.stage.answer(link, &[Reply(OK)]);
     }
     crowd.stage.send(crowd.clients[0], "GET k");
-    assert!(!crowd.stage.gateway.unsent(crowd.own[0]).is_empty(), "it must wait for no others");
+    assert!(
+        !crowd.stage.gateway.unsent(crowd.own[0]).is_empty(),
+        "the command must not wait for other clients"
+    );
 }
 
 #[test]
@@ -211,7 +216,7 @@ fn refused_link_pauses_the_sharing_of_its_user_only() {
     }
 }
 
-/// Two new clients log in, and then read at the same moment.
+/// Two new clients authenticate and then read at the same time.
 fn read_in_pair(stage: &mut Stage, user: &str) {
     let clients = [(); 2].map(|()| stage.gateway.accept());
     for client in clients {

@@ -1,4 +1,5 @@
-//! A gateway whose heartbeats are answered from a table. The test reads and answers its links.
+//! Test harness: a gateway whose heartbeat replies come from a table. The test inspects what the
+//! gateway sends upstream, and supplies the replies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,14 +13,14 @@ pub(crate) const OK: &[u8] = b"+OK\r\n";
 
 pub(crate) struct Stage {
     pub(crate) gateway: Gateway,
-    /// The status at each address. All other addresses are silent.
+    /// The status at each address. Any other address does not respond.
     pub(crate) nodes: BTreeMap<String, Status>,
     now_us: u64,
     heartbeats: BTreeMap<Socket, String>,
     links: BTreeMap<Socket, String>,
     closed: BTreeSet<Socket>,
     reasons: Vec<Reason>,
-    /// The number of [`Event::LeftInDoubt`].
+    /// Number of [`Event::LeftInDoubt`] events.
     doubt_count: usize,
 }
 
@@ -41,7 +42,7 @@ pub(crate) fn status(node: u32, members: &[u32]) -> Status {
 }
 
 impl Stage {
-    /// The members are n1 to n3, and n1 leads.
+    /// Creates a gateway for members n1 to n3, with n1 as the leader.
     pub(crate) fn new(seeds: &[&str]) -> Stage {
         let gateway = Gateway::new(Settings {
             seeds: seeds.iter().map(|seed| seed.to_string()).collect(),
@@ -57,7 +58,7 @@ impl Stage {
         stage
     }
 
-    /// Like [`Stage::new`], with nodes that let `GET` and `INCR` share links.
+    /// Like [`Stage::new`], with nodes that allow `GET` and `INCR` on shared upstream connections.
     pub(crate) fn sharing() -> Stage {
         let mut stage = Stage::new(&["n1"]);
         for status in stage.nodes.values_mut() {
@@ -67,7 +68,7 @@ impl Stage {
         stage
     }
 
-    /// The first member leads.
+    /// Replaces the members. The first one is the leader.
     pub(crate) fn set_members(&mut self, members: &[u32]) {
         self.nodes = members.iter().map(|id| (format!("n{id}"), status(*id, members))).collect();
     }
@@ -86,7 +87,7 @@ impl Stage {
         }
     }
 
-    /// Lets time pass in which the gateway does not run.
+    /// Advances the clock without running the gateway.
     pub(crate) fn stall(&mut self, ticks: u64) {
         self.now_us += ticks * TICK_US;
     }
@@ -117,7 +118,7 @@ impl Stage {
         }
     }
 
-    /// Sends inline commands, which `; ` separates.
+    /// Sends inline commands, separated by `; `.
     pub(crate) fn send(&mut self, client: Socket, commands: &str) {
         let lines = commands.replace("; ", "\r\n") + "\r\n";
         self.gateway.received(self.now_us, client, lines.as_bytes());
@@ -135,14 +136,15 @@ impl Stage {
         self.gateway.received(self.now_us, socket, bytes);
     }
 
-    /// Returns the newest open link and its address.
+    /// Returns the newest open upstream connection and its address.
     pub(crate) fn link(&mut self) -> (Socket, String) {
         self.take_outputs();
-        let (socket, address) = self.links.last_key_value().expect("a link is open");
+        let (socket, address) =
+            self.links.last_key_value().expect("an upstream connection is open");
         (*socket, address.clone())
     }
 
-    /// Checks what the newest link has sent, and answers it.
+    /// Asserts what was sent on the newest upstream connection, and replies with `answers`.
     #[track_caller]
     pub(crate) fn expect(&mut self, requests: &str, answers: &[Frame<'_>]) {
         let (link, _) = self.link();
@@ -150,7 +152,7 @@ impl Stage {
         self.answer(link, answers);
     }
 
-    /// Returns what the gateway has sent on this link since the last call.
+    /// Returns what the gateway sent on this connection since the last call.
     pub(crate) fn sent_on(&mut self, link: Socket) -> String {
         self.take_outputs();
         show(&self.take(link))
@@ -172,7 +174,7 @@ impl Stage {
     }
 
     pub(crate) fn replies(&mut self, client: Socket) -> String {
-        String::from_utf8(self.take(client)).expect("the scripts use text")
+        String::from_utf8(self.take(client)).expect("test replies are valid UTF-8")
     }
 
     pub(crate) fn is_closed(&mut self, socket: Socket) -> bool {
@@ -201,7 +203,7 @@ fn show(mut bytes: &[u8]) -> String {
     shown.join("; ")
 }
 
-/// A chunk appears as `chunk SESSION.NUMBER+FURTHER`.
+/// Formats a command. A chunk is shown as `chunk SESSION.NUMBER+FURTHER`.
 fn show_command(command: Command<'_>) -> String {
     match Request::read(command) {
         None => Vec::from_iter(command.words().map(String::from_utf8_lossy)).join(" "),

@@ -1,4 +1,4 @@
-//! Hand-made records. Each wrong one stands beside a similar one that is correct.
+//! Tests with handwritten records. Each invalid record is paired with a similar valid one.
 
 use super::super::actor::SUBSCRIPTIONS;
 use super::super::{Attempt, CHANNELS, Publish, Push};
@@ -21,7 +21,7 @@ fn took(queues: &'static [Queue], element: Element) -> Pop {
     pop(queues, Done(Some((queues[0], element))))
 }
 
-/// Returns the broken promise, or "ok".
+/// Returns the violated guarantee, or "ok".
 fn verdict(record: &Record) -> String {
     let promise = |text: &str| text.split(':').next().unwrap().to_owned();
     match record.check() {
@@ -50,8 +50,11 @@ fn element_is_delivered_at_most_once() {
 fn refused_push_has_no_effect_and_an_unknown_one_may_have() {
     assert_eq!(of_round(&[(First, Unknown)], &[], &[]), "ok");
     assert_eq!(of_round(&[(First, Unknown)], &[], &[(First, 0)]), "ok");
-    assert_eq!(of_round(&[(First, Refused)], &[], &[(First, 0)]), "an element came from nowhere");
-    assert_eq!(of_round(&[(First, Unknown)], &[], &[(Second, 0)]), "an element came from nowhere");
+    assert_eq!(of_round(&[(First, Refused)], &[], &[(First, 0)]), "an unexpected element appeared");
+    assert_eq!(
+        of_round(&[(First, Unknown)], &[], &[(Second, 0)]),
+        "an unexpected element appeared"
+    );
 }
 
 #[test]
@@ -74,7 +77,7 @@ fn moved_element_is_not_lost_with_the_connection_of_its_move() {
     assert_eq!(of_round(&pushed, &[took(&[Source], 0)], &[]), "an element was lost");
     assert_eq!(of_round(&[(Source, Unknown)], &[], &[(First, 0)]), "an element was lost");
     let in_both = [(Source, 0), (First, 0)];
-    assert_eq!(of_round(&pushed, &unknown, &in_both), "an element came from nowhere");
+    assert_eq!(of_round(&pushed, &unknown, &in_both), "an unexpected element appeared");
 }
 
 #[test]
@@ -83,7 +86,7 @@ fn client_may_sleep_only_beside_empty_queues() {
     assert_eq!(of_round(&pushed, &[pop(&[First], Waiting)], &left), "ok");
     assert_eq!(
         of_round(&pushed, &[pop(&[First, Second], Waiting)], &left),
-        "overdue, a client sleeps beside a filled queue"
+        "overdue, a client is blocked on a non-empty queue"
     );
 }
 
@@ -97,8 +100,9 @@ fn pop_times_out_when_its_time_is_over() {
     assert_eq!(with(50, Waiting), "overdue, a request has no reply");
 }
 
-/// Message n is sent at 10 n + 10 ms, and its `PUBLISH` ends 5 ms later. Each subscriber has all
-/// channels, was confirmed before the first message, and has lost its connection.
+/// Builds a record in which message n is sent at 10 n + 10 ms and its `PUBLISH` returns 5 ms later.
+/// Each subscriber covers all channels, was confirmed before the first message, and has lost its
+/// connection.
 fn published(outcomes: &[Outcome<usize>], received: &[&[Message]]) -> Record {
     let mut record = Record::default();
     for (at_ms, outcome) in (10..).step_by(10).zip(outcomes) {
@@ -126,7 +130,7 @@ fn subscriber_gets_each_message_once_and_in_order() {
     assert_eq!(of(&[0, 2, 1]), "messages are out of order");
     assert_eq!(of(&[0, 2]), "a subscriber has a gap");
     assert_eq!(of(&[1, 2]), "a subscriber has a gap");
-    assert_eq!(of(&[0, 1, 2, 3]), "a refused message was delivered");
+    assert_eq!(of(&[0, 1, 2, 3]), "a rejected message was delivered");
 }
 
 #[test]
@@ -163,7 +167,7 @@ fn subscriber_that_lacks_the_last_message_must_be_disconnected() {
 fn publish_counts_every_receiver() {
     let of = |count| verdict(&published(&[Done(count)], &[&[0], &[0]]));
     assert_eq!(of(3), "ok");
-    assert_eq!(of(1), "PUBLISH has counted too few subscribers");
+    assert_eq!(of(1), "PUBLISH counted too few subscribers");
     let mut record = published(&[Done(1)], &[&[0], &[0]]);
     record.subscribers[0].request.node = GATEWAY;
     assert_eq!(verdict(&record), "ok");

@@ -1,5 +1,5 @@
 "use strict";
-// Shows `/cluster` about once a second. All values are inserted as text, never as HTML.
+// Polls `/cluster` about once a second and renders it. All values are inserted as text, never as HTML.
 
 const POLL_MS = 1000;
 const ANSWER_MS_MAX = 4000;
@@ -10,7 +10,7 @@ const TOOLTIP_MARGIN_PX = 8;
 const at = (id) => document.getElementById(id);
 const copyOf = (id) => at(id).content.firstElementChild.cloneNode(true);
 
-// Changes an element only if necessary, so that selected text stays selected.
+// Updates an element only if its text changed, to preserve the user's selection.
 function write(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
@@ -24,7 +24,7 @@ function fill(parent, items, create, update) {
   });
 }
 
-// Text between backquotes is a command.
+// Sets the element's text, rendering anything in backticks as code.
 function writeWithCommands(element, text) {
   if (element.textContent === text.replaceAll("`", "")) return;
   element.replaceChildren(...text.split("`").map((part, index) => {
@@ -35,11 +35,11 @@ function writeWithCommands(element, text) {
   }));
 }
 
-// The meaning of each word that has a tooltip. The words come from `/cluster`.
+// The tooltip text for each term, as provided by `/cluster`.
 let meanings = new Map();
 
-// Writes a text, and marks its words that have a tooltip. The elements are reused, so that a tooltip
-// stays open while the numbers beside it change.
+// Sets the element's text, and marks the terms that have a tooltip. Elements are reused, so that a
+// tooltip stays open while the numbers next to it change.
 function writeWithTerms(element, text) {
   const term = new RegExp(`(?<![\\w-])(${[...meanings.keys()].join("|")})(?![\\w-])`, "i");
   fill(element, text.split(term), () => document.createElement("span"), (span, part, index) => {
@@ -62,7 +62,7 @@ function showTooltip(element) {
   tooltip.style.left = `${scrollX + Math.min(left, leftMax)}px`;
   tooltip.style.top = `${scrollY + bottom}px`;
 }
-// A mouse opens a tooltip by pointing. A finger and the Tab key open it by moving the focus.
+// Tooltips open on hover, and on focus for touch and keyboard users.
 for (const type of ["mouseover", "focusin"]) addEventListener(type, (event) => showTooltip(event.target));
 addEventListener("focusout", () => showTooltip(null));
 addEventListener("keydown", (event) => {
@@ -87,13 +87,13 @@ function showVerdict(verdict, word, meaning) {
 
 function showNode(element, node) {
   const unlike = node.figures.filter((stat) => stat.others)
-    .map((stat) => `${stat.name} ${stat.text}, elsewhere at most ${stat.others}`);
+    .map((stat) => `${stat.name} ${stat.text}, others at most ${stat.others}`);
   if (node.other_version) unlike.push(`version ${node.other_version}`);
   const texts = {
     name: node.name,
     host: node.host,
     reason: node.reason ?? "",
-    unlike: unlike.length ? `Not like the others: ${unlike.join("; ")}` : "",
+    unlike: unlike.length ? `Differs from the other nodes: ${unlike.join("; ")}` : "",
   };
   for (const [name, text] of Object.entries(texts)) write(element.querySelector(`.${name}`), text);
   writeWithTerms(element.querySelector(".state"), node.state_text);
@@ -106,7 +106,7 @@ function showNode(element, node) {
   });
 }
 
-// Returns one section for each leader: its name, and when it began and ended.
+// Returns one timeline section per leadership: the leader's name, and the start and end times.
 function leaderships(overview) {
   const isLed = overview.nodes.some((node) => node.state === "leader");
   const changes = overview.events.filter(({ kind }) => kind === "leads" || kind === "no-leader");
@@ -118,7 +118,7 @@ function leaderships(overview) {
   return sections;
 }
 
-// The length of the time line and of the graphs: an hour, or less if the cluster has just started.
+// The time span of the timeline and the graphs: an hour, or less if the cluster started recently.
 function lineMinutes({ events, graphs, graph_step_ms }) {
   const recordedMs = (graphs[0].values.length - 1) * graph_step_ms;
   const oldest = Math.max(recordedMs, ...events.map((event) => event.ago_ms)) / MINUTE_MS;
@@ -142,7 +142,7 @@ function showGraph(element, graph, minutes, stepMs) {
     return `${continues ? "V" : `M${x(index)} `}${y}H${x(index + 1)}`;
   });
   element.querySelector("path").setAttribute("d", steps.join(""));
-  element.querySelector("svg").setAttribute("aria-label", `${graph.name} of the last ${minutes} minutes`);
+  element.querySelector("svg").setAttribute("aria-label", `${graph.name} over the last ${minutes} minutes`);
   writeWithTerms(element.querySelector(".name"), capital(graph.name));
   const texts = { now: graph.text, high: grouped(high), low: grouped(low), begin: `${minutes} min ago` };
   for (const [name, text] of Object.entries(texts)) write(element.querySelector(`.${name}`), text);
@@ -157,7 +157,7 @@ function showLine(overview) {
   const leaders = leaderships(overview).filter((section) => section.to < lineMs);
   fill(at("leaders"), leaders, create, (band, section) => {
     band.className = colour(section.node);
-    // A leader of the last minute must be visible too.
+    // Keep a recently elected leader's band wide enough to see.
     const left = `${percent(section.from)}%`;
     band.style.left = section.to === 0 ? `min(${left}, 100% - 2.75rem)` : left;
     band.style.right = `${100 - percent(section.to)}%`;
@@ -199,14 +199,14 @@ function show(overview) {
   at("picture").hidden = false;
 }
 
-// The time of the last answer with a picture.
+// The time of the last successful response.
 let answered = null;
 
 function showSilence(reason) {
   document.body.classList.toggle("is-old", answered !== null);
   if (answered === null) return write(at("live"), reason);
-  write(at("live"), `${reason} since ${clock(answered)}. This picture is from then.`);
-  document.title = `no answer – ${at("cluster").textContent}`;
+  write(at("live"), `${reason} since ${clock(answered)}. Showing the last known state.`);
+  document.title = `no response – ${at("cluster").textContent}`;
 }
 
 function showRefusal(text) {
@@ -227,7 +227,7 @@ async function poll() {
     answer = await fetch("/cluster", { signal: AbortSignal.timeout(ANSWER_MS_MAX) });
     text = await answer.text();
   } catch {
-    showSilence("No answer from this node");
+    showSilence("No response from this node");
     return POLL_MS;
   }
   if (answer.status === 403) {
@@ -246,7 +246,7 @@ async function poll() {
   return POLL_MS;
 }
 
-// Asks only while someone can see the page.
+// Polls only while the page is visible.
 async function run() {
   for (;;) {
     if (document.hidden) {
