@@ -1,4 +1,5 @@
-//! The settings of a preset (a named set of settings). `presets/default.toml` explains each key.
+//! The tuning settings of a node, which come from a preset (a named set of settings).
+//! `presets/default.toml` documents each key.
 
 use std::ops::RangeInclusive;
 
@@ -8,7 +9,7 @@ use crate::reader::{Section, set, settings};
 use crate::words;
 
 const MINUTE_MS: i128 = 60_000;
-/// The highest value of the setting `lease_ms`.
+/// The maximum value of `lease_ms`.
 pub const LEASE_MS_MAX: u64 = 10_000;
 pub(crate) const LEASE_MS: RangeInclusive<i128> = 10..=LEASE_MS_MAX as i128;
 pub(crate) const DRIFT_PERCENT: RangeInclusive<i128> = 1..=50;
@@ -25,7 +26,7 @@ settings!(Behaviour {
     resend_ms: u64 = 200, integer(5..=MINUTE_MS);
     stalled_ms: u64 = 500, integer(50..=10 * MINUTE_MS);
     priority: u32 = 0, integer(0..=1_000_000);
-    /// A file has this key only if it is false, because release 0.2 refuses it.
+    /// Serialized only if false, because release 0.2 rejects this key.
     #[serde(skip_serializing_if = "is_true")]
     leave_slow_leader: bool = true, boolean();
     reads: Reads = Reads::Lease, word();
@@ -35,21 +36,22 @@ settings!(Behaviour {
     /// Maximum number of batches that one node has in flight.
     window_batches: u64 = 4, integer(1..=4_096);
     window_bytes: u64 = 16 << 20, integer(64 << 10..=1 << 30);
-    /// How long a command waits for a leader before the node answers `-CLUSTERDOWN`.
+    /// How long a command waits for a leader before the node replies `-CLUSTERDOWN`.
     hold_ms: u64 = 5_000, integer(0..=MINUTE_MS);
-    /// True if a follower answers `-MOVED` and names the leader, instead of serving its clients.
+    /// True if a follower redirects its clients to the leader with `-MOVED` instead of serving
+    /// them.
     redirect: bool = false, boolean();
-    /// Maximum size of a value, a command or a transaction. If it is 0, the node computes the limit from
-    /// the memory of its machine.
+    /// Maximum size of a value, command or transaction. If 0, the node derives the limit from the
+    /// machine's memory.
     command_bytes_max: u64 = 0, integer(0..=512 << 20);
     connections_max: u64 = 20_000, integer(1..=1_000_000);
-    /// Memory limit for all client connections together. If it is 0, the node computes the limit
-    /// from the memory of its machine.
+    /// Memory limit for all client connections combined. If 0, the node derives the limit from the
+    /// machine's memory.
     clients_bytes_max: u64 = 0, integer(0..=1 << 50);
-    /// Memory limit for the data. Above it, the leader refuses writes that add data. If it is 0,
-    /// the node computes the limit from the memory of its machine.
+    /// Memory limit for the data. Above it, the leader rejects writes that add data. If 0, the node
+    /// derives the limit from the machine's memory.
     store_bytes_max: u64 = 0, integer(0..=1 << 50);
-    /// The most work for one command, transaction or script.
+    /// Maximum work, in steps, for one command, transaction or script.
     steps_max: u64 = STEPS_MAX_DEFAULT, integer(1_000..=1 << 40);
     /// A node takes a snapshot when its journal has grown by this much since the last snapshot.
     snapshot_every_bytes: u64 = 256 << 20, integer(1 << 20..=1 << 40);
@@ -63,16 +65,17 @@ fn is_true(value: &bool) -> bool {
 }
 
 impl Behaviour {
-    /// Returns `command_bytes_max`. If it is 0, returns the lowest value that a node computes.
+    /// Returns `command_bytes_max`, or the lowest limit that a node would derive if it is 0.
     pub fn command_bytes(&self) -> u64 {
         if self.command_bytes_max == 0 { 8 << 20 } else { self.command_bytes_max }
     }
 }
 
-/// How the leader confirms, before it answers a read, that it is still the leader.
+/// How the leader confirms that it is still the leader before it serves a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reads {
-    /// The leader uses its lease. While it has no valid lease, it asks a quorum.
+    /// The leader relies on its lease, and falls back to a quorum check while it has no valid
+    /// lease.
     Lease,
     Quorum,
 }

@@ -1,4 +1,4 @@
-//! Checks that compare several settings with each other.
+//! Validation rules that involve more than one setting.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -11,15 +11,15 @@ use crate::spanned::Spanned;
 
 pub const VOTERS_MAX: usize = 9;
 
-/// Each row is a rule: the first setting must be at least the factor times the second setting. The
-/// last column is the reason for the rule.
+/// Rules of the form `(setting, factor, other, reason)`: `setting` must be at least `factor` times
+/// `other`.
 const NOT_BELOW: [(&str, u64, &str, &str); 4] = [
-    ("phase1_ms", 1, "heartbeat_ms", "an attempt at phase 1 takes at least one round trip"),
+    ("phase1_ms", 1, "heartbeat_ms", "a phase 1 attempt takes at least one round trip"),
     (
         "phase1_max_ms",
         1,
         "phase1_ms",
-        "the time limit of phase 1 starts at phase1_ms and grows up to phase1_max_ms",
+        "the phase 1 timeout starts at phase1_ms and grows to phase1_max_ms",
     ),
     (
         "stalled_ms",
@@ -31,24 +31,29 @@ const NOT_BELOW: [(&str, u64, &str, &str); 4] = [
         "snapshot_every_bytes",
         1,
         "segment_bytes",
-        "after a snapshot, the journal can only delete whole segments",
+        "after a snapshot, the journal can only delete entire segments",
     ),
 ];
 
-/// Rules with the same columns as [`NOT_BELOW`]. They apply only if leaders use leases.
+/// Like [`NOT_BELOW`], but these rules apply only if leases are enabled.
 const NOT_BELOW_WITH_LEASES: [(&str, u64, &str, &str); 3] = [
-    ("phase1_ms", 2, "lease_ms", "a candidate may have to wait for the end of a lease"),
+    ("phase1_ms", 2, "lease_ms", "a candidate may have to wait for a lease to expire"),
     (
         "silence_ms",
         1,
         "lease_ms",
-        "an earlier election would have to wait until the lease of the old leader ends",
+        "an earlier election would have to wait for the old leader's lease to expire",
     ),
-    ("lease_ms", 2, "heartbeat_ms", "a lease must not end before the next heartbeats can renew it"),
+    (
+        "lease_ms",
+        2,
+        "heartbeat_ms",
+        "a lease must not expire before the next heartbeats can renew it",
+    ),
 ];
 
-/// Reports settings that contradict each other. Does nothing if their `table` in the file has
-/// errors, because `behaviour` then contains defaults instead of the wrong values.
+/// Reports contradictory settings. Does nothing if `table` already has errors, because `behaviour`
+/// then holds defaults in place of the invalid values.
 pub(crate) fn behaviour(behaviour: &Behaviour, table: &Spanned, findings: &Findings) {
     if findings.has_errors_in(&table.range()) {
         return;
@@ -94,7 +99,7 @@ pub(crate) fn behaviour(behaviour: &Behaviour, table: &Spanned, findings: &Findi
     };
     let check = |key: &str, bound_name: &str, bound: u64, why: &str| {
         let value = number(key);
-        // 0 means that the node computes the value itself, so there is nothing to compare.
+        // 0 means that the node derives the value, so there is nothing to compare.
         if (1..bound).contains(&value) {
             let message = format!("{key} = {value} is below {bound_name} = {bound}");
             about(key, message, format!("{why}: use {bound} or more"));
@@ -110,14 +115,14 @@ pub(crate) fn behaviour(behaviour: &Behaviour, table: &Spanned, findings: &Findi
         check(key, &bound_name, times * number(other), why);
     }
     check("command_bytes_max", "the lowest useful limit", 1 << 10, "ordinary commands must fit");
-    let why = "a few clients that each send the largest command must fit into this limit";
+    let why = "the limit must accommodate a few clients that each send a maximum-size command";
     check("clients_bytes_max", "four times command_bytes_max", 4 * behaviour.command_bytes(), why);
-    // The journal gets a longer command in parts of 1 MiB.
+    // Larger commands are written to the journal in 1 MiB parts.
     let why = "a segment must have room for its checkpoint and a batch";
     check("segment_bytes", "two batches", 2 * behaviour.command_bytes().min(1 << 20), why);
     if uses_leases {
-        // The leader uses its lease for less time than `lease_ms`: it subtracts `drift_percent`
-        // percent and one millisecond. Heartbeats must renew the lease within the remaining time.
+        // The leader does not use the full `lease_ms`: it subtracts `drift_percent` percent and one
+        // millisecond. Heartbeats must renew the lease within the remaining time.
         let slowest_ms = (number("heartbeat_ms") + 1) * 100;
         let slowest_ms = slowest_ms.div_ceil(100 - number("drift_percent"));
         let why = "the leader subtracts drift_percent and 1 ms from its lease, and the rest must \
@@ -131,10 +136,13 @@ pub(crate) fn node(config: &NodeConfig, root: &Spanned, findings: &Findings) {
     ports(&config.listen, root, findings);
     let peer = config.listen.peer;
     if config.security.peers == PeerSecurity::Plain && !peer.ip().is_loopback() {
-        let message = format!("peers = \"plain\", but the peer address {peer} is not on loopback");
+        let message =
+            format!("peers = \"plain\", but the peer address {peer} is not a loopback address");
         let problem = Problem::error(root.place("security.peers"), message)
             .conflict(root.place("listen.peer"), "")
-            .hint("any program that reaches that port could join the cluster: set peers = \"tls\"");
+            .hint(
+                "any process that can reach that port could join the cluster: set peers = \"tls\"",
+            );
         findings.add(problem);
     }
 }

@@ -1,23 +1,23 @@
-//! Gives the builds of a program for different processors the same digest. So a release has one
-//! name on all hosts of a mixed cluster.
+//! Gives the builds of a binary for different architectures the same digest, so that a release has
+//! one name on every host of a mixed-architecture cluster.
 //!
-//! `make dist` appends the same *label* to each build. It is filled with spaces to 256 bytes:
+//! `make dist` appends the same *label* to each build, padded with spaces to 256 bytes:
 //!
 //! ```text
 //! paxos-label aarch64=DIGEST x86_64=DIGEST
 //! ```
 //!
-//! If the label has the digest of the bytes before it, the digest of the label identifies the
-//! program. Every other file is identified by the digest of all its bytes. So any change of a
-//! program changes its name.
+//! If the label lists the digest of the bytes that precede it, the binary is identified by the
+//! digest of the label. Any other file is identified by the digest of its entire contents. Either
+//! way, modifying a binary changes its name.
 
 use std::io::{self, Read, Seek, SeekFrom};
 
 const MARK: &[u8] = b"paxos-label ";
 const LABEL_BYTES: usize = 256;
 
-/// Returns the digest that identifies `file` as a program for the architecture `arch`. `sha256`
-/// returns the digest of all bytes of a reader, in hex.
+/// Returns the digest that identifies `file` as a binary for `arch`. `sha256` must return the hex
+/// digest of everything in the reader.
 pub fn program_digest(
     mut file: impl Read + Seek,
     arch: &str,
@@ -43,7 +43,7 @@ pub fn program_digest(
 mod tests {
     use super::*;
 
-    /// In these tests, each text is its own digest.
+    /// Uses the identity function in place of SHA-256.
     fn digest(file: &str, arch: &str) -> String {
         program_digest(io::Cursor::new(file), arch, |bytes| io::read_to_string(bytes)).unwrap()
     }

@@ -1,16 +1,15 @@
-//! The settings files of a node, and the reader for all files that users write.
+//! A node's configuration files, and the reader for all user-written files.
 //!
-//! [`NodeConfig`] is `node.toml`: the identity of the node, its listen addresses and its
-//! behaviour. [`Members`] is `members.toml`: the first membership of the cluster, with the public
-//! keys of all members. `deploy` or `paxosctl run` generates both files. Their only secret is the
-//! key in [`ClientTls`].
+//! [`NodeConfig`] is `node.toml`: the node's identity, listen addresses and tuning settings.
+//! [`Members`] is `members.toml`: the cluster's initial membership, with each member's public key.
+//! `deploy` or `paxosctl run` generates both files. The only secret in them is the key in
+//! [`ClientTls`].
 //!
-//! The [`Behaviour`] holds settings such as timeouts and limits. They come from a *preset* (a named
-//! set of settings that is built into the program) or from a user's file with the same keys.
+//! [`Behaviour`] holds settings such as timeouts and limits. They come from a *preset* (a named set
+//! of settings built into the binary) or from a user's file with the same keys.
 //!
-//! All [`Problems`] of a file are reported together, each with its line: unknown keys, values out
-//! of range, and values that contradict each other. A node does not start if its files have
-//! problems.
+//! All [`Problems`] in a file are reported together, each with its line: unknown keys, out-of-range
+//! values and contradictory values. A node refuses to start if its files have problems.
 
 mod behaviour;
 mod check;
@@ -34,7 +33,8 @@ pub use problem::{NOWHERE, Problem, Problems, Severity, Span};
 pub use store_versions::{Marker, StoreVersions};
 pub use tls::{ClientTls, hide_private_keys};
 
-/// The Unix socket for clients, in the data folder of a gateway.
+/// The Unix socket for clients, in a gateway's data directory.
 pub const GATEWAY_SOCKET: &str = "redis.sock";
-/// The environment variable that tells `paxos-node get /status` which process of a gateway must answer.
+/// The environment variable that selects which of a gateway's processes `paxos-node get /status`
+/// queries.
 pub const ASKED_PID_VARIABLE: &str = "PAXOS_ASKED_PID";

@@ -1,4 +1,4 @@
-//! The Rust types of the files `node.toml` and `members.toml`, with most of their default values.
+//! The types behind `node.toml` and `members.toml`, and most of their defaults.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -11,14 +11,14 @@ use crate::tls::ClientTls;
 use crate::validate::Parsed;
 use crate::{validate, words};
 
-/// In a generated `node.toml`, the settings of [`NodeConfig::reloaded_from`] follow this line. If a
-/// file ends with this line, [`NodeConfig::load`] reads them from the [`ACCESS_FILE`] beside it. So a
-/// rollback on a host can keep these settings.
+/// In a generated `node.toml`, the reloadable settings (see [`NodeConfig::reloaded_from`]) follow
+/// this line. If the file ends with this line, [`NodeConfig::load`] reads them from the
+/// [`ACCESS_FILE`] next to it. This lets a rollback on a host preserve these settings.
 pub const RELOADED_BELOW: &str =
     "# The node reloads the next settings without a restart. If none follow, access.toml has them.";
 pub const ACCESS_FILE: &str = "access.toml";
 
-/// Splits the text of a `node.toml` after the line [`RELOADED_BELOW`].
+/// Splits the contents of a `node.toml` after the [`RELOADED_BELOW`] line.
 pub fn split_node_toml(text: &str) -> (&str, &str) {
     let line = format!("{RELOADED_BELOW}\n");
     text.split_at(text.find(&line).map_or(text.len(), |at| at + line.len()))
@@ -29,17 +29,16 @@ pub fn split_node_toml(text: &str) -> (&str, &str) {
 pub struct NodeConfig {
     pub schema: u32,
     pub cluster: String,
-    /// Random id of the cluster in hex. Nodes refuse connections from nodes with another cluster
-    /// id.
+    /// Random cluster id, in hex. Nodes reject connections from nodes with a different cluster id.
     pub cluster_uuid: String,
     pub id: u32,
     pub name: String,
-    /// Folder for the journal, snapshots, identity and admin socket.
+    /// Directory for the journal, snapshots, identity and admin socket.
     pub data_dir: PathBuf,
     pub listen: Listen,
     pub behaviour: Behaviour,
     pub trace: Trace,
-    // These two fields are last, because of `RELOADED_BELOW`.
+    // These two fields must come last, so that they follow `RELOADED_BELOW`.
     pub security: Security,
     /// `None` if the client port has no TLS.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -47,7 +46,7 @@ pub struct NodeConfig {
 }
 
 impl NodeConfig {
-    /// Returns the directory for the log files of the node.
+    /// Returns the directory for the node's log files.
     pub fn log_dir(&self) -> PathBuf {
         self.trace.dir.clone().unwrap_or_else(|| self.data_dir.join("trace"))
     }
@@ -68,8 +67,8 @@ impl NodeConfig {
         }
     }
 
-    /// Returns the settings of a running node after it has reloaded `file`. The reloaded settings
-    /// say who has access to the node, and how. All other settings need a restart.
+    /// Returns a running node's settings after it reloads `file`. Only the settings that control
+    /// access to the node are reloadable; all others require a restart.
     pub fn reloaded_from(&self, file: NodeConfig) -> NodeConfig {
         let mut reloaded = self.clone();
         reloaded.security.clients = file.security.clients;
@@ -84,12 +83,13 @@ impl NodeConfig {
     }
 }
 
-/// Names of files and folders that the system creates on a new disk. `*` stands for any characters.
+/// Names of files and directories that the system may create on a new file system. `*` is a
+/// wildcard.
 pub const NAMES_OF_DISKS: [&str; 7] =
     ["lost+found", ".snapshot*", ".zfs", ".Trash*", "quota.*", "aquota.*", ".autorelabel"];
 
-/// Returns true if the name is one of [`NAMES_OF_DISKS`]. A folder that contains only such names is
-/// treated as empty.
+/// Returns true if `name` matches one of [`NAMES_OF_DISKS`]. A directory that contains only such
+/// entries counts as empty.
 pub fn is_name_of_disk(name: &str) -> bool {
     NAMES_OF_DISKS.iter().any(|known| match known.strip_suffix('*') {
         Some(beginning) => name.starts_with(beginning),
@@ -99,8 +99,7 @@ pub fn is_name_of_disk(name: &str) -> bool {
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Listen {
-    /// Address for all Redis clients: plain clients, and those for Redis Cluster and Redis
-    /// Sentinel.
+    /// Address for all Redis clients, whether standalone, Redis Cluster or Redis Sentinel.
     pub client: SocketAddr,
     pub peer: SocketAddr,
     pub http: SocketAddr,
@@ -117,23 +116,23 @@ impl Listen {
     }
 }
 
-/// `members.toml`: the initial configuration of the cluster (number 0), the same on all nodes. A
-/// node reads it only at its first start. Later, the configuration in the replicated log applies.
+/// `members.toml`: the cluster's initial configuration (number 0), identical on all nodes. A node
+/// reads it only on its first start. After that, the configuration in the replicated log applies.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Members {
     pub schema: u32,
     pub cluster_uuid: String,
-    /// Length of a leader's lease, in milliseconds. If it is missing, the node uses the value in
-    /// its own `node.toml`, and saves it in its copy of `members.toml`.
+    /// The leader lease duration, in milliseconds. If unset, the node takes the value from its own
+    /// `node.toml` and records it in its copy of `members.toml`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease_ms: Option<u64>,
-    /// By how many percent the speeds of two clocks may differ. If this value is missing, the node
-    /// uses the value in its own `node.toml`.
+    /// The maximum drift between two clocks, in percent. If unset, the node takes the value from
+    /// its own `node.toml`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drift_percent: Option<u32>,
-    /// The store version at the first slot of the log. If it is missing, the node uses the newest one
-    /// of its release, and saves it in its copy of `members.toml`. A restored cluster keeps the version
-    /// of its backup instead, but at least the version before this one.
+    /// The store version at the first log slot. If unset, the node uses the newest version of its
+    /// release and records it in its copy of `members.toml`. A restored cluster keeps its backup's
+    /// version instead, but no older than the version before this one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub store_version: Option<u32>,
     #[serde(rename = "member")]
@@ -159,12 +158,12 @@ impl Members {
     }
 }
 
-// One table `[[member]]` of `members.toml`. All keys are required.
+// A `[[member]]` table in `members.toml`. All keys are required.
 settings!(MemberConfig {
     id: u32 = 0, integer(1..=u32::MAX.into());
     name: String = String::new(), parsed(validate::text);
     role: Role = Role::Voter, word();
-    /// A random u64 in hex that identifies the node's data folder.
+    /// A random u64 in hex that identifies the node's data directory.
     incarnation: String = String::new(), parsed(identity(16));
     /// The node's Ed25519 public key in hex (32 bytes).
     public_key: String = String::new(), parsed(identity(64));
@@ -174,7 +173,7 @@ settings!(MemberConfig {
     http: String = String::new(), parsed(validate::endpoint);
 });
 
-/// Returns a parser for hex values as `paxos-node identity` prints them, with this many digits.
+/// Returns a parser for a hex value of `digits` digits, as printed by `paxos-node identity`.
 fn identity(digits: usize) -> impl Fn(&str) -> Parsed<String> {
     let tell_source = |why| format!("{why}; `paxos-node identity` prints them");
     move |text| validate::hex(digits)(text).map_err(tell_source)
@@ -191,7 +190,8 @@ words!(Role { Voter = "voter", Learner = "learner" });
 settings!(Security {
     peers: PeerSecurity = PeerSecurity::Tls, word();
     clients: ClientSecurity = ClientSecurity::Auth, word();
-    /// Address ranges (CIDR) that may read all HTTP pages, besides this machine and the members.
+    /// Address ranges (CIDR) that may access all HTTP endpoints, in addition to this machine and
+    /// the members.
     scrape_from: Vec<String> = Vec::new(), list(validate::cidr);
 });
 
@@ -206,19 +206,18 @@ words!(PeerSecurity { Tls = "tls", Plain = "plain" });
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientSecurity {
-    /// Each client must log in. If the cluster has no users, no client can.
+    /// Every client must authenticate. If the cluster has no users, none can.
     Auth,
-    /// A client that does not log in has all rights.
+    /// Unauthenticated clients have full permissions.
     Open,
 }
 
 words!(ClientSecurity { Auth = "auth", Open = "open" });
 
 settings!(Trace {
-    /// Minimum level of the messages in the log file. A single module can have another level, as in
-    /// `info,node=debug`.
+    /// Minimum log level. Individual modules can override it, as in `info,node=debug`.
     filter: String = "info".to_owned(), parsed(validate::text);
-    /// Folder of the log files. Defaults to `<data_dir>/trace`.
+    /// Directory for the log files. Defaults to `<data_dir>/trace`.
     dir: Option<PathBuf> = None, parsed(|text| validate::absolute_path(text).map(Some));
     /// Maximum number of log files. The oldest one is deleted before a new one is created.
     files_max: u64 = 8, integer(1..=10_000);
@@ -230,7 +229,7 @@ settings!(Trace {
 pub(crate) mod tests {
     use super::*;
 
-    /// Returns example settings in which every section is filled.
+    /// Returns example settings with every section populated.
     pub(crate) fn example() -> NodeConfig {
         NodeConfig {
             schema: 1,
@@ -319,9 +318,9 @@ pub(crate) mod tests {
         assert_eq!(load(settings, access), Ok(config.clone()));
         assert_eq!(load(&text, "a complete file ignores this one"), Ok(config));
         assert!(
-            load(settings, "no_such_key = 1").unwrap_err().contains("continued by access.toml")
+            load(settings, "no_such_key = 1").unwrap_err().contains("continued in access.toml")
         );
-        // Without its access settings, a node must not start.
+        // A node must not start without its access settings.
         std::fs::remove_file(&access_path).unwrap();
         assert!(NodeConfig::load(&path).unwrap_err().to_string().contains(ACCESS_FILE));
     }

@@ -1,47 +1,48 @@
-//! Finds out whether only root can replace a folder. It reads only owners and modes.
+//! Checks that only root can replace a directory, based on owners and modes alone.
 //!
-//! `paxos-host` refuses to install a node otherwise. The node uses the same rule, so that
-//! `paxosctl status` learns of an open folder without a login.
+//! `paxos-host` refuses to install a node if this check fails. The node runs the same check, so
+//! that `paxosctl status` can report an insecure directory without an ssh login.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// The limit of Linux for the links in one path.
+/// Linux's limit on the number of symlinks followed in one path.
 const LINKS_MAX: usize = 40;
 const WRITABLE_BY_OTHERS: u32 = 0o022;
 const STICKY: u32 = 0o1000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Obstacle {
-    /// The place belongs to this account. Only root can have given it to the account.
+    /// The path component is owned by this account, and only root can have assigned that owner.
     Given { uid: u32 },
-    /// The place belongs to an account that may have created it itself, in a folder like `/tmp`.
+    /// The path component is owned by an account that may have created it itself, in a shared
+    /// directory such as `/tmp`.
     Claimed,
-    /// Other accounts can write to the place.
+    /// Other accounts can write to the path component.
     Open,
 }
 
-/// Walks from `/` to `path`, also through links. Returns the first place on the way that another
-/// account than root controls. The mode of `path` itself does not count.
+/// Walks from `/` to `path`, following symlinks. Returns the first component that an account other
+/// than root controls. The mode of `path` itself is ignored.
 pub fn obstacle(path: &Path) -> Option<(PathBuf, Obstacle)> {
     walk(path)?.err()
 }
 
-/// Returns whether `path` exists, and only root can ever replace it. A missing path has no obstacle,
-/// but another account may create it at any moment, for example in `/tmp`.
+/// Returns whether `path` exists and only root can replace it. [`obstacle`] reports nothing for a
+/// missing path, but another account may create it at any time, for example in `/tmp`.
 pub fn is_of_root(path: &Path) -> bool {
     walk(path) == Some(Ok(()))
 }
 
-/// Returns `None` if a part of the path is missing.
+/// Returns `None` if a component of the path does not exist.
 fn walk(path: &Path) -> Option<Result<(), (PathBuf, Obstacle)>> {
     let parts = |path: &Path| Vec::from_iter(path.iter().rev().map(PathBuf::from));
     let (mut above, mut left, mut links) = (PathBuf::from("/"), parts(path), 0);
     while let Some(part) = left.pop() {
         let folder = above.metadata().ok()?;
         let is_shared = folder.mode() & WRITABLE_BY_OTHERS != 0;
-        // In a sticky folder, other accounts can add names, but cannot replace those of root.
+        // In a sticky directory, other accounts can add entries but cannot replace root's.
         if is_shared && folder.mode() & STICKY == 0 {
             return Some(Err((above, Obstacle::Open)));
         }
@@ -61,7 +62,7 @@ fn walk(path: &Path) -> Option<Result<(), (PathBuf, Obstacle)>> {
     Some(Ok(()))
 }
 
-/// Returns whether other accounts can write to the folder itself.
+/// Returns whether other accounts can write to the directory itself.
 pub fn is_open(folder: &fs::Metadata) -> bool {
     folder.mode() & WRITABLE_BY_OTHERS != 0
 }

@@ -1,4 +1,4 @@
-//! The presets: named sets of settings for the behaviour of nodes.
+//! Presets: named sets of node tuning settings.
 
 use std::path::Path;
 
@@ -17,7 +17,7 @@ pub fn preset_names() -> Vec<&'static str> {
     PRESETS.iter().map(|(name, _)| *name).collect()
 }
 
-/// Reads a preset by its name, or from a file. Missing keys get the values of the default preset.
+/// Loads a preset by name or from a file. Missing keys take their values from the default preset.
 pub fn preset(name_or_path: &str) -> Result<Behaviour, Problems> {
     if is_path(name_or_path) {
         return Behaviour::parse(&read_file(Path::new(name_or_path))?, name_or_path);
@@ -28,7 +28,7 @@ pub fn preset(name_or_path: &str) -> Result<Behaviour, Problems> {
     }
 }
 
-/// Returns true if the text is the path of a file, and false if it is the name of a preset.
+/// Returns true if the argument is a file path rather than a preset name.
 pub fn is_path(name_or_path: &str) -> bool {
     name_or_path.contains('/') || name_or_path.ends_with(".toml")
 }
@@ -38,6 +38,6 @@ pub fn unknown_preset(name: &str, span: &Span) -> Problem {
     let message = format!("there is no preset {name}: the presets are {}", known.join(", "));
     Problem::error(span, message).hint(match nearest(name, &known) {
         Some(near) => format!("did you mean `{near}`?"),
-        None => "to use your own file, write its path, such as \"./mine.toml\"".to_owned(),
+        None => "to use your own file, specify its path, such as \"./mine.toml\"".to_owned(),
     })
 }

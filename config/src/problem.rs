@@ -1,4 +1,5 @@
-//! Problems of a settings file. All problems of a file are shown together.
+//! Errors and warnings in a configuration file, rendered together in the style of compiler
+//! diagnostics.
 
 use std::fmt;
 use std::ops::Range;
@@ -11,14 +12,13 @@ use crate::words;
 
 pub type Span = Range<usize>;
 
-/// The position of a problem that has no line in the file, such as a missing key.
+/// The span of a problem that has no line in the file, such as a missing key.
 pub const NOWHERE: Span = 0..0;
 
-/// Messages show a line of the file only if it is not longer than this. A JSON file may consist of
-/// one very long line.
+/// Longer lines are not quoted in messages. A JSON file may be a single very long line.
 const LINE_BYTES_MAX: usize = 300;
 
-/// Maximum number of errors, and of warnings, that are kept for one file.
+/// Maximum number of errors kept per file. The same limit applies to warnings.
 pub(crate) const KEPT_MAX: usize = 100;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,8 +28,8 @@ pub struct Problem {
     pub span: Span,
     /// Text under the marked part of the line. May be empty.
     label: String,
-    /// A second place in the file that the message shows, and its label. For example, if two hosts
-    /// have the same id, this is the first of them.
+    /// A second location to show, with its label. For example, if two hosts have the same id, this
+    /// points at the first one.
     conflict: Option<(Span, String)>,
     hint: Option<String>,
 }
@@ -66,7 +66,7 @@ impl Problem {
     }
 }
 
-/// All problems of one file, in the order of its lines.
+/// All problems in one file, in line order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Problems {
     file: String,
@@ -76,7 +76,8 @@ pub struct Problems {
 
 impl Problems {
     pub fn new(file: &str, text: &str, mut list: Vec<Problem>) -> Problems {
-        // A file from a hostile host may have very many syntax errors, and each takes time to show.
+        // A file from a compromised host could have a huge number of syntax errors, and each one
+        // takes time to render.
         list.truncate(2 * KEPT_MAX);
         list.sort_by_key(|problem| problem.span.start);
         Problems { file: file.to_owned(), text: text.to_owned(), list }
@@ -108,7 +109,7 @@ impl From<Problem> for Problems {
 
 impl std::error::Error for Problems {}
 
-/// Shows each problem in the style of rustc, without colour:
+/// Renders each problem in the style of rustc, without color:
 ///
 /// ```text
 /// error: two hosts have the id 2
@@ -151,22 +152,22 @@ impl Problems {
             report = report.element(Origin::path(&self.file));
         }
         if let Some(hint) = &problem.hint {
-            // The renderer replaces control characters only in the title and in lines of the file.
+            // The renderer escapes control characters only in the title and the source lines.
             let hint = normalize_untrusted_str(hint);
             report = report.element(Level::HELP.with_name("hint").message(hint));
         }
         report
     }
 
-    /// Returns the line in which `span` begins, with a mark. Returns only the position if the line
-    /// is too long or may contain a password. The renderer gets no other line of the file, because
-    /// it would also show lines between two marks.
+    /// Returns the annotated line on which `span` starts, or just the position if the line is too
+    /// long or may contain a password. The renderer is given only this line, because it would
+    /// otherwise also print the lines between two annotations.
     fn excerpt<'a>(&'a self, span: &Span, kind: AnnotationKind, label: &'a str) -> Element<'a> {
         let before = &self.text.as_bytes()[..span.start.min(self.text.len())];
         let start = before.iter().rposition(|byte| *byte == b'\n').map_or(0, |newline| newline + 1);
         let number = 1 + before.iter().filter(|byte| **byte == b'\n').count();
         let line = self.text[start..].lines().next().unwrap_or_default();
-        // Converts an offset in the file to the start of a character in the line, or to its end.
+        // Converts a file offset to a character boundary within the line.
         let in_line = |offset: usize| {
             let mut starts = line.char_indices().map(|(at, _)| at);
             starts.find(|at| start + at >= offset).unwrap_or(line.len())
@@ -182,8 +183,8 @@ impl Problems {
     }
 }
 
-/// Returns true if the line sets a key such as `password` or `pass`. Messages do not show
-/// such a line, because a user may have written the password itself there.
+/// Returns true if the line sets a key such as `password` or `pass`. Messages never quote such a
+/// line, because it may contain a plaintext password.
 fn may_hold_password(line: &str) -> bool {
     let line = line.to_ascii_lowercase();
     let is_key = |c: char| c.is_ascii_alphanumeric() || "_-\"' ".contains(c);

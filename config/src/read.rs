@@ -13,7 +13,7 @@ use crate::spanned::{self, Spanned};
 use crate::tls::{ClientTls, hide_private_keys};
 use crate::validate;
 
-/// The hint in the error for a file whose format is newer than this program supports.
+/// The hint for a file whose format is newer than this binary supports.
 const NEWER_FILE: &str = "start the release that wrote this file, or a newer one";
 
 impl NodeConfig {
@@ -22,12 +22,12 @@ impl NodeConfig {
         let (mut text, mut origin) = (read_file(path)?, path.display().to_string());
         if text.trim_end().ends_with(RELOADED_BELOW) {
             text += &read_file(&path.with_file_name(ACCESS_FILE))?;
-            origin += &format!(" (continued by {ACCESS_FILE})");
+            origin += &format!(" (continued in {ACCESS_FILE})");
         }
         NodeConfig::parse(&text, &origin)
     }
 
-    /// Parses the text of `node.toml`. `origin` is the name of the file in messages.
+    /// Parses the contents of `node.toml`. `origin` is the file name to use in messages.
     pub fn parse(text: &str, origin: &str) -> Result<NodeConfig, Problems> {
         parse(text, origin, "node.toml", node, check::node)
     }
@@ -43,8 +43,9 @@ impl Members {
         parse(text, origin, "members.toml", |root| Some(members(root)), check::members)
     }
 
-    /// Parses the member list that a running node has exported. Accepts two members with the same
-    /// address: they exist while a new node replaces the old node on the same machine.
+    /// Parses the member list exported by a running node. Unlike [`Members::parse`], it accepts two
+    /// members with the same address, which happens while a new node replaces the old one on the
+    /// same machine.
     pub fn parse_later(text: &str, origin: &str) -> Result<Members, Problems> {
         parse(text, origin, "members.toml", |root| Some(members(root)), |_, _, _| ())
     }
@@ -62,7 +63,7 @@ pub(crate) fn read_file(path: &Path) -> Result<String, Problems> {
     })
 }
 
-/// Parses a file. `read` reads the values, then `check` compares them with each other.
+/// Parses a file. `read` extracts the values, then `check` validates them against each other.
 fn parse<T>(
     text: &str,
     origin: &str,
@@ -70,7 +71,7 @@ fn parse<T>(
     read: impl FnOnce(&Section<'_>) -> Option<T>,
     check: impl FnOnce(&T, &Spanned, &Findings),
 ) -> Result<T, Problems> {
-    // Messages quote the lines around a problem.
+    // Messages quote source lines, so mask private keys first.
     let shown = &hide_private_keys(text);
     let root = spanned::parse(text).map_err(|errors| Problems::new(origin, shown, errors))?;
     let findings = Findings::default();
@@ -94,8 +95,8 @@ fn node(root: &Section<'_>) -> Option<NodeConfig> {
         tls: root.table("tls", ClientTls::read),
         behaviour: root.table("behaviour", Behaviour::read).unwrap_or_default(),
         trace: root.table("trace", Trace::read).unwrap_or_default(),
-        // Keep this field last. If an address is wrong, `?` ends the function here, and problems in
-        // later fields would not be reported.
+        // Keep this field last. If an address is invalid, `?` returns early, and problems in later
+        // fields would go unreported.
         listen: root.table("listen", listen).flatten()?,
     })
 }

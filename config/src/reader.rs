@@ -1,12 +1,12 @@
-//! Reads the tables of all files that users write.
+//! Reads the tables of user-written configuration files.
 //!
-//! A [`Section`] returns the values of one table by key. At the end, it reports all other keys of
-//! the table as unknown. So the code needs no separate list of the known keys.
+//! A [`Section`] returns the values of one table by key. Afterwards it reports every key that was
+//! never requested as unknown, so there is no separate list of known keys to maintain.
 //!
-//! A getter returns `None` if the key is missing or its value is wrong, and the caller uses a
-//! default. A wrong value also adds a problem to the [`Findings`]. Reading continues, so that all
-//! problems are found. At the end, [`Findings::into_result`] returns these problems instead of the
-//! settings.
+//! A getter returns `None` if the key is missing or its value is invalid, and the caller falls back
+//! to a default. An invalid value also adds a problem to the [`Findings`]. Reading continues, so
+//! that one pass finds all problems. Finally, [`Findings::into_result`] returns these problems
+//! instead of the settings.
 
 use std::cell::RefCell;
 use std::ops::RangeInclusive;
@@ -15,8 +15,9 @@ use crate::problem::{KEPT_MAX, Problem, Problems, Severity, Span};
 use crate::spanned::{Key, Spanned, Value};
 use crate::validate::{self, Parsed};
 
-/// Limits for a list and for a string. Without them, a file from a hostile host could take much
-/// memory and time, because each host of an inventory gets a copy of the values in `[defaults]`.
+/// Size limits for lists and strings. Without them, a file from a compromised host could consume
+/// excessive memory and time, because every host in an inventory gets a copy of the values in
+/// `[defaults]`.
 const VALUES_MAX: usize = 1_000;
 const STRING_BYTES_MAX: usize = 4_096;
 
@@ -24,7 +25,8 @@ const STRING_BYTES_MAX: usize = 4_096;
 pub struct Findings(RefCell<Vec<Problem>>);
 
 impl Findings {
-    /// Keeps a limited number of errors and of warnings, because a file may come from a hostile host.
+    /// Records a problem. The numbers of errors and warnings are capped, because the file may come
+    /// from a compromised host.
     pub fn add(&self, problem: Problem) {
         let mut kept = self.0.borrow_mut();
         if kept.iter().filter(|other| other.severity == problem.severity).count() < KEPT_MAX {
@@ -102,7 +104,7 @@ impl<'a> Section<'a> {
         list.items().iter().filter_map(read_one).collect()
     }
 
-    /// Returns the value of a key without any check of its type.
+    /// Returns the value of a key without checking its type.
     pub fn get(&self, key: &'static str) -> Option<&'a Spanned> {
         let mut known = self.known.borrow_mut();
         if !known.contains(&key) {
@@ -111,8 +113,8 @@ impl<'a> Section<'a> {
         self.content.get(key)
     }
 
-    /// Returns all entries of the table `key`. Users choose the keys in this table, for example the
-    /// names of labels.
+    /// Returns all entries of the table `key`, whose keys are user-defined (label names, for
+    /// example).
     pub fn entries(&self, key: &'static str) -> &'a [(Key, Spanned)] {
         let Some(table) = self.get(key) else { return &[] };
         if !matches!(table.value, Value::Table(_)) {
@@ -121,8 +123,8 @@ impl<'a> Section<'a> {
         table.entries()
     }
 
-    /// Reads a whole number. `T` must be able to hold every number in the range `allowed`. If the
-    /// range ends at `i64::MAX`, messages do not mention an upper limit.
+    /// Reads an integer. `T` must be able to hold every value in `allowed`. If the range ends at
+    /// `i64::MAX`, messages do not mention an upper limit.
     pub fn integer<T: TryFrom<i128>>(
         &self,
         key: &'static str,
@@ -130,7 +132,7 @@ impl<'a> Section<'a> {
     ) -> Option<T> {
         let item = self.get(key)?;
         let Value::Integer(number) = item.value else {
-            return self.wrong_type(key, item, "a whole number");
+            return self.wrong_type(key, item, "an integer");
         };
         if allowed.contains(&number) {
             return Some(T::try_from(number).ok().expect("`T` can hold every allowed number"));
@@ -155,7 +157,7 @@ impl<'a> Section<'a> {
         self.parse(key, self.get(key)?, parse)
     }
 
-    /// Reads a string of any length. No message quotes it, so it may be a secret.
+    /// Reads a string of any length. It is never quoted in messages, so it may be a secret.
     pub(crate) fn long_text(&self, key: &'static str) -> Option<String> {
         let item = self.get(key)?;
         item.as_str().map(str::to_owned).or_else(|| self.wrong_type(key, item, "a string"))
@@ -190,15 +192,15 @@ impl<'a> Section<'a> {
         None
     }
 
-    /// Reads the version of the file format, which must be 1. `remedy` is the hint for a file with
-    /// a higher version.
+    /// Reads the file format version, which must be 1. `remedy` is the hint to show for a higher
+    /// version.
     pub fn schema(&self, remedy: &str) -> Option<u32> {
         let schema: i128 = self.integer("schema", 1..=i64::MAX.into())?;
         if schema == 1 {
             return Some(1);
         }
         let message = format!(
-            "schema = {schema} is newer than 1, the newest format that this program can read"
+            "schema = {schema} is newer than 1, the newest format that this release can read"
         );
         self.findings.add(Problem::error(self.content.place("schema"), message).hint(remedy));
         None
@@ -233,7 +235,7 @@ impl<'a> Section<'a> {
     }
 
     fn wrong_type<T>(&self, name: &str, item: &Spanned, expected: &str) -> Option<T> {
-        let message = format!("{name} is {expected}, not {}", item.value.kind());
+        let message = format!("{name} must be {expected}, not {}", item.value.kind());
         self.findings.add(Problem::error(&item.span, message));
         None
     }
@@ -242,7 +244,7 @@ impl<'a> Section<'a> {
         let known = self.known.borrow();
         let is_unknown = |key: &&Key| !known.contains(&key.name.as_str());
         for key in self.content.entries().iter().map(|(key, _)| key).filter(is_unknown) {
-            let message = format!("{} has no key `{}`", self.title, key.name);
+            let message = format!("{} has an unknown key `{}`", self.title, key.name);
             let hint = match nearest(&key.name, &known) {
                 Some(name) => format!("did you mean `{name}`?"),
                 None => format!("the known keys are {}", known.join(", ")),
@@ -252,8 +254,7 @@ impl<'a> Section<'a> {
     }
 }
 
-/// Sets `value` to the value in the file. If the file does not contain it, `value` keeps its
-/// default.
+/// Overwrites `value` if the file sets it. Otherwise `value` keeps its default.
 pub fn set<T>(value: &mut T, written: Option<T>) {
     if let Some(written) = written {
         *value = written;
@@ -270,8 +271,8 @@ pub fn nearest<'w>(text: &str, words: &[&'w str]) -> Option<&'w str> {
         .map(|(_, word)| word)
 }
 
-/// Defines a struct for the settings in one table of a file. Each row has the name of a setting,
-/// its type, its default, and the method of [`Section`] that reads it, with the method's argument.
+/// Defines a struct for the settings in one table. Each row gives a setting's name, type and
+/// default, and the [`Section`] method (with its argument) that reads it.
 macro_rules! settings {
     ($name:ident {
         $($(#[$about:meta])* $key:ident: $type:ty = $default:expr, $read:ident($($how:expr)?);)*
@@ -299,12 +300,12 @@ macro_rules! settings {
 
 pub(crate) use settings;
 
-/// An enum whose values are words in the file, such as `lease` and `quorum`.
+/// An enum that is written as a keyword in the file, such as `lease` or `quorum`.
 pub trait Word: Copy + 'static {
     const WORDS: &'static [(&'static str, Self)];
 }
 
-/// Defines the word for each value of an enum, in files and messages.
+/// Defines the keyword that represents each enum variant in files and messages.
 #[macro_export]
 macro_rules! words {
     ($type:ident { $($variant:ident = $word:literal),+ }) => {

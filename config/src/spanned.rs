@@ -1,11 +1,11 @@
-//! Parses TOML into a tree in which every key and value has its position in the text.
+//! Parses TOML into a tree that records the source span of every key and value.
 
 use toml::de::{DeTable, DeValue};
 
 use crate::problem::{Problem, Span};
 
-/// A value and its position in the text. The position of a table is the position of its header. The
-/// whole file has no header, so its position is [`NOWHERE`](crate::NOWHERE).
+/// A value and its span in the source. A table's span is that of its header. The root table has no
+/// header, so its span is [`NOWHERE`](crate::NOWHERE).
 #[derive(Clone, Debug)]
 pub struct Spanned {
     pub span: Span,
@@ -14,14 +14,13 @@ pub struct Spanned {
 
 #[derive(Clone, Debug)]
 pub enum Value {
-    /// The entries of the table, in the order of the text.
+    /// The table's entries, in source order.
     Table(Vec<(Key, Spanned)>),
     Array(Vec<Spanned>),
     String(String),
     Integer(i128),
     Boolean(bool),
-    /// A value that no setting accepts, such as a fraction, a date or null. The field is the name
-    /// of its type.
+    /// A value that no setting accepts, such as a float, a date or null. The field names its type.
     Other(&'static str),
 }
 
@@ -31,7 +30,7 @@ pub struct Key {
     pub span: Span,
 }
 
-/// Parses a TOML text, or returns all its syntax errors.
+/// Parses a TOML document, or returns all of its syntax errors.
 pub fn parse(text: &str) -> Result<Spanned, Vec<Problem>> {
     let (table, errors) = DeTable::parse_recoverable(text);
     if errors.is_empty() {
@@ -52,7 +51,7 @@ fn convert(span: Span, value: DeValue<'_>) -> Spanned {
                 (key, convert(value.span(), value.into_inner()))
             });
             let mut entries: Vec<_> = entries.collect();
-            // The TOML parser returns the keys sorted by name. Restore their order in the text.
+            // The TOML parser returns the keys sorted by name. Restore the source order.
             entries.sort_by_key(|(key, _)| key.span.start);
             Value::Table(entries)
         }
@@ -64,22 +63,22 @@ fn convert(span: Span, value: DeValue<'_>) -> Spanned {
         DeValue::Integer(integer) => i128::from_str_radix(integer.as_str(), integer.radix())
             .map_or(Value::Other("a number with too many digits"), Value::Integer),
         DeValue::Boolean(value) => Value::Boolean(value),
-        DeValue::Float(_) => Value::Other("a fraction"),
+        DeValue::Float(_) => Value::Other("a float"),
         DeValue::Datetime(_) => Value::Other("a date"),
     };
     Spanned { span, value }
 }
 
 impl Spanned {
-    /// Returns the value at a path of keys such as `security.peers`.
+    /// Returns the value at a dotted key path such as `security.peers`.
     pub fn get(&self, path: &str) -> Option<&Spanned> {
         path.split('.').try_fold(self, |table, name| {
             table.entries().iter().find(|(key, _)| key.name == name).map(|(_, value)| value)
         })
     }
 
-    /// Returns the position of the value at a path of keys such as `listen.peer`. If there is no
-    /// such value, returns the position of `self`.
+    /// Returns the span of the value at a dotted key path such as `listen.peer`, or the span of
+    /// `self` if there is no such value.
     pub fn place(&self, path: &str) -> &Span {
         &self.get(path).unwrap_or(self).span
     }
@@ -113,13 +112,14 @@ impl Spanned {
 }
 
 impl Value {
-    /// Returns the name of the value's type, for messages like "id is a string, not a table".
+    /// Returns the name of the value's type, for messages like "id must be an integer, not a
+    /// table".
     pub fn kind(&self) -> &'static str {
         match self {
             Value::Table(_) => "a table",
             Value::Array(_) => "a list",
             Value::String(_) => "a string",
-            Value::Integer(_) => "a whole number",
+            Value::Integer(_) => "an integer",
             Value::Boolean(_) => "true or false",
             Value::Other(kind) => kind,
         }

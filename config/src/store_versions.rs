@@ -1,7 +1,8 @@
-//! The store versions that a node program applies, and the *marker* that names them in its file.
+//! The store versions that a node binary supports, and the *marker* that records them inside the
+//! binary.
 //!
-//! `paxosctl` reads the marker, because it cannot run a program for another processor. All releases must
-//! keep its format.
+//! `paxosctl` reads the marker because it cannot run a binary built for another architecture. The
+//! marker format must never change.
 
 use std::fmt;
 use std::mem::offset_of;
@@ -11,20 +12,22 @@ use serde::{Deserialize, Serialize};
 const PREFIX: [u8; 24] = *b"\0paxos store versions:\0\xff";
 const TEST_HOOKS: [u8; 16] = *b"with test hooks\0";
 
-/// A range of store versions that includes both ends.
+/// An inclusive range of store versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreVersions {
     pub oldest: u32,
     pub newest: u32,
 }
 
-/// The alignment also holds in the file of a program, so a search tests only few places.
+/// The alignment also holds for the marker's file offset, so a search only has to check a few
+/// positions.
 #[repr(C, align(256))]
 pub struct Marker {
     prefix: [u8; 24],
     oldest: [u8; 4],
     newest: [u8; 4],
-    /// A program may contain the prefix alone, but only a marker repeats it here.
+    /// Repeats the prefix. A binary may contain the prefix elsewhere, but only the marker has it
+    /// twice.
     suffix: [u8; 24],
     /// [`TEST_HOOKS`] in a debug build, otherwise zeros.
     test_hooks: [u8; 16],
@@ -42,7 +45,7 @@ impl Marker {
         StoreVersions { oldest, newest }
     }
 
-    /// Returns the offset of the marker's two numbers in the file of a program.
+    /// Returns the offset of the marker's two version numbers in a binary.
     pub fn find(program: &[u8]) -> Option<usize> {
         let is_marker = |block: &[u8]| block[..24] == PREFIX && block[32..56] == PREFIX;
         let index = program.chunks_exact(align_of::<Marker>()).position(is_marker)?;
@@ -58,7 +61,7 @@ impl Marker {
 }
 
 impl StoreVersions {
-    /// Reads the marker in the file of a program. `None` if it has none.
+    /// Reads the marker from a binary. Returns `None` if there is none.
     pub fn of_program(program: &[u8]) -> Option<StoreVersions> {
         let (numbers, _) = program[Marker::find(program)?..].as_chunks();
         let [oldest, newest] = [numbers[0], numbers[1]].map(u32::from_le_bytes);

@@ -1,4 +1,4 @@
-//! The table `[tls]` of `node.toml`. It holds the only secret of this file: a private key.
+//! The `[tls]` table of `node.toml`. It holds the file's only secret, a private key.
 
 use std::fmt;
 
@@ -9,12 +9,12 @@ use crate::reader::Section;
 /// TLS on the client port.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientTls {
-    /// Whether the port also serves clients without TLS.
+    /// Whether the port also accepts plaintext connections.
     #[serde(default)]
     pub allow_plain: bool,
-    /// The certificate of the node and those of intermediate CAs, as PEM text.
+    /// The node's certificate and any intermediate CA certificates, in PEM format.
     pub certificate: String,
-    /// The private key of the certificate, as PEM text.
+    /// The certificate's private key, in PEM format.
     pub key: String,
 }
 
@@ -28,7 +28,7 @@ impl ClientTls {
         }
     }
 
-    /// Returns the text that `node.toml` has at its end.
+    /// Returns the `[tls]` table as it appears at the end of `node.toml`.
     pub fn to_toml(&self) -> String {
         let keys = toml::to_string(self).expect("all keys are strings, as TOML requires");
         format!("\n[tls]\n{keys}")
@@ -44,8 +44,8 @@ impl fmt::Debug for ClientTls {
     }
 }
 
-/// Replaces the letters and digits of all private keys in PEM form with `*`. The text keeps its length,
-/// so positions in it stay valid. A key is also hidden if its last line is missing.
+/// Masks every PEM private key by replacing its base64 characters with `*`. The length is
+/// unchanged, so spans remain valid. A key is masked even if its END line is missing.
 pub fn hide_private_keys(text: &str) -> String {
     let mut hidden = String::with_capacity(text.len());
     let mut is_key = false;

@@ -1,4 +1,4 @@
-//! Parsers for single values. The error text says how to write the value correctly.
+//! Parsers for single values. Each error message describes the expected format.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -15,7 +15,7 @@ fn accept(text: &str, is_good: bool, rule: impl Into<String>) -> Parsed<String> 
     if is_good { Ok(text.to_owned()) } else { Err(rule.into()) }
 }
 
-/// Checks a name. `first` tests its first byte, and `rest` tests each other byte. `rule` is the
+/// Validates a name. `first` checks its first byte and `rest` checks the others. `rule` is the
 /// error message.
 pub fn name(
     text: &str,
@@ -31,7 +31,7 @@ pub fn name(
 
 /// Accepts the name of a node, a user or a label.
 pub fn word(text: &str) -> Parsed<String> {
-    let rule = "write up to 63 letters, digits, `.`, `_` or `-`, beginning with a letter or digit";
+    let rule = "use up to 63 letters, digits, `.`, `_` or `-`, starting with a letter or digit";
     let rest = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     name(text, 63, |byte| byte.is_ascii_alphanumeric(), rest, rule)
 }
@@ -40,7 +40,7 @@ pub fn hex(digits: usize) -> impl Fn(&str) -> Parsed<String> {
     move |text| {
         let is_hex = text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
         let is_good = is_hex && text.len() == digits;
-        accept(text, is_good, format!("write {digits} lower-case hex digits"))
+        accept(text, is_good, format!("use {digits} lowercase hex digits"))
     }
 }
 
@@ -49,19 +49,19 @@ pub fn uuid(text: &str) -> Parsed<String> {
 }
 
 pub fn absolute_path(text: &str) -> Parsed<PathBuf> {
-    let rule = "write an absolute path, which begins with `/`";
+    let rule = "use an absolute path, starting with `/`";
     accept(text, text.starts_with('/'), rule).map(PathBuf::from)
 }
 
 pub fn socket_address(text: &str) -> Parsed<SocketAddr> {
     match text.parse::<SocketAddr>() {
         Ok(address) if address.port() > 0 => Ok(address),
-        Ok(_) => Err("port 0 cannot be used: write a port from 1 to 65535".to_owned()),
-        Err(_) => Err("write an IP address and a port, such as \"127.0.0.1:6379\"".to_owned()),
+        Ok(_) => Err("port 0 is not allowed: use a port from 1 to 65535".to_owned()),
+        Err(_) => Err("use an IP address and a port, such as \"127.0.0.1:6379\"".to_owned()),
     }
 }
 
-/// Accepts the address of a node as `host:port`, where the host may be a name.
+/// Accepts a node address as `host:port`, where the host may be a DNS name.
 pub fn endpoint(text: &str) -> Parsed<String> {
     let is_good = text.rsplit_once(':').is_some_and(|(host, port)| {
         !host.is_empty()
@@ -69,24 +69,24 @@ pub fn endpoint(text: &str) -> Parsed<String> {
             && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-:[]".contains(&byte))
             && port.parse::<u16>().is_ok_and(|port| port > 0)
     });
-    accept(text, is_good, "write a host and a port, such as \"10.0.0.11:7380\"")
+    accept(text, is_good, "use a host and a port, such as \"10.0.0.11:7380\"")
 }
 
 /// Parses a duration such as `250ms`, `1.5s`, `2m` or `1h`.
 pub fn duration(text: &str) -> Parsed<Duration> {
     let unit_at = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let (number, unit) = text.split_at(unit_at);
-    let number: f64 = number.parse().map_err(|_| "write a number and a unit, such as `30s`")?;
+    let number: f64 = number.parse().map_err(|_| "use a number and a unit, such as `30s`")?;
     let seconds = match unit {
         "ms" => number / 1_000.0,
         "s" => number,
         "m" => number * 60.0,
         "h" => number * 3_600.0,
-        "" => return Err(format!("`{text}` has no unit: write `{text}s` or `{text}m`")),
+        "" => return Err(format!("`{text}` has no unit: use `{text}s` or `{text}m`")),
         _ => return Err(format!("unknown unit `{unit}`: use ms, s, m or h")),
     };
     match Duration::try_from_secs_f64(seconds) {
-        Ok(Duration::ZERO) => Err("a duration must be longer than zero".to_owned()),
+        Ok(Duration::ZERO) => Err("a duration must be greater than zero".to_owned()),
         Ok(duration) => Ok(duration),
         Err(error) => Err(error.to_string()),
     }
@@ -99,7 +99,7 @@ pub fn size(text: &str) -> Parsed<u64> {
     let shift = ["", "K", "M", "G", "T"].iter().position(|known| *known == unit);
     let bytes = digits.parse::<u64>().ok().zip(shift);
     let bytes = bytes.and_then(|(number, shift)| number.checked_mul(1 << (10 * shift)));
-    bytes.filter(|bytes| *bytes > 0).ok_or("write a size such as \"512M\" or \"4G\"".to_owned())
+    bytes.filter(|bytes| *bytes > 0).ok_or("use a size such as \"512M\" or \"4G\"".to_owned())
 }
 
 /// A network such as `10.0.0.0/8` or `fd00::/8`, or a single address.
@@ -115,7 +115,7 @@ impl FromStr for Cidr {
     fn from_str(text: &str) -> Parsed<Cidr> {
         let error = |reason| {
             format!(
-                "`{text}` is not a network: {reason}; write an address and a prefix, for example \
+                "`{text}` is not a network: {reason}; use an address and a prefix, for example \
                  10.0.0.0/8"
             )
         };

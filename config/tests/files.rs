@@ -1,4 +1,4 @@
-//! Tests of valid and invalid presets and node files.
+//! Tests for valid and invalid presets and node files.
 
 use config::{Behaviour, Election, Members, NodeConfig, PRESETS, preset, preset_names};
 
@@ -6,7 +6,7 @@ use config::{Behaviour, Election, Members, NodeConfig, PRESETS, preset, preset_n
 fn every_preset_loads() {
     let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("presets");
     let files = std::fs::read_dir(&folder).unwrap().count();
-    assert_eq!(files, PRESETS.len(), "every file of presets/ is a preset, and the reverse");
+    assert_eq!(files, PRESETS.len(), "the files in presets/ must match PRESETS");
     for name in preset_names() {
         let by_name = preset(name).unwrap_or_else(|problems| panic!("{problems}"));
         let path = folder.join(name).with_extension("toml");
@@ -38,7 +38,10 @@ fn the_other_presets_hold_only_what_they_change() {
     let default = toml::Table::try_from(Behaviour::default()).unwrap();
     for (name, text) in PRESETS.iter().filter(|(name, _)| *name != "default") {
         for (key, value) in text.parse::<toml::Table>().unwrap() {
-            assert_ne!(default[&key], value, "{name}: {key} is as in the default preset");
+            assert_ne!(
+                default[&key], value,
+                "{name}: {key} has the same value as in the default preset"
+            );
         }
     }
 }
@@ -57,7 +60,7 @@ fn an_unknown_preset_names_the_one_that_was_meant() {
 fn all_that_is_wrong_with_a_preset_is_said_at_once() {
     let text = "elecion = \"ballot\"\nheartbeat_ms = 0\nsilence_ms = \"150\"\nwindow_slots = -1\n";
     insta::assert_snapshot!(Behaviour::parse(text, "mine.toml").unwrap_err(), @r#"
-    error: the preset has no key `elecion`
+    error: the preset has an unknown key `elecion`
      --> mine.toml:1:1
       |
     1 | elecion = "ballot"
@@ -71,7 +74,7 @@ fn all_that_is_wrong_with_a_preset_is_said_at_once() {
     2 | heartbeat_ms = 0
       |                ^ 5 to 60000
 
-    error: silence_ms is a whole number, not a string
+    error: silence_ms must be an integer, not a string
      --> mine.toml:3:14
       |
     3 | silence_ms = "150"
@@ -104,7 +107,7 @@ fn values_that_contradict_each_other_are_found() {
     3 | phase1_max_ms = 100
       |                 ^^^
       |
-      = hint: the time limit of phase 1 starts at phase1_ms and grows up to phase1_max_ms: use 200 or more
+      = hint: the phase 1 timeout starts at phase1_ms and grows to phase1_max_ms: use 200 or more
 
     error: stalled_ms = 100 is below silence_ms = 200
      --> mine.toml:4:14
@@ -162,7 +165,7 @@ fn all_that_is_wrong_with_a_node_file_is_said_at_once() {
     error: node.toml has no name
     --> node.toml
 
-    error: schema = 2 is newer than 1, the newest format that this program can read
+    error: schema = 2 is newer than 1, the newest format that this release can read
      --> node.toml:1:10
       |
     1 | schema = 2
@@ -176,7 +179,7 @@ fn all_that_is_wrong_with_a_node_file_is_said_at_once() {
     5 | data_dir = "var/lib"
       |            ^^^^^^^^^
       |
-      = hint: write an absolute path, which begins with `/`
+      = hint: use an absolute path, starting with `/`
 
     error: peer cannot be "localhost:7380"
      --> node.toml:9:8
@@ -184,9 +187,9 @@ fn all_that_is_wrong_with_a_node_file_is_said_at_once() {
     9 | peer = "localhost:7380"
       |        ^^^^^^^^^^^^^^^^
       |
-      = hint: write an IP address and a port, such as "127.0.0.1:6379"
+      = hint: use an IP address and a port, such as "127.0.0.1:6379"
 
-    error: node.toml has no key `behavior`
+    error: node.toml has an unknown key `behavior`
       --> node.toml:11:2
        |
     11 | [behavior]
@@ -194,7 +197,7 @@ fn all_that_is_wrong_with_a_node_file_is_said_at_once() {
        |
        = hint: did you mean `behaviour`?
 
-    error: stderr is true or false, not a string
+    error: stderr must be true or false, not a string
       --> node.toml:14:10
        |
     14 | stderr = "yes"
@@ -217,7 +220,7 @@ fn insecure_and_invalid_node_settings_are_refused() {
     3 | cluster_uuid = "0123456789abcdef0123456789abcdeg"
       |                ^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^
       |
-      = hint: write 32 lower-case hex digits
+      = hint: use 32 lowercase hex digits
 
     error: listen.http and listen.client are both 0.0.0.0:6379
       --> node.toml:11:8
@@ -232,7 +235,7 @@ fn insecure_and_invalid_node_settings_are_refused() {
        |
        = hint: use a different port for each
 
-    error: peers = "plain", but the peer address 10.0.0.1:7380 is not on loopback
+    error: peers = "plain", but the peer address 10.0.0.1:7380 is not a loopback address
       --> node.toml:13:9
        |
     13 | peers = "plain"
@@ -243,7 +246,7 @@ fn insecure_and_invalid_node_settings_are_refused() {
     10 | peer = "10.0.0.1:7380"
        |        ---------------
        |
-       = hint: any program that reaches that port could join the cluster: set peers = "tls"
+       = hint: any process that can reach that port could join the cluster: set peers = "tls"
 
     error: scrape_from cannot be "10.0.0.0/40"
       --> node.toml:14:16
@@ -251,7 +254,7 @@ fn insecure_and_invalid_node_settings_are_refused() {
     14 | scrape_from = ["10.0.0.0/40"]
        |                ^^^^^^^^^^^^^
        |
-       = hint: `10.0.0.0/40` is not a network: the prefix is longer than the address; write an address and a prefix, for example 10.0.0.0/8
+       = hint: `10.0.0.0/40` is not a network: the prefix is longer than the address; use an address and a prefix, for example 10.0.0.0/8
     "#);
 }
 
@@ -282,7 +285,7 @@ fn members_are_checked_against_each_other() {
     11 | http = "x:0"
        |        ^^^^^
        |
-       = hint: write a host and a port, such as "10.0.0.11:7380"
+       = hint: use a host and a port, such as "10.0.0.11:7380"
 
     error: `id` of n1 has a value that is already used
       --> members.toml:13:6
@@ -316,7 +319,7 @@ fn members_are_checked_against_each_other() {
     16 | incarnation = "xyz"
        |               ^^^^^
        |
-       = hint: write 16 lower-case hex digits; `paxos-node identity` prints them
+       = hint: use 16 lowercase hex digits; `paxos-node identity` prints them
 
     error: `public_key` of n1 has a value that is already used
       --> members.toml:17:14
@@ -350,7 +353,7 @@ fn members_are_checked_against_each_other() {
     20 | http = "x:0"
        |        ^^^^^
        |
-       = hint: write a host and a port, such as "10.0.0.11:7380"
+       = hint: use a host and a port, such as "10.0.0.11:7380"
     "#);
     let none = "schema = 1\ncluster_uuid = \"0123456789abcdef0123456789abcdef\"\nmember = []\n";
     insta::assert_snapshot!(Members::parse(none, "members.toml").unwrap_err(), @r"

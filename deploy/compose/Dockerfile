@@ -1,4 +1,4 @@
-# The image contains only two static programs. It has no shell and no libraries.
+# The image contains only two static binaries. It has no shell and no libraries.
 FROM scratch
 COPY paxos-node xtask /
 ENTRYPOINT ["/paxos-node"]

@@ -1,5 +1,5 @@
-//! The files that go to the hosts: programs, settings, certificates and backups. This module reads
-//! or generates them on the machine of the operator, and reaches no host.
+//! The files that are deployed to the hosts: binaries, settings, certificates and backups. This
+//! module reads or generates them on the operator's machine and never contacts a host.
 
 pub mod backup_file;
 pub mod backup_job;

@@ -1,4 +1,4 @@
-//! The error type of this crate and of `ctl`. The kind of an error determines the exit code of
+//! The error type shared by this crate and `ctl`. An error's kind determines the exit code of
 //! `paxosctl`.
 
 use std::fmt;
@@ -7,47 +7,48 @@ use api::messages::{Message, message};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// The input is wrong: the command, the inventory or another file on this machine.
+    /// Invalid input: the command line, the inventory or another local file.
     Usage,
-    /// A host could not be reached, or it refused the login.
+    /// A host was unreachable or rejected the ssh login.
     Ssh,
-    /// A command ran on a host and failed there.
+    /// A command failed on a host.
     Remote,
-    /// The hosts can be reached, but the cluster does not serve requests.
+    /// The hosts are reachable, but the cluster is not serving requests.
     Unavailable,
-    /// The cluster serves requests, but not as well as the command requires.
+    /// The cluster is serving requests, but is less healthy than the command requires.
     Degraded,
-    /// Replies to clients contradict each other, or nodes have different data.
+    /// Clients received inconsistent replies, or the nodes' data has diverged.
     Safety,
-    /// The action was refused, because the cluster would lose its quorum or data.
+    /// The action was rejected because the cluster would lose its quorum or data.
     Guard,
     Lock,
-    /// The hosts have changed since the plan was made, so the plan is no longer valid.
+    /// The hosts changed after the plan was made, so the plan is no longer valid.
     Outdated,
-    /// A part of the work is done, but not all of it.
+    /// Only part of the work was completed.
     Partly,
-    /// The command was asked to stop, and stopped between two steps. No step failed.
+    /// The command stopped between two steps on request. No step failed.
     Stopped,
-    /// The outcome of the action is unknown, for example because its answer was lost.
+    /// The outcome of the action is unknown, for example because the response was lost.
     Unknown,
-    /// The user has pressed Ctrl-C, and the command has ended immediately, perhaps during a step.
+    /// The user pressed Ctrl-C and the command exited immediately, possibly in the middle of a
+    /// step.
     Interrupted,
-    /// A bug in this program, or a problem of the machine that it runs on.
+    /// A bug in `paxosctl`, or a problem on the machine it runs on.
     Internal,
 }
 
-/// Why an ssh login has failed.
+/// Why an ssh login failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LoginFailure {
-    /// This machine has not recorded the key of the host.
+    /// The host key is not known to this machine.
     UnknownKey,
-    /// The host presents another key than the recorded one.
+    /// The host key differs from the recorded one.
     ChangedKey,
     /// The host accepts none of the operator's keys.
     Refused,
-    /// sshd has accepted the connection, but the login took too long. So the host is up.
+    /// sshd accepted the connection, so the host is up, but the login timed out.
     Slow,
-    /// ssh got no connection to the host.
+    /// ssh could not connect to the host.
     Unreachable,
 }
 
@@ -58,9 +59,9 @@ pub struct Error {
     pub doing: String,
     pub causes: Vec<Message>,
     pub hints: Vec<Message>,
-    /// `None` unless this is the error of an ssh login.
+    /// Set only if an ssh login failed.
     pub login: Option<LoginFailure>,
-    /// Further errors of the same step, for example from other hosts.
+    /// Additional errors from the same step, for example from other hosts.
     pub others: Vec<Error>,
 }
 
@@ -97,7 +98,7 @@ impl Error {
         self
     }
 
-    /// Adds the cause on one of several hosts.
+    /// Adds a cause that applies to one of several hosts.
     pub fn because_on(mut self, host: &str, cause: impl fmt::Display) -> Self {
         self.causes.push(message!("{host}: {cause}").about(host));
         self
@@ -109,7 +110,7 @@ impl Error {
         self.and_hint(hint)
     }
 
-    /// Adds a hint. If it has no subject, it is about the host of the error.
+    /// Adds a hint. Its subject defaults to the error's host.
     pub fn and_hint(mut self, hint: impl Into<Message>) -> Self {
         let mut hint = hint.into();
         hint.subject = hint.subject.or(self.host.as_deref().map(str::to_owned));
@@ -117,12 +118,12 @@ impl Error {
         self
     }
 
-    /// Returns all hints in one line.
+    /// Returns all hints on a single line.
     pub fn advice(&self) -> Message {
         Message::join(&self.hints, "; ")
     }
 
-    /// Returns the error in one line, without its hints.
+    /// Returns the error on a single line, without its hints.
     pub fn message(&self) -> Message {
         Message { subject: self.host.as_deref().map(str::to_owned), ..self.to_string().into() }
     }
@@ -132,7 +133,7 @@ impl Error {
         self
     }
 
-    /// Merges the errors of several hosts into one. Returns `Ok` if there are no errors.
+    /// Merges the errors from several hosts into one. Returns `Ok` if there are none.
     pub fn merge(errors: Vec<Error>) -> Result<()> {
         let mut errors = errors.into_iter();
         let Some(mut first) = errors.next() else { return Ok(()) };
@@ -141,7 +142,7 @@ impl Error {
     }
 }
 
-/// Formats the error as one line. `ctl` prints errors in several lines instead.
+/// Formats the error as a single line. `ctl` has its own multi-line format.
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(host) = &self.host {

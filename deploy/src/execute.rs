@@ -23,21 +23,23 @@ use crate::reach::audit;
 use crate::reach::fleet::{Fleet, Member};
 use crate::reach::lock::{self, Holder};
 
-/// Fails if the plan starts a service that cannot work. These checks need more than the facts of its host.
+/// Fails if the plan starts a service that cannot work: its ports are taken or its alert
+/// configuration is invalid. These checks need more than the host's facts.
 pub async fn refuse_hopeless_start(member: &Member, facts: &Facts, plan: &HostPlan) -> Result<()> {
     let starts = plan.steps.contains(&Step::Start);
     if starts && facts.process.is_none() {
         preflight::refuse_taken_ports(member).await?;
     }
-    // A rollback returns to other settings than those of the inventory.
+    // A rollback restores the previous settings, so the inventory's settings do not apply.
     if (starts || plan.restarts()) && !plan.goes_back() {
         alerts::check_own_config(member, facts).await?;
     }
     Ok(())
 }
 
-/// Runs `work` while this command holds the operator lock. Writes an entry to the audit log of every
-/// connected host before and after `work`. Returns the id of both entries, and the result of `work`.
+/// Runs `work` while holding the operator lock. Appends an entry to the audit log of every
+/// connected host before and after `work`. Returns the id that both entries share, and the result
+/// of `work`.
 pub async fn under_lock<T>(
     inventory: &hosts::Inventory,
     fleet: &Fleet,
@@ -59,7 +61,7 @@ pub async fn under_lock<T>(
     let outcome = work(fleet).await;
     entry.end(&outcome, began.elapsed());
     for host in audit::append(fleet, &entry).await {
-        progress.step(&host, "could not write to the audit log of this host");
+        progress.step(&host, "could not write to this host's audit log");
     }
     drop(renewal);
     lock::release(fleet).await;
@@ -67,8 +69,8 @@ pub async fn under_lock<T>(
 }
 
 impl Run<'_> {
-    /// Executes the steps in order. If a step fails after at least one was completed, the error has
-    /// the kind [`Kind::Partly`].
+    /// Executes the steps in order. If a step fails after at least one has completed, the error
+    /// kind is [`Kind::Partly`].
     pub async fn execute(&self) -> Result<()> {
         let schedule = self.plan.schedule();
         let mut shown_title = None;
@@ -83,8 +85,8 @@ impl Run<'_> {
                 outcome = self.step(scheduled).await;
             }
             if let Err(mut error) = outcome {
-                // If this run was asked to stop, for example because it lost the operator lock, add
-                // this reason to the error, because it is probably the cause.
+                // If the run was asked to stop, for example after losing the operator lock, that
+                // probably caused the error, so include the reason.
                 if error.kind != Kind::Stopped
                     && let Some(why) = self.progress.stopped_because()
                 {
@@ -97,7 +99,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Returns the work of one step. It is boxed, so that all steps do not become one large future.
+    /// Returns the future that executes one step. It is boxed so that the steps do not compile into
+    /// one large future.
     fn step<'a>(
         &'a self,
         Scheduled { step, hosts }: &'a Scheduled<'_>,
@@ -126,7 +129,7 @@ impl Run<'_> {
             Step::Deploy { activation: Activation::OnTrial, .. } => {
                 Box::pin(install::prepare_trial(self, hosts))
             }
-            // The host has the former files already. The start or the restart selects them.
+            // The previous files are already on the host, and the start or restart selects them.
             Step::Deploy { activation: Activation::Rollback, .. } => Box::pin(async { Ok(()) }),
             Step::WriteAlertSecrets => Box::pin(self.on_each(hosts, service::write_alert_secrets)),
             Step::WriteAccess { reloads } => {
@@ -191,22 +194,23 @@ impl Run<'_> {
         }
     }
 
-    /// If a wait for nodes has failed, adds the blocked peer ports that `paxosctl check` would report.
-    /// This happens after the step, so that it takes no time from the trial of a release.
+    /// If waiting for nodes failed, adds the blocked peer ports that `paxosctl check` would report
+    /// to the error. The probe runs after the step so that it does not use up the time to confirm a
+    /// deployment.
     async fn with_blocked_ports(&self, error: Error) -> Error {
         let is_failed_wait = |error: &Error| error.kind == Kind::Unavailable;
         if !is_failed_wait(&error) && !error.others.iter().any(is_failed_wait) {
             return error;
         }
-        self.progress.step("cluster", "checking whether the hosts reach each other");
+        self.progress.step("cluster", "checking connectivity between the hosts");
         let blocked = preflight::blocked_peer_ports(self.inventory, self.fleet).await;
         blocked
             .into_iter()
             .fold(error, |error, finding| error.because_on(&finding.node, finding.message))
     }
 
-    /// Adds to the error how many steps were completed, and how the operator can continue.
-    /// `left` has the failed step and all later ones.
+    /// Adds the number of completed steps and instructions for resuming to the error. `left` holds
+    /// the failed step and all later ones.
     fn with_progress(&self, mut error: Error, left: &[Scheduled<'_>]) -> Error {
         let resume = self.resume.clone();
         let completed = match self.steps_done() {
@@ -214,15 +218,15 @@ impl Run<'_> {
                 return error.hint(message!("run ", resume, " again to continue"));
             }
             0 => return error,
-            1 => "1 step was completed before".to_owned(),
-            done => format!("{done} steps were completed before"),
+            1 => "1 step completed".to_owned(),
+            done => format!("{done} steps completed"),
         };
-        // The hint of the failed step may ask for a second run already. So do not ask again.
+        // The failed step's hint may already say to rerun the command, so do not repeat that.
         let how_to_continue = match error.hints.first() {
             _ if self.plan.hosts.iter().any(HostPlan::reboots) => {
-                message!(resume, " begins again with the first host")
+                message!(resume, " starts over with the first host")
             }
-            Some(_) => message!(resume, " continues after them"),
+            Some(_) => message!(resume, " resumes after them"),
             None => message!("run ", resume, " again to continue"),
         };
         let doing =
@@ -233,7 +237,7 @@ impl Run<'_> {
         if self.plan.change.is_some() {
             let left: Vec<String> =
                 left.iter().map(|it| it.step.words(self.plan.role).title).collect();
-            summary = summary.because(format!("left to do: {}", left.join(", ")));
+            summary = summary.because(format!("remaining steps: {}", left.join(", ")));
         }
         summary.others = std::mem::take(&mut error.others);
         summary.others.insert(0, error);

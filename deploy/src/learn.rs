@@ -1,5 +1,5 @@
-//! Learns the state of the hosts ([`facts`]) and of the running cluster ([`cluster_state`]), and
-//! interprets it. [`preflight`] checks whether the hosts can run a cluster.
+//! Discovers and interprets the state of the hosts ([`facts`]) and of the running cluster
+//! ([`cluster_state`]). [`preflight`] checks whether the hosts can run a cluster.
 
 pub mod alerts;
 pub mod certificate_findings;

@@ -1,15 +1,15 @@
-//! Turns an inventory, a TOML file with the hosts and settings of a cluster, into a running
-//! cluster. A command passes four modules:
+//! Turns an inventory, a TOML file that describes a cluster's hosts and settings, into a running
+//! cluster. A command goes through four modules:
 //!
-//! 1. [`reach`] connects to the hosts, where the program `paxos-host` does the work.
+//! 1. [`reach`] connects to the hosts, where the `paxos-host` binary does the work.
 //! 2. [`learn`] reads their state.
-//! 3. [`plan`] computes the difference without touching any host, as a list of steps.
-//! 4. [`execute`] walks this list.
+//! 3. [`plan`] computes the steps from that state to the desired one, without touching any host.
+//! 4. [`execute`] runs those steps.
 //!
-//! [`artifacts`] has the files that go to the hosts. [`manage`] has users, backups and other work
-//! that installs nothing.
+//! [`artifacts`] provides the files that are installed on the hosts. [`manage`] handles users,
+//! backups and other operations that install nothing.
 //!
-//! This crate never prints, asks the user or exits. It does not use the code of the node.
+//! This crate never prints, prompts the user or exits, and it does not depend on the node's code.
 
 pub mod artifacts;
 pub mod error;

@@ -1,4 +1,5 @@
-//! Writes files on this machine under a temporary name, and renames them when they are complete.
+//! Atomic file writes on the operator's machine: a file is written under a temporary name and
+//! renamed once it is complete.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Write};
@@ -7,7 +8,7 @@ use std::path::Path;
 
 pub use tempfile::NamedTempFile;
 
-/// The name of an incomplete file ends with this text.
+/// The name suffix of an incomplete file.
 const ENDING: &str = ".paxosctl-part";
 const PRIVATE: u32 = 0o600;
 
@@ -15,33 +16,38 @@ pub fn folder_of(path: &Path) -> &Path {
     path.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."))
 }
 
-/// Creates a temporary file in the folder of `path`. The umask reduces `mode`.
+/// Creates a temporary file in the same directory as `path`. The umask is applied to `mode`.
 pub fn create_beside(path: &Path, mode: u32) -> io::Result<NamedTempFile> {
     remove_abandoned(folder_of(path));
     let mut prefix = path.file_name().unwrap_or_default().to_owned();
     prefix.push(".");
     let mut builder = tempfile::Builder::new();
     builder.prefix(&prefix).suffix(ENDING).permissions(Permissions::from_mode(mode));
-    // Keep only the kind of an error, because its text has a path that the user does not know.
+    // Keep only the error kind, because the message contains a temporary path that the user would
+    // not recognize.
     let part = builder.tempfile_in(folder_of(path)).map_err(|error| error.kind())?;
-    // The lock shows that the file is in use. Some network file systems do not support locks.
+    // The lock marks the file as in use. Errors are ignored, because some network file systems do
+    // not support locks.
     let _ = part.as_file().lock();
     Ok(part)
 }
 
-/// Like [`create_beside`], for data of clients. Also returns the file for asynchronous writing.
+/// Like [`create_beside`], but readable only by the owner, for client data. Also returns a handle
+/// for asynchronous writes.
 pub fn create_private(path: &Path) -> io::Result<(NamedTempFile, tokio::fs::File)> {
     let part = create_beside(path, PRIVATE)?;
     let file = part.as_file().try_clone()?;
     Ok((part, file.into()))
 }
 
-/// Renames a file of [`create_beside`] to `path`. Afterwards, the file survives a power failure.
+/// Renames a file created by [`create_beside`] to `path`. Once this returns, the file survives a
+/// power failure.
 pub fn persist(part: NamedTempFile, path: &Path) -> io::Result<()> {
     part.as_file().sync_all()?;
     part.persist(path)?;
     match File::open(folder_of(path)).and_then(|folder| folder.sync_all()) {
-        // The user may not read the folder, or its file system cannot sync folders.
+        // The user may not have read access to the directory, or the file system may not support
+        // fsync on directories.
         Err(error)
             if matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::InvalidInput) =>
         {
@@ -58,13 +64,14 @@ pub fn write(path: &Path, content: &[u8]) -> io::Result<()> {
     let old = path.symlink_metadata().ok();
     if old.as_ref().is_some_and(|old| !old.is_file()) {
         return Err(io::Error::other(
-            "it is a folder, a device or a broken link: name a regular file",
+            "it is a directory, a device or a broken symlink: specify a regular file",
         ));
     }
     let part = create_beside(path, if old.is_some() { PRIVATE } else { 0o666 })?;
     let mut file = part.as_file();
     if let Some(old) = old {
-        // Ignore errors: only root can give a file away, and only members can choose a group.
+        // Ignore errors: only root can change a file's owner, and other users can only choose a
+        // group that they belong to.
         let _ = fchown(file, Some(old.uid()), None);
         let _ = fchown(file, None, Some(old.gid()));
         file.set_permissions(old.permissions())?;
@@ -73,7 +80,7 @@ pub fn write(path: &Path, content: &[u8]) -> io::Result<()> {
     persist(part, path)
 }
 
-/// Removes the incomplete files of killed commands, because such a file may be a large backup.
+/// Removes incomplete files left by killed commands, because such a file may be a large backup.
 fn remove_abandoned(folder: &Path) {
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
         // An empty file may belong to a running command that has not locked it yet.
@@ -101,7 +108,7 @@ mod tests {
         write(&link, b"new").expect_err("the link is broken");
         fs::write(&file, "old").unwrap();
         fs::set_permissions(&file, Permissions::from_mode(0o660)).unwrap();
-        // Without root, the file keeps the owner and the group of this test.
+        // Without root, the file keeps the test's own user and group.
         let _ = chown(&file, Some(4_242), Some(4_243));
         let rights = || file.metadata().map(|it| (it.uid(), it.gid(), it.mode())).unwrap();
         let (before, reader) = (rights(), File::open(&file).unwrap());

@@ -1,5 +1,5 @@
-//! Work on an existing cluster that installs nothing: requests to the [`admin`] sockets, users,
-//! backups, and the rescue of data. Commands and steps both call it.
+//! Operations on an existing cluster that install nothing: requests to the [`admin`] sockets, user
+//! management, backups, and disaster recovery. Used by both commands and plan steps.
 
 pub mod admin;
 pub mod backup;

@@ -1,11 +1,11 @@
 //! Computes what to do on each host, without touching any host. The executor makes no further
-//! decisions, so a dry run only has to print the plan. Begin with [`operation`].
+//! decisions, so a dry run only has to print the plan. Start reading at [`operation`].
 //!
-//! - *No disk is formatted twice.* If any host has a list of members (`members.toml`), the cluster
-//!   has started before, and a blank data folder means a lost disk. A voter that lost its disk may
-//!   never vote again under its old id, because it no longer knows its promises.
-//! - *Data of other clusters stays unchanged.*
-//! - *`up` does not change the membership*, only the addresses of members.
+//! - *No disk is formatted twice.* If any host has a member list (`members.toml`), the cluster has
+//!   started before, and a blank data directory means a lost disk. A voter that lost its disk must
+//!   never vote again under its old id, because it has forgotten its promises.
+//! - *Data that belongs to other clusters is never modified.*
+//! - *`up` does not change the membership*, only member addresses.
 
 pub mod addresses;
 mod backups;
@@ -70,13 +70,13 @@ pub use up::up;
 pub struct Plan {
     pub cluster: String,
     pub cluster_uuid: String,
-    /// A plan has either the nodes, or one gateway, or the monitor.
+    /// A plan covers either the nodes, one gateway, or the monitor.
     #[serde(skip)]
     pub role: Role,
     pub hosts: Vec<HostPlan>,
     pub voters: usize,
     pub quorum: Quorum,
-    /// The reason why the quorum guard would refuse a restart now. See [`Plan::foresee_quorum`].
+    /// Why the quorum guard would currently reject a restart. See [`Plan::foresee_quorum`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quorum_risk: Option<String>,
     /// `None` for plans that do not change the configuration in the log, such as `up` and `stop`.
@@ -84,51 +84,53 @@ pub struct Plan {
     pub change: Option<member::Change>,
     #[serde(skip)]
     pub goal: Goal,
-    /// True if some hosts of the inventory could not be reached or read.
+    /// True if some hosts in the inventory could not be reached or read.
     #[serde(skip)]
     pub has_unread_hosts: bool,
-    /// True if the inventory has gateways or a monitor. They have their own plans.
+    /// True if the inventory has gateways or a monitor, which get their own plans.
     #[serde(skip)]
     pub has_services: bool,
     pub notes: Vec<Message>,
-    /// The store version that stays off after this plan, until `up --finish`.
+    /// The store version that remains disabled after this plan, until `up --finish` enables it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unfinished_store_version: Option<u32>,
-    /// The changes of other operators that this plan undoes, oldest first. See [`Plan::find_undone`].
+    /// Changes made by other operators that this plan undoes, oldest first. See
+    /// [`Plan::find_undone`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub undone: Vec<Undone>,
-    /// The effects that need the consent of the operator. See [`Plan::find_risks`].
+    /// Effects that the operator must explicitly allow. See [`Plan::find_risks`].
     pub risks: BTreeSet<Risk>,
-    /// Digests of the inventory, the node programs and the state of the hosts, by name. They show
-    /// whether a saved plan is outdated.
+    /// Digests of the inventory, the node binaries and the host state, keyed by name. Used to
+    /// detect that a saved plan is outdated.
     pub pins: BTreeMap<String, String>,
 }
 
-/// The state of the hosts after the plan. The text of [`Plan::summary`] depends on this state.
+/// The state the hosts are in after the plan. It determines the wording of [`Plan::summary`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Goal {
     /// The hosts match the inventory in everything that this command changes.
     Inventory,
-    /// The hosts match the inventory in the settings that need no restart.
+    /// The settings that need no restart match the inventory.
     Reloaded,
     /// The cluster uses only the newest store version of its release.
     Finished,
     Stopped,
-    /// Like `Stopped`, for selected nodes. Other commands ask before they start these nodes.
+    /// Like `Stopped`, but for explicitly selected nodes. Other commands prompt before starting
+    /// these nodes.
     Held,
     Started,
-    /// Like `Started`, but the plan does not wait until the nodes are healthy.
+    /// Like `Started`, but the plan does not wait for the nodes to become healthy.
     Launched,
-    /// Running nodes were restarted, perhaps with their former release and settings.
+    /// Running nodes were restarted, possibly with their previous release and settings.
     Restarted,
 }
 
-/// Whether nodes may be stopped even if the remaining nodes are not a quorum.
+/// Whether nodes may be stopped even if the remaining nodes do not form a quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Quorum {
     Keep,
-    /// The quorum may be lost, because the whole cluster stops, the operator allowed the loss, or
+    /// The quorum may be lost: the whole cluster is stopping, the operator accepted the loss, or
     /// there are only one or two voters.
     MayBeLost,
 }
@@ -139,34 +141,36 @@ pub struct HostPlan {
     pub id: u32,
     pub votes: bool,
     pub is_leader: bool,
-    /// True if the health checks ignore the node: it is not a member, or stays stopped in a reboot.
+    /// True if health checks ignore the node because it is not a member, or because it stays
+    /// stopped across a reboot.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stays_out: bool,
-    /// True if the node is down, but its host will start it (after a crash, or when its disk is
-    /// mounted).
+    /// True if the node is down but its host will start it automatically (after a crash, or once
+    /// its disk is mounted).
     #[serde(skip)]
     pub starts_itself: bool,
-    /// True if the node runs, but the members cannot reach it before a restart. It does not help
-    /// the quorum, so it may always be stopped.
+    /// True if the node is running but the members cannot reach it until it restarts. It does not
+    /// contribute to the quorum, so it may always be stopped.
     #[serde(skip)]
     pub is_cut_off: bool,
-    /// The trial that an interrupted command has left on the host.
+    /// The unconfirmed deployment that an interrupted command left on the host.
     #[serde(skip)]
     pub trial: Option<Trial>,
-    /// The release and settings of [`Step::Deploy`].
+    /// The release and settings that [`Step::Deploy`] installs.
     #[serde(skip)]
     pub deployment: Option<Deployment>,
-    /// The steps of this host. [`Plan::schedule`] has their order.
+    /// The steps for this host. [`Plan::schedule`] determines their order.
     pub steps: Vec<Step>,
     #[serde(skip)]
     pub release: Option<Release>,
-    /// The settings of the host, of any role.
+    /// The contents of the host's settings file, whatever its role.
     #[serde(skip)]
     pub node_toml: String,
-    /// Empty if the node is new, or if the plan does not look at its values.
+    /// The host's values before and after the plan. Empty if the node is new or the plan does not
+    /// compare its values.
     #[serde(skip)]
     pub transition: Transition,
-    /// The history of the host. [`Step::Record`] adds the change to it.
+    /// The host's change history, which [`Step::Record`] appends to.
     #[serde(skip)]
     pub history: History,
 }
@@ -174,9 +178,9 @@ pub struct HostPlan {
 #[derive(Clone, Copy)]
 pub struct DesiredState<'a> {
     pub inventory: &'a Inventory,
-    /// The node's program for each architecture.
+    /// The node binary for each architecture.
     pub releases: &'a BTreeMap<String, Release>,
-    /// The uuid for a new cluster. It is used only if no host belongs to a cluster yet.
+    /// The uuid for a new cluster. Used only if no host belongs to a cluster yet.
     pub fresh_uuid: &'a str,
 }
 
@@ -188,7 +192,7 @@ impl DesiredState<'_> {
     }
 }
 
-/// Returns the plan that stops the nodes of `hosts`. If `wipe` is true, it also removes their data.
+/// Plans stopping the nodes on `hosts` and, if `wipe` is true, removing their data.
 pub fn stop(
     inventory: &Inventory,
     hosts: &[&Host],
@@ -197,14 +201,14 @@ pub fn stop(
     wipe: bool,
 ) -> Result<Plan> {
     if wipe {
-        // Remove data only if it certainly belongs to this cluster.
+        // Remove data only if it is known to belong to this cluster.
         let all: Vec<&Host> = inventory.hosts.iter().collect();
         preconditions::readable_data(&all, facts)?;
         preconditions::one_cluster(&all, facts)?;
         preconditions::same_name(inventory, facts)?;
         preconditions::data_is_not_elsewhere(&all, facts).map_err(|error| {
             Error { doing: "cannot remove all data".to_owned(), ..error }
-                .hint("write the former data_dir into the inventory, then run the command again")
+                .hint("restore the previous data_dir in the inventory, then run the command again")
         })?;
         if membership::has_started(facts) {
             preconditions::own_data(&all, facts)?;
@@ -236,8 +240,8 @@ pub fn stop(
     })
 }
 
-/// A node needs a stop even if it has no process. Its host starts it again after a crash, and also at
-/// boot, unless the node is marked as stopped.
+/// A node may need stopping even if it has no process: unless it is marked as stopped, its host
+/// restarts it after a crash and starts it at boot.
 fn needs_stop(Facts { process, supervisor, .. }: &Facts) -> bool {
     let starts_at_boot = supervisor.boot != Boot::None && !supervisor.is_stopped;
     process.is_some() || supervisor.is_watched || starts_at_boot
@@ -260,8 +264,8 @@ impl Plan {
         stopped.filter_map(|host| inventory.host_by_id(host.id)).collect()
     }
 
-    /// Returns a plan without hosts. With only one or two voters, it may lose the quorum for a while,
-    /// because otherwise no voter could ever be restarted.
+    /// Returns a plan with no hosts. With only one or two voters, it allows a temporary loss of
+    /// quorum, because otherwise no voter could ever be restarted.
     fn new(inventory: &Inventory, facts: &AllFacts, goal: Goal) -> Plan {
         let live = newest_configuration(facts);
         let voters = live.map_or(inventory.voters().count(), |live| live.voters().count());
@@ -292,9 +296,8 @@ impl Plan {
         names.into_iter().filter(has_changed).cloned().collect()
     }
 
-    /// Returns whether this plan has a step or a change that `shown` does not have. Ignores the start of a
-    /// crashed node whose release and settings stay the same, because its host starts it
-    /// anyway.
+    /// Returns whether this plan has a step or a change that is not in `shown`. Ignores starting a
+    /// crashed node with unchanged release and settings, because its host restarts it anyway.
     pub fn exceeds(&self, shown: &Plan) -> bool {
         let is_expected = |host: &HostPlan, step: &Step| {
             let shown_host = shown.hosts.iter().find(|it| it.id == host.id);
@@ -306,8 +309,9 @@ impl Plan {
             || !self.risks.is_subset(&shown.risks)
     }
 
-    /// Removes the steps of all hosts except `hosts`. Keeps the other running nodes in the plan,
-    /// because the health checks need them, and confirms their open trials. Refuses a part of a new cluster.
+    /// Removes the steps of all hosts except `hosts`. The other running nodes stay in the plan
+    /// because the health checks need them, and their unconfirmed deployments are confirmed. Fails
+    /// if only part of a new cluster is selected.
     pub fn limit_to(&mut self, hosts: &[&Host], facts: &AllFacts) -> Result<()> {
         let is_selected = |plan: &HostPlan| hosts.iter().any(|host| host.id == plan.id);
         let mut others = self.hosts.iter().filter(|plan| !is_selected(plan));
@@ -315,7 +319,9 @@ impl Plan {
             let hint = lost_cluster::advice(self.hosts.len(), facts);
             return Err(Error::new(Kind::Guard, "cannot start a new cluster")
                 .on(&*other.name)
-                .because("a new cluster starts with all its nodes, but this node is not selected")
+                .because(
+                    "a new cluster must start with all its nodes, but this node is not selected",
+                )
                 .hint(hint.unwrap_or_else(|| "run the command again without -n and -l".into())));
         }
         self.hosts.retain(|plan| is_selected(plan) || !plan.steps.contains(&Step::Start));
@@ -327,9 +333,9 @@ impl Plan {
         Ok(())
     }
 
-    /// An interrupted run may have restarted nodes on trial: without a confirmation, their hosts
-    /// restart them with the former release. This function confirms the trials on nodes that are
-    /// not selected, so that they do not restart together with a selected node.
+    /// Confirms the deployments that an interrupted run left unconfirmed on nodes that are not
+    /// selected. Otherwise their hosts would roll back, and those nodes could restart at the same
+    /// time as a selected node.
     fn confirm_trials_of_others(&mut self, selected: &[&Host], facts: &AllFacts) {
         let is_selected = |plan: &HostPlan| selected.iter().any(|host| host.id == plan.id);
         for plan in self.hosts.iter_mut().filter(|plan| !is_selected(plan)) {
@@ -340,15 +346,15 @@ impl Plan {
             plan.steps.push(Step::Confirm);
             let name = &plan.name;
             let note = message!(
-                "{name} is not selected, but after an interrupted command it runs its release and \
-                 settings on trial. This command keeps them: otherwise, {name} would soon restart \
-                 with the former ones"
+                "{name} is not selected, but an interrupted command left its deployment \
+                 unconfirmed. This command confirms it; otherwise {name} would soon restart with \
+                 its previous release and settings"
             );
             self.notes.push(note.about(name));
         }
     }
 
-    /// Returns an error if the plan installs something on a host whose folders have a trouble.
+    /// Fails if the plan installs anything on a host that has a problem with its directories.
     pub fn refuse_troubles(&self, inventory: &Inventory, facts: &AllFacts) -> Result<()> {
         let refusal = |plan: &HostPlan| {
             let trouble = facts.get(&plan.id)?.troubles.first()?;
@@ -363,8 +369,8 @@ impl Plan {
         self.hosts.iter().all(|host| host.steps.is_empty())
     }
 
-    /// Returns whether the hosts differ from the inventory. Then the plan has steps, or notes about
-    /// differences that `up` does not change, such as another membership.
+    /// Returns whether the hosts differ from the inventory: the plan has steps, or notes about
+    /// differences that `up` does not reconcile, such as a different membership.
     pub fn differs(&self) -> bool {
         !self.is_empty() || !self.notes.is_empty() || self.unfinished_store_version.is_some()
     }
@@ -380,7 +386,7 @@ impl HostPlan {
         inventory.host_by_id(self.id).or_else(service)
     }
 
-    /// Returns how the step [`Step::Deploy`] takes effect, if the host has this step.
+    /// Returns how the host's [`Step::Deploy`] takes effect, if it has one.
     pub fn activation(&self) -> Option<Activation> {
         self.steps.iter().find_map(|step| match step {
             Step::Deploy { activation, .. } => Some(*activation),
@@ -392,22 +398,22 @@ impl HostPlan {
         self.activation() == Some(Activation::Rollback)
     }
 
-    /// Returns the trial that the start or the restart of this plan begins.
+    /// Returns the unconfirmed deployment that this plan's start or restart begins.
     pub(crate) fn new_trial(&self) -> Option<Trial> {
         let is_tried = self.activation()? != Activation::AtOnce;
         let deployment = self.deployment.clone().filter(|_| is_tried)?;
         Some(Trial { deployment, is_rollback: self.goes_back() })
     }
 
-    /// Returns whether the log must get other addresses before the node restarts.
+    /// Returns whether the node's addresses in the log must change before it restarts.
     pub(crate) fn moves_now(&self) -> bool {
         let moves =
             |step: &Step| matches!(step, Step::ChangeAddresses { from, now, .. } if from != now);
         self.steps.iter().any(moves)
     }
 
-    /// Returns the addresses at which the node can be reached until its restart, and those after
-    /// it. If this plan does not restart the node, both are the same.
+    /// Returns the node's addresses before and after its restart. They are the same if this plan
+    /// does not restart the node.
     pub(crate) fn new_addresses(&self) -> Option<(&Addresses, &Addresses)> {
         self.steps.iter().find_map(|step| match step {
             Step::ChangeAddresses { now, to, .. } => Some((now, to)),

@@ -1,4 +1,5 @@
-//! The progress of a long command. `ctl` shows it to the user, and can ask the command to stop.
+//! Progress reporting for long-running commands. `ctl` displays the events, and can ask the command
+//! to stop.
 
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
@@ -6,25 +7,27 @@ use std::time::{Duration, Instant};
 use api::messages::Message;
 use serde::Serialize;
 
-/// A transfer is reported at each new percent. A slow transfer is also reported after this time.
+/// A transfer is reported whenever its percentage changes. A slow transfer is also reported at this
+/// interval.
 const TRANSFER_TOLD_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "event", rename_all = "lowercase")]
 pub enum Event {
-    /// Steps of another kind begin.
+    /// A new kind of step is starting.
     Phase { title: String },
-    /// A step on a host begins or ends. There are few of these events.
+    /// A step on a host is starting or has finished. These events are infrequent.
     Step { host: String, text: String },
-    /// The progress of the present step on a host. It changes many times a second.
+    /// Progress of the current step on a host, sent many times per second.
     Tick { host: String, text: String },
-    /// Problems that do not stop the command. Each text names its host.
+    /// Problems that do not stop the command. Each message names its host.
     Warnings { texts: Vec<Message> },
-    /// A file is copied to or from a host. The last event of a complete copy has all bytes.
+    /// A file is being copied to or from a host. In the last event of a completed copy,
+    /// `done_bytes` equals `total_bytes`.
     Transfer { host: String, doing: &'static str, done_bytes: u64, total_bytes: u64 },
 }
 
-/// Reports the events of a run to the user, and can tell the run to stop before its next step.
+/// Reports a run's events to the user, and can signal the run to stop before its next step.
 #[derive(Clone)]
 pub struct Progress {
     tell: Arc<dyn Fn(Event) + Send + Sync>,
@@ -69,7 +72,8 @@ impl Progress {
         (self.tell)(Event::Tick { host: host.to_owned(), text: text.into() });
     }
 
-    /// Returns a function that reports one transfer. It takes the bytes so far, and all bytes.
+    /// Returns a callback that reports one transfer. It takes the bytes transferred so far and the
+    /// total size.
     pub(crate) fn transfer<'a>(
         &'a self,
         host: &'a str,
@@ -78,7 +82,7 @@ impl Progress {
         let last_told = Mutex::new((None, Instant::now()));
         move |done_bytes, total_bytes| {
             let percent = (u128::from(done_bytes) * 100).checked_div(total_bytes.into());
-            let mut last_told = last_told.lock().expect("no holder of this lock panics");
+            let mut last_told = last_told.lock().expect("the lock is never poisoned");
             let (told_percent, told_at) = *last_told;
             if percent != told_percent || told_at.elapsed() >= TRANSFER_TOLD_EVERY {
                 *last_told = (percent, Instant::now());

@@ -1,5 +1,6 @@
-//! Reaches the hosts. [`ssh`] is the connection to one host, and [`fleet`] has all hosts of a
-//! command. A command takes the operator [`lock`] there, and writes the [`audit`] log.
+//! Remote access to the hosts. [`ssh`] manages the connection to one host, and [`fleet`] groups all
+//! hosts that a command works on. A command uses these connections to take the operator [`lock`]
+//! and to write the [`audit`] log.
 
 pub mod audit;
 pub mod diagnosis;

@@ -1,11 +1,12 @@
-//! What differs between the [`Role`]s of hosts. Gateways and the monitor are *services*: they run the program
-//! of the nodes with other settings. So all roles share the steps, the watcher, the trials and the history.
+//! Behavior that differs between host [`Role`]s. Gateways and the monitor are *services*: they run
+//! the node binary with different settings, so all roles share the same steps, agent, unconfirmed
+//! deployments and history.
 //!
 //! | | node | gateway | monitor |
 //! |---|---|---|---|
 //! | settings | [`crate::artifacts::render::node_toml`] | [`settings`] | [`settings`] |
-//! | is healthy when | all nodes have caught up | it reaches a node | its programs run |
-//! | may restart if | the quorum stays | it keeps its clients, or has none | its alert settings are valid |
+//! | is healthy when | all nodes have caught up | it reaches a node | its processes are running |
+//! | may restart if | the quorum is kept | it keeps its clients, or has none | its alert settings are valid |
 
 pub mod report;
 pub mod settings;
@@ -18,10 +19,12 @@ use hosts::{Host, Inventory, Role};
 use crate::artifacts::{certificates, render};
 use crate::error::Result;
 
-/// A gateway loads no data, and its programs wait while it is on trial.
+/// Gateways get a shorter timeout: they load no data, and applications have to wait while the
+/// deployment is unconfirmed.
 const GATEWAY_HEALTHY_WITHIN: Duration = Duration::from_secs(20);
 
-/// Returns the settings file and `access.toml` of a host, in one text. Only a node has a `cluster_uuid`.
+/// Returns a host's settings file and `access.toml` as one string. Only a node has a
+/// `cluster_uuid`.
 pub fn settings_toml(
     inventory: &Inventory,
     host: &Host,
@@ -38,7 +41,8 @@ pub fn settings_toml(
     }
 }
 
-/// Returns the time that a process gets after its start. `asked` is the value of `--settle`.
+/// Returns how long a process has to become healthy after it starts. `asked` is the value of
+/// `--settle`.
 pub fn healthy_within(role: Role, asked: Duration) -> Duration {
     match role {
         Role::Gateway => asked.min(GATEWAY_HEALTHY_WITHIN),
@@ -46,10 +50,10 @@ pub fn healthy_within(role: Role, asked: Duration) -> Duration {
     }
 }
 
-/// Returns true if a restart would end connections that no other process takes over.
+/// Returns whether a restart would close connections that no other process takes over.
 pub(crate) fn restart_disconnects(role: Role, status: Option<&Status>) -> bool {
     match role {
-        // A gateway that does not answer may have clients.
+        // An unresponsive gateway may have clients.
         Role::Gateway => status.is_none_or(|it| it.client_count > 0 || !it.siblings.is_empty()),
         Role::Node | Role::Monitor => false,
     }

@@ -14,7 +14,7 @@ use tempfile::NamedTempFile;
 use crate::risks::risks_of_up;
 use crate::world::{UUID, World, steps_of, text};
 
-/// Adds `[backup]` to the inventory, and returns its file of variables.
+/// Adds `[backup]` to the inventory and returns its environment file.
 fn add_table(world: &mut World) -> NamedTempFile {
     let file = NamedTempFile::new().unwrap();
     fs::write(&file, "# a comment\nKEY=hunter2\n").unwrap();
@@ -67,7 +67,7 @@ fn colleague_without_the_file_keeps_the_secrets_and_hears_of_hosts_without_them(
     let plan = world.plan().unwrap();
     assert!(matches!(steps_of(&plan, 1)[1], Step::SetUpBackups { changes_environment: false, .. }));
     assert_eq!(steps_of(&plan, 3), []);
-    assert!(text(&plan).contains("backups are not set up on n3,"), "{}", text(&plan));
+    assert!(text(&plan).contains("backups are not set up on n3 because"), "{}", text(&plan));
 }
 
 #[test]

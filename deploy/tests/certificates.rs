@@ -1,4 +1,4 @@
-//! Tests of the plans that install and renew the certificates of the client ports.
+//! Tests the plans that install and renew the TLS certificates of the client ports.
 
 use std::fs;
 use std::path::PathBuf;
@@ -19,7 +19,7 @@ use deploy::plan::{self, DesiredState, Plan, Step};
 use hosts::{Certificates, Tls};
 use tempfile::TempDir;
 
-/// A running cluster, and the folder with the operator's files.
+/// A running cluster and the directory that holds the operator's files.
 struct Site {
     world: World,
     folder: TempDir,
@@ -78,7 +78,7 @@ impl Site {
         configure(self.world.of(id), &(plain + &table));
     }
 
-    /// Simulates `up`, and checks that a second one has nothing to do.
+    /// Simulates `up`, and checks that a second run has nothing to do.
     fn up(&mut self, who: &str) -> Plan {
         let plan = self.world.plan().unwrap();
         assert_eq!(plan.restarts(), 0);
@@ -175,12 +175,12 @@ fn operator_without_the_key_of_the_ca_can_do_all_but_make_certificates() {
     site.install(1, Some(site.issue(1, 300)));
     fs::remove_file(site.path("ca.key")).unwrap();
     let plan = site.world.plan().unwrap();
-    assert!(plan.is_empty() && text(&plan).contains("ask an operator with this key"));
+    assert!(plan.is_empty() && text(&plan).contains("ask an operator who has the key"));
     assert_eq!(site.finding_of_n1().0, Outcome::Warn);
     site.world.inventory.security.scrape_from = vec!["10.0.9.0/24".to_owned()];
     assert_eq!(reloaded(&site.up("bob")), [1, 2, 3]);
     site.install(2, None);
-    refused(&site.world, &["n2", "the key of the CA is not in"], "get the key from the operator");
+    refused(&site.world, &["n2", "ca.key does not exist"], "get the key from the operator");
 }
 
 #[test]
@@ -191,7 +191,7 @@ fn no_second_ca_is_created_while_a_host_has_a_certificate() {
     site.install(1, None);
     site.install(2, None);
     assert!(!needs_first_authority(&site.world.inventory, &site.world.facts));
-    refused(&site.world, &["the certificate of the CA is not in"], "git pull");
+    refused(&site.world, &["ca.pem does not exist"], "git pull");
     site.install(3, None);
     assert!(needs_first_authority(&site.world.inventory, &site.world.facts));
 }
@@ -268,10 +268,7 @@ fn check_and_up_find_a_wrong_name_key_ca_or_date() {
     let site = Site::with_own_files();
     for (pair, words) in [
         (site.issue(2, 0), "not valid for 10.0.0.11"),
-        (
-            Pair { key: site.issue(1, 0).key, ..site.issue(1, 0) },
-            "does not belong to the certificate",
-        ),
+        (Pair { key: site.issue(1, 0).key, ..site.issue(1, 0) }, "does not match the certificate"),
         (Site::plain().issue(1, 0), "not signed by a trusted CA"),
         (site.issue(1, 400), "expired"),
     ] {
@@ -294,7 +291,7 @@ fn certificate_has_both_addresses_and_exactly_the_names_of_the_inventory() {
         trust.verify(&chain.unwrap(), names, SystemTime::now()).is_ok()
     };
     site.world.inventory.hosts[0].address = "192.0.2.1".to_owned();
-    // This alias of ssh is no valid name in a certificate.
+    // This ssh alias is not a valid name in a certificate.
     site.world.inventory.hosts[1].address = "web.2".to_owned();
     assert_eq!(reloaded(&site.up("ann")), [1]);
     site.world.inventory.tls.as_mut().unwrap().names.push("db.example.com".to_owned());

@@ -1,4 +1,4 @@
-//! Checks the JSON that the `paxosctl` of another release may read from a host or a status page.
+//! Checks the JSON that `paxosctl` from another release may read from a host or a status page.
 
 use test_support::samples::assert_round_trip;
 

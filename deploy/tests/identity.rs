@@ -1,4 +1,4 @@
-//! Tests that one cluster is not taken for another.
+//! Tests that one cluster is never mistaken for another.
 
 use crate::world::{UUID, World};
 use api::status::NodeStatus;

@@ -1,5 +1,5 @@
-//! Tests plans of `start`, `restart` and `rollback`, and plans of `up` for a part of the cluster.
-//! No real host is used.
+//! Tests the plans of `start`, `restart` and `rollback`, and of `up` for part of the cluster. No
+//! real host is used.
 
 use crate::world::{
     World, configure, data_trouble, leave_on_trial, refused, select_release, steps_of, text,
@@ -11,8 +11,8 @@ use deploy::protocol::{Boot, Cause, Deployment};
 const SETTINGS: &str = "data_dir = \"/var/lib/paxos\"\n[listen]\nclient = \"0.0.0.0:6379\"\n\
                         [behaviour]\nlease_ms = 100\n";
 
-/// Returns a cluster of three running nodes. The string of each node has two letters: the release
-/// that it runs, and the release that it ran before the last change.
+/// Returns a cluster of three running nodes. Each node's string has two letters: its current
+/// release, and the release it ran before the last change.
 fn changed(releases: [&str; 3]) -> World {
     let mut world = World::running();
     for (id, pair) in (1..).zip(releases) {
@@ -59,11 +59,11 @@ fn rollback_restarts_only_updated_nodes() {
     // Only n1 has the new release b, from `up -n n1` or from an interrupted `up`. The other nodes
     // still run release a, so they must not change.
     assert_eq!(going_back(&changed(["ba", "ac", "ac"])), ["n1"]);
-    // A rollback was interrupted after n1 and n2. Only n3 must still be restarted.
+    // A rollback was interrupted after n1 and n2, so only n3 still needs a restart.
     let mut world = changed(["aa", "aa", "ba"]);
     world.of(1).former = None;
     assert_eq!(going_back(&world), ["n3"]);
-    // Only n3 has a new paxos-host. The last change of the others was an older one.
+    // Only n3 has a new paxos-host. The other nodes were last changed by an earlier deployment.
     let mut world = changed(["aa", "aa", "aa"]);
     world.of(1).former.as_mut().unwrap().deployment.watcher = "older".to_owned();
     world.of(3).current.as_mut().unwrap().watcher = "new".to_owned();
@@ -74,56 +74,58 @@ fn rollback_restarts_only_updated_nodes() {
     assert_eq!(going_back(&world), ["n2"]);
 }
 
-/// Only n1 had the new release b. Its rollback was interrupted, so n1 runs release a on trial. The
-/// next rollback must only finish this, and must not take n2 and n3 back to release c.
+/// Only n1 had the new release b. Its rollback was interrupted, so n1 is running release a
+/// unconfirmed. The next rollback must only confirm it, and must not roll n2 and n3 back to release
+/// c.
 #[test]
 fn second_rollback_finishes_the_interrupted_one() {
     let mut world = changed(["ab", "ac", "ac"]);
     leave_on_trial(world.of(1), true);
     insta::assert_snapshot!(steps(&world), @r"
-    ~     wait for a leader, and until all nodes have caught up
-    ~ n1  keep the release and settings that the node runs on trial
-    ! the present release stays on n2,n3. To return to the former release there too, run `paxosctl rollback -n n2,n3`
+    ~     wait for a leader and for all nodes to catch up
+    ~ n1  confirm the release and settings that the node is running
+    ! the current release stays on n2,n3. To roll back there too, run `paxosctl rollback -n n2,n3`
     ");
-    // If only n2 is selected, the plan also confirms the trial of n1. Otherwise, n1 could restart
-    // together with n2.
+    // If only n2 is selected, the plan also confirms n1's deployment. Otherwise, n1 could restart
+    // at the same time as n2.
     let n2 = &hosts(&world)[1..2];
     let plan = plan::roll_back(&world.inventory, n2, &world.facts).unwrap();
     insta::assert_snapshot!(plan.lines()[..4].join("\n"), @r"
-    ~ n2  select the former release cccccccccccc and its settings instead of aaaaaaaaaaaa
-    ~     wait for a leader, and until all nodes have caught up
-    ~ n1  keep the release and settings that the node runs on trial
+    ~ n2  select the previous release cccccccccccc and its settings instead of aaaaaaaaaaaa
+    ~     wait for a leader and for all nodes to catch up
+    ~ n1  confirm the release and settings that the node is running
     ~ n2  restart the node
     ");
-    // A trial ends with its process, so the host has selected release b again.
+    // An unconfirmed deployment is undone when its process exits, so the host has selected release
+    // b again.
     world = changed(["ba", "ac", "ac"]);
     world.of(1).process = None;
     insta::assert_snapshot!(steps(&world), @r"
-    ~ n1  select the former release aaaaaaaaaaaa and its settings instead of bbbbbbbbbbbb
+    ~ n1  select the previous release aaaaaaaaaaaa and its settings instead of bbbbbbbbbbbb
     + n1  start the node
-    ~     wait for a leader, and until all nodes have caught up
-    ~ n1  keep the release and settings that the node runs on trial
-    ! the present release stays on n2,n3. To return to the former release there too, run `paxosctl rollback -n n2,n3`
+    ~     wait for a leader and for all nodes to catch up
+    ~ n1  confirm the release and settings that the node is running
+    ! the current release stays on n2,n3. To roll back there too, run `paxosctl rollback -n n2,n3`
     ");
 }
 
-/// `rollback` was interrupted after it had selected the former releases of stopped nodes. The next
-/// `rollback` must start these nodes.
+/// `rollback` was interrupted after it had selected the previous releases of stopped nodes. The
+/// next `rollback` must start these nodes.
 #[test]
 fn second_rollback_starts_stopped_nodes() {
     let mut world = changed(["aa", "aa", "ba"]);
     world.facts.values_mut().for_each(|facts| facts.process = None);
     insta::assert_snapshot!(steps(&world), @r"
-    ~ n3        select the former release aaaaaaaaaaaa and its settings instead of bbbbbbbbbbbb
+    ~ n3        select the previous release aaaaaaaaaaaa and its settings instead of bbbbbbbbbbbb
     + n1,n2,n3  start the node
-    ~           wait for a leader, and until all nodes have caught up
-    ~ n3        keep the release and settings that the node runs on trial
+    ~           wait for a leader and for all nodes to catch up
+    ~ n3        confirm the release and settings that the node is running
     ");
     world = changed(["aa", "aa", "aa"]);
     world.of(3).process = None;
     insta::assert_snapshot!(steps(&world), @r"
     + n3  start the node
-    ~     wait for a leader, and until all nodes have caught up
+    ~     wait for a leader and for all nodes to catch up
     ");
 }
 
@@ -132,9 +134,9 @@ fn rollback_compares_the_releases_of_all_processors() {
     let mut world = changed(["ba", "ba", "cb"]);
     world.of(3).arch = "aarch64".to_owned();
     insta::assert_snapshot!(steps(&world), @r"
-    ~ n3  select the former release bbbbbbbbbbbb and its settings instead of cccccccccccc
+    ~ n3  select the previous release bbbbbbbbbbbb and its settings instead of cccccccccccc
     ~ n3  restart the node
-    ! the present release stays on n1,n2. To return to the former release there too, run `paxosctl rollback -n n1,n2`
+    ! the current release stays on n1,n2. To roll back there too, run `paxosctl rollback -n n1,n2`
     ");
     world.of(3).former = None;
     assert!(roll_back(&world).unwrap_err().to_string().contains("different releases"));
@@ -142,7 +144,7 @@ fn rollback_compares_the_releases_of_all_processors() {
 
 #[test]
 fn rollback_to_different_releases_is_refused() {
-    // After a rollback, n1 has no former release, and the former release of the others is older.
+    // After a rollback, n1 has no previous release, and the other nodes' previous release is older.
     let mut world = changed(["aa", "ac", "ac"]);
     world.of(1).former = None;
     for world in [world, changed(["ba", "ba", "bc"]), changed(["ab", "ba", "ba"])] {
@@ -160,38 +162,41 @@ fn rollback_shows_its_steps_or_is_refused() {
     let mut world = changed(["ba", "ba", "ba"]);
     world.of(3).process = None;
     insta::assert_snapshot!(text(&roll_back(&world).unwrap()), @r"
-    ~ n1,n2,n3  select the former release aaaaaaaaaaaa and its settings instead of bbbbbbbbbbbb
+    ~ n1,n2,n3  select the previous release aaaaaaaaaaaa and its settings instead of bbbbbbbbbbbb
     + n3        start the node
-    ~           wait for a leader, and until all nodes have caught up
-    ~ n3        keep the release and settings that the node runs on trial
+    ~           wait for a leader and for all nodes to catch up
+    ~ n3        confirm the release and settings that the node is running
     ~ n1        restart the node
     ~ n2        restart the node
-    Plan: 3 hosts to update, 0 hosts to add, 2 nodes to restart, 0 leader transfers. The quorum is kept at every step (at least 2 of 3 voters run).
+    Plan: 3 hosts to update, 0 hosts to add, 2 nodes to restart, 0 leadership transfers. The quorum is kept at every step (at least 2 of 3 voters running).
     ");
-    // The log contains the new port of n1. A rollback to its former settings must be refused,
-    // because n1 would listen on the old port, and the other nodes could not reach it.
+    // The log contains n1's new port. A rollback to its previous settings must be rejected, because
+    // n1 would listen on the old port, where the other nodes could not reach it.
     let mut moved = changed(["ba", "ba", "ba"]);
     edit_settings(moved.of(1), "6379", "7479");
     let error = roll_back(&moved).unwrap_err().to_string();
-    assert!(error.contains("n1: cannot return to the former settings"), "{error}");
-    assert!(roll_back(&changed(["aa", "aa", "aa"])).is_err(), "there is nothing to return to");
+    assert!(error.contains("n1: cannot roll back to the previous settings"), "{error}");
+    assert!(roll_back(&changed(["aa", "aa", "aa"])).is_err(), "there is nothing to roll back to");
 }
 
 #[test]
 fn a_start_uses_what_is_installed() {
     let mut world = changed(["ba", "ba", "ba"]);
     let start = |world: &World| plan::start(&world.inventory, &hosts(world), &world.facts);
-    assert_eq!(start(&world).unwrap().summary(), "No changes. All these nodes run already.");
+    assert_eq!(
+        start(&world).unwrap().summary(),
+        "No changes. All of these nodes are already running."
+    );
     world.of(2).process = None;
     // n1 returns its status, but n3 does not.
     world.of(1).status = Some(api::status::NodeStatus::default());
     insta::assert_snapshot!(text(&start(&world).unwrap()), @r"
     + n2  start the node
-    ~     wait for a leader, and until all nodes have caught up
-    ! n3 runs, but it does not answer: if it stays frozen, `paxosctl restart -n n3` ends it and starts it again
+    ~     wait for a leader and for all nodes to catch up
+    ! n3 is running, but not responding: if it stays frozen, `paxosctl restart -n n3` kills and restarts it
     Plan: start 1 node with the installed release and settings.
     ");
-    // The disk of n2 is not mounted yet, so its data folder is empty.
+    // n2's disk is not mounted yet, so its data directory is empty.
     let data = std::mem::take(&mut world.of(2).data);
     let error = start(&world).unwrap_err();
     assert!(error.advice().to_string().contains("a volume that is not mounted"), "{error:?}");
@@ -213,8 +218,8 @@ fn new_access_settings_need_no_restart() {
         steps_of(&world.plan().unwrap(), 1),
         [Step::Record, Step::WriteAccess { reloads: true }]
     );
-    // An interrupted run has left n1 on trial. The plan must confirm the trial, because otherwise
-    // the host would return to the former release.
+    // An interrupted run left n1's deployment unconfirmed. The plan must confirm it, or the host
+    // would roll back to the previous release.
     leave_on_trial(world.of(1), false);
     let steps = [Step::Record, Step::WriteAccess { reloads: true }, Step::Confirm];
     assert_eq!(steps_of(&world.plan().unwrap(), 1), steps);
@@ -238,15 +243,16 @@ fn up_of_selected_nodes_changes_no_other_node() {
     // n3 is down and is not part of the plan, so the health checks must not wait for it.
     let names: Vec<&str> = plan.hosts.iter().map(|host| host.name.as_str()).collect();
     assert_eq!(names, ["n1", "n2"]);
-    // An interrupted `up -n n2` has restarted n2 on trial. The plan for n1 must confirm the trial.
-    // Otherwise, the host would restart n2 with the former release, perhaps while n1 restarts.
+    // An interrupted `up -n n2` restarted n2 without confirming the deployment. The plan for n1
+    // must confirm it. Otherwise, the host would restart n2 with the previous release, possibly
+    // while n1 is restarting.
     leave_on_trial(world.of(2), false);
     let lines = limited(&world, &["n1"]).unwrap().lines().join("\n");
     let at = |text: &str| lines.find(text).unwrap_or_else(|| panic!("no {text} in {lines}"));
-    assert!(at("~ n2  keep the release") < at("~ n1  restart the node"), "{lines}");
+    assert!(at("~ n2  confirm the release") < at("~ n1  restart the node"), "{lines}");
     assert!(lines.contains("! n2 is not selected"), "{lines}");
     let error = limited(&World::new(), &["n1"]).unwrap_err();
-    assert!(error.to_string().contains("a new cluster starts with all its nodes"), "{error}");
+    assert!(error.to_string().contains("a new cluster must start with all its nodes"), "{error}");
 }
 
 #[test]
@@ -254,7 +260,8 @@ fn data_left_in_a_former_folder_is_found() {
     let mut world = World::running();
     world.of(2).data = Data::Blank;
     world.of(2).data_left_in = Some("/old".to_owned());
-    // The host has chosen the path `/old`, so the command must not contain it.
+    // The path `/old` comes from the host and is untrusted, so the suggested command must not
+    // contain it.
     let hint = "--as-node -- 'cp -a OLD/. /var/lib/paxos && sync && rm OLD/identity'`";
     refused(&world, &["n2", "is still in /old"], hint);
 }

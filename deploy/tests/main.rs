@@ -1,4 +1,4 @@
-//! The tests of `deploy`. They are one program, because each program takes time to build.
+//! The integration tests of `deploy`. They share one binary to save build time.
 
 mod backup_plan;
 mod certificates;

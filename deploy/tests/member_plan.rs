@@ -12,7 +12,7 @@ use deploy::{Kind, Result};
 
 const LEADER: u32 = 2;
 
-/// Returns a cluster with the running members n1 to n3. n4 is in the inventory, but has no files
+/// Returns a cluster whose members n1 to n3 are running. n4 is in the inventory, but has no files
 /// yet.
 pub(crate) fn serving() -> World {
     let mut world = World::running();
@@ -71,7 +71,7 @@ pub(crate) fn stop(world: &mut World, id: u32) {
     world.of(id).status = None;
 }
 
-/// Simulates that an interrupted run has formatted and started n4.
+/// Simulates an interrupted run that formatted and started n4.
 fn start_n4(world: &mut World) {
     start_n4_as(world, "n4");
 }
@@ -114,7 +114,7 @@ fn replace(world: &World, old: &str, new: &str) -> Result<Plan> {
 
 #[track_caller]
 fn refuses(outcome: Result<Plan>, kind: Kind, words: &[&str]) {
-    let error = outcome.expect_err("it is refused");
+    let error = outcome.expect_err("the plan should be rejected");
     assert_eq!(error.kind, kind, "{error}");
     let said = format!("{error} {}", error.advice());
     for word in words {
@@ -122,14 +122,14 @@ fn refuses(outcome: Result<Plan>, kind: Kind, words: &[&str]) {
     }
 }
 
-/// An interrupted `restore` has left a backup on n4. n4 must not be added, because it would begin
-/// with the data of this backup instead of the data of the cluster.
+/// An interrupted `restore` left a backup on n4. n4 must not be added, because it would start with
+/// the backup's data instead of the cluster's.
 #[test]
 fn host_with_the_rest_of_a_restore_is_not_added() {
     let mut world = serving();
     world.of(4).backup = Some("backup-0123456789ab".to_owned());
     refuses(add(&world, "n4"), Kind::Guard, &["interrupted `restore`", "backup-0123456789ab'`"]);
-    // The host must not choose another file for the suggested command.
+    // The host must not be able to inject another path into the suggested command.
     world.of(4).backup = Some("backup-/../identity".to_owned());
     refuses(add(&world, "n4"), Kind::Guard, &["'rm /var/lib/paxos/FILE'"]);
 }
@@ -139,7 +139,7 @@ fn a_bare_host_becomes_a_voter() {
     insta::assert_snapshot!(text(&add(&serving(), "n4").unwrap()), @r"
     + n4  (voter, id 4)
     + n4  copy release aaaaaaaaaaaa (1.0 MiB)
-    ~ n4  start the node again after a crash (nothing can start it at boot: see `paxosctl check`)
+    ~ n4  restart the node after a crash (it cannot be started at boot: see `paxosctl check`)
     + n4  select release aaaaaaaaaaaa, and write its settings
     ~ n4  write the access settings
     + n4  create the node's identity and key (first time only)
@@ -147,9 +147,9 @@ fn a_bare_host_becomes_a_voter() {
     + n4  write members.toml with the current members
     + n4  start the node
     ~ n4  wait until the node has caught up
-    + n4  make the node a voter
+    + n4  promote the node to voter
     ~ n4  save the inventory on the host
-    Plan: change the voters from n1, n2, n3 to n1, n2, n3, n4. Afterwards, the cluster can lose 1 of them. The quorum is kept at every step.
+    Plan: change the voters from n1, n2, n3 to n1, n2, n3, n4. Afterward, the cluster can tolerate losing 1 of them. The quorum is kept at every step.
     ");
 }
 
@@ -163,27 +163,28 @@ fn interrupted_addition_continues_with_the_remaining_steps() {
     + n4  (voter, id 4)
     + n4  add the node to the cluster as a learner
     ~ n4  wait until the node has caught up
-    + n4  make the node a voter
-    Plan: change the voters from n1, n2, n3 to n1, n2, n3, n4. Afterwards, the cluster can lose 1 of them. The quorum is kept at every step.
+    + n4  promote the node to voter
+    Plan: change the voters from n1, n2, n3 to n1, n2, n3, n4. Afterward, the cluster can tolerate losing 1 of them. The quorum is kept at every step.
     ");
     let voter = MemberRole::Voter;
     members(&mut world, &[(1, voter), (2, voter), (3, voter), (4, MemberRole::Learner)]);
     insta::assert_snapshot!(text(&add(&world, "n4").unwrap()), @r"
-    + n4  make the node a voter
-    Plan: change the voters from n1, n2, n3 to n1, n2, n3, n4. Afterwards, the cluster can lose 1 of them. The quorum is kept at every step.
+    + n4  promote the node to voter
+    Plan: change the voters from n1, n2, n3 to n1, n2, n3, n4. Afterward, the cluster can tolerate losing 1 of them. The quorum is kept at every step.
     ");
     members(&mut world, &[(1, voter), (2, voter), (3, voter), (4, voter)]);
     assert_eq!(text(&add(&world, "n4").unwrap()), "No changes. The voters are n1, n2, n3, n4.");
 }
 
-/// A member that is down would believe a stolen key after its start. The operator has to know this.
+/// A member that is down would still trust a stolen key when it restarts, so the operator must be
+/// warned.
 #[test]
 fn removal_names_the_members_that_will_miss_it() {
     let mut world = serving();
     let voter = MemberRole::Voter;
     start_n4(&mut world);
     members(&mut world, &[(1, voter), (2, voter), (3, voter), (4, voter)]);
-    let warning = "n4 may miss this change, and will trust the key of n3";
+    let warning = "n4 may miss this change and keep trusting the key of n3";
     assert!(!text(&remove(&world, "n3").unwrap()).contains("may miss"));
     stop(&mut world, 4);
     let plan = text(&remove(&world, "n3").unwrap());
@@ -197,7 +198,7 @@ fn member_is_replaced_in_one_step() {
     insta::assert_snapshot!(text(&replace(&world, "n3", "n4").unwrap()), @r"
     + n4  (voter, id 4)
     + n4  copy release aaaaaaaaaaaa (1.0 MiB)
-    ~ n4  start the node again after a crash (nothing can start it at boot: see `paxosctl check`)
+    ~ n4  restart the node after a crash (it cannot be started at boot: see `paxosctl check`)
     + n4  select release aaaaaaaaaaaa, and write its settings
     ~ n4  write the access settings
     + n4  create the node's identity and key (first time only)
@@ -208,24 +209,24 @@ fn member_is_replaced_in_one_step() {
     + n4  replace n3 (id 3) as voter, in one step
     - n3  make sure that the node has stopped permanently
     ~ n4  save the inventory on the host
-    Plan: change the voters from n1, n2, n3 to n1, n2, n4. Afterwards, the cluster can lose 1 of them. The quorum is kept at every step.
+    Plan: change the voters from n1, n2, n3 to n1, n2, n4. Afterward, the cluster can tolerate losing 1 of them. The quorum is kept at every step.
     ");
     insta::assert_snapshot!(text(&remove(&world, "n3").unwrap()), @r"
     - n3  remove the node from the cluster permanently
     - n3  make sure that the node has stopped permanently
-    Plan: change the voters from n1, n2, n3 to n1, n2. Afterwards, the cluster can lose 0 of them. The quorum is kept at every step.
+    Plan: change the voters from n1, n2, n3 to n1, n2. Afterward, the cluster can tolerate losing 0 of them. The quorum is kept at every step.
     ");
     let world = serving();
     insta::assert_snapshot!(text(&remove(&world, "n2").unwrap()), @r"
     - n2  remove the node from the cluster permanently
     - n2  make sure that the node has stopped permanently
-    ! n2 is the leader, so it first transfers its leadership
-    Plan: change the voters from n1, n2, n3 to n1, n3. Afterwards, the cluster can lose 0 of them. The quorum is kept at every step.
+    ! n2 is the leader, so it will transfer leadership first
+    Plan: change the voters from n1, n2, n3 to n1, n3. Afterward, the cluster can tolerate losing 0 of them. The quorum is kept at every step.
     ");
 }
 
-/// The machine of n3 gets the new name n4 and the new id 4. The data of n3 was wiped, but the
-/// process of n3 still runs there.
+/// n3's machine gets the new name n4 and the new id 4. n3's data was wiped, but its process is
+/// still running there.
 #[test]
 fn host_with_a_new_id_stops_its_former_node_first() {
     let mut world = serving();
@@ -239,8 +240,8 @@ fn host_with_a_new_id_stops_its_former_node_first() {
     world.facts.insert(4, wiped);
     insta::assert_snapshot!(text(&replace(&world, "n3", "n4").unwrap()), @r"
     + n4  (voter, id 4)
-    - n4  stop process 103, the former node of this host
-    ~ n4  start the node again after a crash (nothing can start it at boot: see `paxosctl check`)
+    - n4  stop process 103, the previous node on this host
+    ~ n4  restart the node after a crash (it cannot be started at boot: see `paxosctl check`)
     ~ n4  select the new settings
     + n4  create the node's identity and key (first time only)
     + n4  add the node to the cluster as a learner
@@ -248,12 +249,12 @@ fn host_with_a_new_id_stops_its_former_node_first() {
     + n4  start the node
     ~ n4  wait until the node has caught up
     + n4  replace n3 (id 3) as voter, in one step
-    Plan: change the voters from n1, n2, n3 to n1, n2, n4. Afterwards, the cluster can lose 1 of them. The quorum is kept at every step.
+    Plan: change the voters from n1, n2, n3 to n1, n2, n4. Afterward, the cluster can tolerate losing 1 of them. The quorum is kept at every step.
     ");
     refuses(add(&world, "n4"), Kind::Guard, &["same peer address", "member replace n3 n4"]);
-    // If the machine still has the data of n3, the replacement is refused.
+    // If the machine still has n3's data, the replacement is rejected.
     world.of(4).data = Data::Identity(identity(3));
-    let words = ["node id 3", "member remove n3", "another data_dir"];
+    let words = ["node id 3", "member remove n3", "a different data_dir"];
     refuses(replace(&world, "n3", "n4"), Kind::Guard, &words);
 }
 
@@ -272,8 +273,8 @@ fn plan_without_steps_reports_a_host_that_is_no_member() {
     assert!(plan.is_empty() && !plan.differs(), "{:?}", plan.notes);
 }
 
-/// Two members cannot have the same name or address. So a host with the name n3 and a new id can
-/// only replace the old n3.
+/// Two members cannot share a name or address, so a host named n3 with a new id can only replace
+/// the old n3.
 #[test]
 fn host_with_the_name_of_a_member_can_only_replace_it() {
     let mut world = serving();
@@ -290,8 +291,8 @@ fn host_with_the_name_of_a_member_can_only_replace_it() {
     let plan = text(&replace(&world, "n3", "n3").unwrap());
     assert!(plan.contains("replace n3 (id 3) as voter, in one step"), "{plan}");
 
-    // An earlier run stopped after the step `make it a learner`. A command for another change must
-    // not finish the interrupted change.
+    // An earlier run stopped after adding the node as a learner. A command for a different change
+    // must not finish the interrupted one.
     let voter = MemberRole::Voter;
     start_n4_as(&mut world, "n3");
     members(&mut world, &[(1, voter), (2, voter), (3, voter), (4, MemberRole::Learner)]);
@@ -318,7 +319,7 @@ fn harmful_change_is_refused_with_a_solution() {
     refuses(add(&world, "n5"), Kind::Usage, &["[[host]]", "name = \"n5\"", "id = 10"]);
     refuses(remove(&world, "n5"), Kind::Usage, &["n3 (id 3)"]);
     refuses(remove(&world, "n4"), Kind::Usage, &["was never a member"]);
-    refuses(replace(&world, "n1", "n2"), Kind::Usage, &["both voters already", "member remove n1"]);
+    refuses(replace(&world, "n1", "n2"), Kind::Usage, &["both already voters", "member remove n1"]);
 
     let mut world = serving();
     world.of(4).data = Data::Unread { files: 7 };
@@ -330,17 +331,17 @@ fn harmful_change_is_refused_with_a_solution() {
     refuses(add(&world, "n4"), Kind::Guard, &["cluster ff"]);
     world.of(4).data = Data::Identity(identity(4));
     world.of(4).is_removed = true;
-    refuses(add(&world, "n4"), Kind::Usage, &["never used again", "id = 10"]);
+    refuses(add(&world, "n4"), Kind::Usage, &["cannot be reused", "id = 10"]);
 
-    // n3 has lost its disk. It can only come back with a new id.
+    // n3 has lost its disk. It can rejoin only with a new id.
     let mut world = serving();
     stop(&mut world, 3);
     world.of(3).data = Data::Blank;
     world.of(3).data_volume = deploy::protocol::Volume::Same;
     refuses(add(&world, "n3"), Kind::Guard, &["holds no data", "member rebuild n3"]);
 
-    // While n3 is down, the removal of another voter must be refused. Without a leader, every
-    // change must be refused.
+    // While n3 is down, removing another voter must be rejected. Without a leader, every change
+    // must be rejected.
     refuses(remove(&world, "n1"), Kind::Guard, &["n3 is down", "leaves 1 caught-up voter of 2"]);
     add(&world, "n4").unwrap();
     stop(&mut world, 2);
@@ -349,22 +350,26 @@ fn harmful_change_is_refused_with_a_solution() {
             status.leader = None;
         }
     }
-    refuses(add(&world, "n4"), Kind::Unavailable, &["no reachable node leads", "paxosctl start"]);
+    refuses(
+        add(&world, "n4"),
+        Kind::Unavailable,
+        &["no reachable node is the leader", "paxosctl start"],
+    );
 }
 
-/// An interrupted `up` has left n3 on trial, so its host may soon restart it. A quorum must not
-/// depend on n3 until then.
+/// An interrupted `up` left n3's deployment unconfirmed, so its host may restart it soon. Until
+/// then, the quorum must not depend on n3.
 #[test]
 fn node_on_trial_does_not_count_for_the_quorum() {
     let mut world = serving();
     leave_on_trial(world.of(3), false);
-    let words = ["n3 may soon restart", "leaves 1 caught-up voter of 2"];
+    let words = ["n3 may restart soon", "leaves 1 caught-up voter of 2"];
     refuses(remove(&world, "n1"), Kind::Guard, &words);
     remove(&world, "n3").unwrap();
     replace(&world, "n1", "n4").unwrap();
     let voters = guard::voters_in_facts(&world.inventory, &world.facts);
     let refusal = guard::may_stop(&voters, &BTreeSet::from([1])).unwrap_err();
-    assert!(refusal.contains("n3 may soon restart"), "{refusal}");
+    assert!(refusal.contains("n3 may restart soon"), "{refusal}");
     guard::may_stop(&voters, &BTreeSet::from([3])).unwrap();
 }
 
@@ -372,7 +377,7 @@ fn settings(world: &World, asked: ClusterSettings) -> Result<Plan> {
     with(world, |desired, facts| cluster_settings::change(desired, facts, asked))
 }
 
-/// A change of the settings takes one request to the leader, or none if the settings are already in
+/// A settings change takes one request to the leader, or none if the settings are already in
 /// effect.
 #[test]
 fn change_of_settings_takes_one_request_to_the_leader() {
@@ -387,7 +392,7 @@ fn change_of_settings_takes_one_request_to_the_leader() {
         plan.lines(),
         [
             "~ n2  change cluster settings: leases of 80 ms, clock drift of 10 %",
-            "! a clock drift below 20 % is safe only if NTP never adjusts the speed of the clocks. \
+            "! a clock drift below 20 % is safe only if NTP never adjusts the clock rate. \
              Otherwise a deposed leader may serve stale reads",
         ]
     );
@@ -400,8 +405,8 @@ fn change_of_settings_takes_one_request_to_the_leader() {
     assert_eq!(settings(&world, same).unwrap_err().kind, Kind::Unavailable);
 }
 
-/// The new port must be written to the log before the node restarts. Then the other nodes can
-/// connect to the new port as soon as the node is back.
+/// The new port must be written to the log before the node restarts, so that the other nodes can
+/// connect to it as soon as the node is back.
 #[test]
 fn new_port_is_written_to_the_log_before_the_restart() {
     let mut world = serving();
@@ -410,12 +415,12 @@ fn new_port_is_written_to_the_log_before_the_restart() {
     insta::assert_snapshot!(text(&world.plan().unwrap()), @r#"
     ~ settings of n1
         ~ listen.client: "0.0.0.0:6379" -> "0.0.0.0:7479"
-    ~ n1  record the change in the history of the host
-    ~ n1  select the new settings, on trial
+    ~ n1  record the change in the host's history
+    ~ n1  select the new settings (rolls back unless healthy)
     ~ n1  change the addresses in the log: clients 10.0.0.11:6379 -> 10.0.0.11:7479
     ~ n1  restart the node: its settings changed
     ! n4 (id 4) is in the inventory, but not a member of the cluster: `paxosctl member add n4` adds it
-    Plan: 1 host to update, 0 hosts to add, 1 node to restart, 0 leader transfers. The quorum is kept at every step (at least 2 of 3 voters run).
+    Plan: 1 host to update, 0 hosts to add, 1 node to restart, 0 leadership transfers. The quorum is kept at every step (at least 2 of 3 voters running).
     "#);
 
     // An operator has already started the node with the new port. Only the address in the log must
@@ -426,12 +431,12 @@ fn new_port_is_written_to_the_log_before_the_restart() {
     configure(world.of(1), &wanted);
     insta::assert_snapshot!(text(&world.plan().unwrap()), @r"
     ~ n1  change the addresses in the log: clients 10.0.0.11:6379 -> 10.0.0.11:7479
-    ~     wait for a leader, and until all nodes have caught up
+    ~     wait for a leader and for all nodes to catch up
     ! n4 (id 4) is in the inventory, but not a member of the cluster: `paxosctl member add n4` adds it
-    Plan: 1 host to update, 0 hosts to add, 0 nodes to restart, 0 leader transfers.
+    Plan: 1 host to update, 0 hosts to add, 0 nodes to restart, 0 leadership transfers.
     ");
 
-    // `paxosctl` was killed after it had changed the log, and the host has returned to the former
+    // `paxosctl` was killed after it had changed the log, and the host rolled back to the previous
     // ports.
     configure(world.of(1), &wanted.replace(":7479", ":6379"));
     for status in world.facts.values_mut().filter_map(|facts| facts.status.as_mut()) {
@@ -440,17 +445,17 @@ fn new_port_is_written_to_the_log_before_the_restart() {
     insta::assert_snapshot!(text(&world.plan().unwrap()), @r#"
     ~ settings of n1
         ~ listen.client: "0.0.0.0:6379" -> "0.0.0.0:7479"
-    ~ n1  record the change in the history of the host
-    ~ n1  select the new settings, on trial
-    ~ n1  write the former ports into the log until the node restarts: clients 10.0.0.11:7479 -> 10.0.0.11:6379
-    ~     wait for a leader, and until all nodes have caught up
+    ~ n1  record the change in the host's history
+    ~ n1  select the new settings (rolls back unless healthy)
+    ~ n1  restore the previous ports in the log until the node restarts: clients 10.0.0.11:7479 -> 10.0.0.11:6379
+    ~     wait for a leader and for all nodes to catch up
     ~ n1  restart the node: its settings changed
     ! n4 (id 4) is in the inventory, but not a member of the cluster: `paxosctl member add n4` adds it
-    Plan: 1 host to update, 0 hosts to add, 1 node to restart, 0 leader transfers. The quorum is kept at every step (at least 2 of 3 voters run).
+    Plan: 1 host to update, 0 hosts to add, 1 node to restart, 0 leadership transfers. The quorum is kept at every step (at least 2 of 3 voters running).
     "#);
 }
 
-/// n2 is hostile, and says that it leads. It has swapped its name with that of n1.
+/// n2 is malicious and claims to be the leader. It has swapped names with n1.
 #[test]
 fn hostile_node_cannot_have_another_host_removed_in_its_place() {
     let mut world = serving();
@@ -462,7 +467,7 @@ fn hostile_node_cannot_have_another_host_removed_in_its_place() {
     assert_eq!(plan.change.unwrap().leaves.unwrap().id, 2);
 }
 
-/// n2 is hostile, and says that it leads. It has invented a member whose name is the id of n2.
+/// n2 is malicious and claims to be the leader. It has invented a member whose name is n2's id.
 #[test]
 fn hostile_node_cannot_have_an_invented_member_removed_in_its_place() {
     let mut world = serving();
@@ -476,17 +481,17 @@ fn hostile_node_cannot_have_an_invented_member_removed_in_its_place() {
     assert_eq!(hint, "run the command again with `n2` or `99` instead of `2`");
 }
 
-/// The operator repeats the removal of a former member with the name n3.
+/// The operator repeats the removal of an earlier member named n3.
 #[test]
 fn name_that_looks_like_an_id_selects_no_other_member() {
     let mut world = serving();
     world.of(LEADER).status.as_mut().unwrap().configuration.members[2].name = "c".to_owned();
     world.inventory.hosts[2].name = "c".to_owned();
-    refuses(remove(&world, "n3"), Kind::Usage, &["no member with the name n3"]);
+    refuses(remove(&world, "n3"), Kind::Usage, &["no member named n3"]);
     assert_eq!(remove(&world, "3").unwrap().change.unwrap().leaves.unwrap().name, "c");
 }
 
-/// Lets n3 refuse n1 as an older copy. n1 still follows the leader.
+/// Makes n3 reject n1 because its data directory is stale. n1 still follows the leader.
 fn refuse_n1(world: &mut World) {
     let refused = Refused { name: "n1".into(), why: String::new(), older_copy: Some("n1".into()) };
     world.of(3).status.as_mut().unwrap().refused = vec![refused];
@@ -498,7 +503,10 @@ fn running_older_copy_counts_for_no_quorum_and_is_rebuilt() {
     refuse_n1(&mut world);
     let voters = guard::voters_in_facts(&world.inventory, &world.facts);
     let refusal = guard::may_stop(&voters, &[2].into()).unwrap_err();
-    assert!(refusal.starts_with("n1 is refused as an older copy"), "{refusal}");
+    assert!(
+        refusal.starts_with("n1 was rejected because its data directory is stale"),
+        "{refusal}"
+    );
     assert_eq!(guard::may_stop(&voters, &[1].into()), Ok(()));
     let desired =
         DesiredState { inventory: &world.inventory, releases: &world.releases, fresh_uuid: UUID };

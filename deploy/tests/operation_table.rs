@@ -1,5 +1,5 @@
-//! Each operation × each role × each risk. A situation provokes one kind of risk on one host, and the table
-//! says which operations then ask.
+//! Tests every combination of operation, role and risk. Each scenario triggers one kind of risk on
+//! one host, and a table shows which operations then ask for confirmation.
 
 use api::crash::{Cause, Crash, CrashReport, Position};
 use api::receivers::Setting;
@@ -25,7 +25,7 @@ use crate::world::{UUID, World, configure, deployment, identity, process};
 
 const UP: Operation<'_> = Operation::Up { saved_pins: None };
 
-/// A running system. `world` has the facts of the group of `host`.
+/// A running system. `world` holds the facts for the group that `host` belongs to.
 struct Case {
     world: World,
     host: Host,
@@ -79,7 +79,7 @@ impl Case {
         self.world.of(self.host.id)
     }
 
-    /// Gives the host the settings of another inventory. Returns its values before and after.
+    /// Gives the host the settings from a modified inventory. Returns its values before and after.
     fn install_settings(&mut self, edit: impl Fn(&mut hosts::Inventory, &mut Host)) -> [Values; 2] {
         let (mut inventory, mut host) = (self.world.inventory.clone(), self.host.clone());
         edit(&mut inventory, &mut host);
@@ -118,7 +118,7 @@ impl Case {
                 stop(self.facts());
                 self.facts().data = Data::Blank;
             }
-            // Only a node has a record of its volume. A stale copy is left below the mount point.
+            // Only nodes record their volume. A stale copy is left underneath the mount point.
             RiskKind::UnmountedVolume if self.host.is_node() => {
                 stop(self.facts());
                 self.facts().data_volume = Volume::NotMounted { mount_point: "/var".into() };
@@ -133,7 +133,7 @@ impl Case {
             RiskKind::OtherCluster if self.host.is_node() => {
                 self.install_settings(|inventory, _| inventory.cluster.name = "other".to_owned());
             }
-            // Our addresses are the beginnings of the other cluster's.
+            // Our addresses are prefixes of the other cluster's addresses.
             RiskKind::OtherCluster => {
                 self.install_settings(|inventory, _| {
                     for node in &mut inventory.hosts {
@@ -167,7 +167,7 @@ impl Case {
         }
     }
 
-    /// Returns `None` if the operation leaves this role alone.
+    /// Returns `None` if the operation does not apply to this role.
     fn plan(&self, operation: Operation<'_>) -> Option<deploy::Result<Plan>> {
         let World { inventory, releases, facts } = &self.world;
         let mut facts = facts.clone();
@@ -182,7 +182,7 @@ impl Case {
                 .iter()
                 .chain([&self.host].into_iter().filter(|it| !it.is_node()))
                 .collect(),
-            // Only a selection, such as `-l`, lets a rollback reach the services.
+            // A rollback includes the services only with an explicit selection, such as `-l`.
             has_selection: matches!(operation, Operation::RollBack),
             named: &[],
             operator: "ann".to_owned(),
@@ -201,7 +201,7 @@ fn stop(facts: &mut Facts) {
     facts.service_status = None;
 }
 
-/// Some operations are only for a cluster that does not serve.
+/// Adjusts the facts for operations that apply only to a cluster that is not serving requests.
 fn prepare_nodes(all: &mut AllFacts, operation: Operation<'_>) {
     let position = Position { slot: 101, node: 2, start: 1, batch: 7, index: 3 };
     let crash = Crash { position, command: "LREM".into(), time_ms: 1, cause: Cause::OutOfMemory };
@@ -224,7 +224,7 @@ fn development_build_is_uploaded_only_to_this_machine_for_each_role() {
         let local_only =
             LocalOnly { defect: "is not static".to_owned(), boot_id: "own".to_owned() };
         case.world.releases.get_mut("x86_64").unwrap().local_only = Some(local_only);
-        assert!(case.plan(UP).unwrap().is_ok(), "a {role} has this release already");
+        assert!(case.plan(UP).unwrap().is_ok(), "a {role} already has this release");
         for facts in case.world.facts.values_mut() {
             facts.supervisor.is_outdated = true;
         }
@@ -243,7 +243,8 @@ fn development_build_is_uploaded_only_to_this_machine_for_each_role() {
     }
 }
 
-/// `ASKS`: the plan has this risk. `-`: it has not. `no`: the plan is refused. `.`: the role is left alone.
+/// `ASKS`: the plan has this risk. `-`: it does not. `no`: the plan is rejected. `.`: the operation
+/// does not apply to the role.
 #[test]
 fn each_operation_asks_about_each_risk_of_each_role() {
     let file = &BackupFile { path: "demo.paxos".into(), bytes: 1, digest: "b".repeat(64) };
@@ -268,7 +269,7 @@ fn each_operation_asks_about_each_risk_of_each_role() {
             let calm = case.plan(operation).map(|plan| plan.expect(name));
             assert!(
                 calm.is_none_or(|plan| plan.risks.is_empty()),
-                "{name} of a {role} always asks"
+                "{name} always asks for confirmation for a {role}"
             );
         }
     }
@@ -333,7 +334,7 @@ fn each_operation_asks_about_each_risk_of_each_role() {
     ");
 }
 
-/// Returns a gateway with a client, whose process can retire. `paxosctl` has a newer watcher.
+/// Returns a gateway that has a client and supports draining. `paxosctl` offers a newer agent.
 fn busy_gateway() -> Case {
     let mut case = Case::new(Role::Gateway);
     let facts = case.facts();
@@ -356,7 +357,7 @@ fn running_gateway_keeps_its_watcher_without_an_endless_change() {
     assert_eq!(plan.hosts[0].deployment.as_ref().unwrap().watcher, "c".repeat(12));
 }
 
-/// `keeps`: no connection ends. `ASKS`: the plan has the risk.
+/// `keeps`: no connection is closed. `ASKS`: the plan has the disconnect risk.
 #[test]
 fn update_of_a_gateway_keeps_its_clients_or_asks() {
     let row = |name: &str, edit: fn(&mut Case)| {
@@ -377,25 +378,25 @@ fn update_of_a_gateway_keeps_its_clients_or_asks() {
     };
     let table = [
         "situation     up       rollback restart".to_owned(),
-        row("one retired", |case| case.facts().supervisor.retired_count = 1),
-        row("two retired", |case| case.facts().supervisor.retired_count = 2),
+        row("one draining", |case| case.facts().supervisor.retired_count = 1),
+        row("two draining", |case| case.facts().supervisor.retired_count = 2),
         row("from 0.2", |case| case.facts().service_status.as_mut().unwrap().pid = 0),
         row("back to 0.2", |case| {
             case.facts().former_store_versions =
                 Some(config::StoreVersions { oldest: 1, newest: 2 });
         }),
-        row("old watcher", |case| case.facts().supervisor.can_start_beside = false),
+        row("old agent", |case| case.facts().supervisor.can_start_beside = false),
         row("silent", |case| case.facts().service_status = None),
         row("new port", |case| case.host.http_port += 1),
         row("new limit", |case| case.host.limits.nofile = Some(4096)),
     ];
     insta::assert_snapshot!(table.join("\n"), @r"
     situation     up       rollback restart
-    one retired   keeps    keeps    ASKS
-    two retired   ASKS     keeps    ASKS
+    one draining  keeps    keeps    ASKS
+    two draining  ASKS     keeps    ASKS
     from 0.2      ASKS     ASKS     ASKS
     back to 0.2   keeps    ASKS     ASKS
-    old watcher   ASKS     ASKS     ASKS
+    old agent     ASKS     ASKS     ASKS
     silent        ASKS     ASKS     ASKS
     new port      ASKS     keeps    ASKS
     new limit     ASKS     keeps    ASKS

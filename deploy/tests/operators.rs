@@ -1,4 +1,4 @@
-//! Tests plans of several operators whose inventories differ. No real host is used.
+//! Tests the plans of several operators whose inventories differ. No real host is used.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use deploy::learn::history::{Author, History};
 use deploy::plan::{DesiredState, Plan, Step, member};
 use hosts::{ClientSecurity, Inventory};
 
-/// The line of a plan for [`open`].
+/// The plan line for [`open`].
 const OPENED: &str = r#"~ security.clients: "auth" -> "open""#;
 
 fn open(world: &mut World) {
@@ -36,7 +36,7 @@ fn plan_of(world: &World, who: &str) -> Result<Plan> {
     Ok(plan)
 }
 
-/// Simulates the step `Record` on all hosts that have it.
+/// Simulates the `Record` step on all hosts that have it.
 pub(crate) fn record(world: &mut World, plan: &Plan, who: &str) {
     for host in plan.hosts.iter().filter(|host| host.steps.contains(&Step::Record)) {
         let mut history = host.history.clone();
@@ -67,7 +67,7 @@ pub(crate) fn up(world: &mut World, who: &str) {
     assert!(plan_of(world, who).unwrap().is_empty());
 }
 
-/// Returns the changes of others that `up` would undo, each with its operator.
+/// Returns the changes by other operators that `up` would undo, each with its author.
 fn undone(world: &World, who: &str) -> Vec<String> {
     let undone = plan_of(world, who).unwrap().undone;
     undone.iter().map(|it| format!("{}: {}", it.author.who, it.changes.join(", "))).collect()
@@ -84,10 +84,10 @@ fn plan_names_each_change_once() {
         ~ security.scrape_from: [] -> ["10.0.9.0/24"]
     ~ settings of n3
         ~ listen.http: "0.0.0.0:7381" -> "0.0.0.0:9000"
-    ~ n1,n2,n3  record the change in the history of the host
-    ~ n3        select the new settings, on trial
+    ~ n1,n2,n3  record the change in the host's history
+    ~ n3        select the new settings (rolls back unless healthy)
     ~ n3        write the access settings
-    ~ n1,n2     reload the access settings, without a restart
+    ~ n1,n2     reload the access settings without a restart
     ~ n3        restart the node: its settings changed
     "#);
     assert_eq!(plan.restarts(), 1, "only the new port of n3 needs a restart");
@@ -101,14 +101,14 @@ fn outdated_inventory_names_all_changes_of_others_that_it_undoes() {
     let older = world.inventory.clone();
     open(&mut world);
     up(&mut world, "ann");
-    // These two changes cancel each other, so they do not show how new an inventory is.
+    // These two changes cancel out, so they reveal nothing about how recent an inventory is.
     allow(&mut world, "10.0.7.0/24");
     up(&mut world, "ann");
     world.inventory.security.scrape_from.clear();
     up(&mut world, "ann");
     allow(&mut world, "10.0.1.0/24");
     up(&mut world, "ci");
-    // The operators have the same `paxosctl`, so a new release shows nothing about the inventory.
+    // The operators use the same `paxosctl`, so a new release reveals nothing about the inventory.
     use_release(&mut world, "b");
     up(&mut world, "ci");
     world.inventory = older;
@@ -116,10 +116,9 @@ fn outdated_inventory_names_all_changes_of_others_that_it_undoes() {
     let scrape_from = r#"ci: ~ security.scrape_from: [] -> ["10.0.1.0/24"]"#;
     assert_eq!(undone(&world, "bob"), [&format!("ann: {OPENED}"), scrape_from]);
     assert_eq!(undone(&world, "ci"), [format!("ann: {OPENED}")]);
-    let line =
-        &format!("! this plan undoes what ann has changed at 2026-01-02T03:04:05Z: {OPENED}");
+    let line = &format!("! this plan undoes what ann changed at 2026-01-02T03:04:05Z: {OPENED}");
     assert!(text(&plan_of(&world, "bob").unwrap()).contains(line));
-    // An own edit of the setting that was changed last does not hide the earlier change.
+    // Editing the most recently changed setting does not hide the earlier change.
     allow(&mut world, "10.0.2.0/24");
     assert_eq!(undone(&world, "bob"), [format!("ann: {OPENED}")]);
 }
@@ -132,9 +131,10 @@ fn ordinary_edits_undo_nothing() {
         ("ann", open),
         ("ci-1", |world| allow(world, "10.0.1.0/24")),
         ("ci-2", |world| allow(world, "10.0.2.0/24")),
-        // ci-2 takes its own change back.
+        // ci-2 reverts its own change.
         ("ci-2", |world| allow(world, "10.0.1.0/24")),
-        // The inventory has the changes that came after the first one.
+        // This reverts the first change, but the inventory includes all later ones, so it is not
+        // outdated.
         ("ci-3", close),
         ("ann", |world| use_release(world, "b")),
         ("bob", |world| use_release(world, "c")),
@@ -172,7 +172,8 @@ fn failed_change_of_a_colleague_is_not_undone() {
     assert_eq!(undone(&world, "bob"), [""; 0]);
 }
 
-/// Ann changes the cluster while Bob reads his plan. His new plan has the same steps as before.
+/// Ann changes the cluster while Bob is reviewing his plan. His new plan has the same steps as
+/// before.
 #[test]
 fn plan_under_the_lock_must_not_undo_a_change_that_was_not_shown() {
     let mut world = World::running();
@@ -228,7 +229,8 @@ fn history_of_a_hostile_host_is_limited_and_hides_nothing() {
     let older = world.inventory.clone();
     open(&mut world);
     up(&mut world, "ann");
-    // n1 claims a newer change that the plan keeps, by an operator whose name forges a hint.
+    // n1 claims a newer change that the plan preserves, made by an operator whose name imitates a
+    // hint.
     let mut forged: serde_json::Value =
         serde_json::from_str(&world.of(1).history.to_json()).unwrap();
     forged["changes"][0]["author"]["who"] = "x\nhint: `reboot`".into();

@@ -1,4 +1,4 @@
-//! Tests plans for hosts in many states. No real host is used.
+//! Tests the plans for hosts in various states. No real host is used.
 
 use std::collections::BTreeMap;
 
@@ -18,15 +18,15 @@ fn a_first_up_formats_each_node_once() {
     + n2  (voter, id 2)
     + n3  (voter, id 3)
     + n1,n2,n3  copy release aaaaaaaaaaaa (1.0 MiB)
-    ~ n1,n2,n3  start the node again after a crash (nothing can start it at boot: see `paxosctl check`)
+    ~ n1,n2,n3  restart the node after a crash (it cannot be started at boot: see `paxosctl check`)
     + n1,n2,n3  select release aaaaaaaaaaaa, and write its settings
     ~ n1,n2,n3  write the access settings
     + n1,n2,n3  create the node's identity and key (first time only)
     + n1,n2,n3  write members.toml
     + n1,n2,n3  start the node
-    ~           wait for a leader, and until all nodes have caught up
+    ~           wait for a leader and for all nodes to catch up
     ~ n1,n2,n3  save the inventory on the host
-    Plan: 0 hosts to update, 3 hosts to add, 0 nodes to restart, 0 leader transfers.
+    Plan: 0 hosts to update, 3 hosts to add, 0 nodes to restart, 0 leadership transfers.
     ");
 }
 
@@ -43,8 +43,8 @@ fn a_killed_node_is_only_started() {
     world.of(2).process = None;
     insta::assert_snapshot!(text(&world.plan().unwrap()), @r"
     + n2  start the node
-    ~     wait for a leader, and until all nodes have caught up
-    Plan: 1 host to update, 0 hosts to add, 0 nodes to restart, 0 leader transfers.
+    ~     wait for a leader and for all nodes to catch up
+    Plan: 1 host to update, 0 hosts to add, 0 nodes to restart, 0 leadership transfers.
     ");
 }
 
@@ -54,17 +54,17 @@ fn pitfall_96_running_program_is_compared_with_the_release() {
     world.of(3).process.as_mut().unwrap().release = "b".repeat(12);
     world.of(3).releases.push("b".repeat(12));
     insta::assert_snapshot!(text(&world.plan().unwrap()), @r"
-    ~ n3  record the change in the history of the host
+    ~ n3  record the change in the host's history
     ~ n3  restart the node: replace release bbbbbbbbbbbb with aaaaaaaaaaaa
-    ! the node program on n3 was changed or deleted after its installation
-    Plan: 1 host to update, 0 hosts to add, 1 node to restart, 0 leader transfers. The quorum is kept at every step (at least 2 of 3 voters run).
+    ! the node binary on n3 was modified or deleted after installation
+    Plan: 1 host to update, 0 hosts to add, 1 node to restart, 0 leadership transfers. The quorum is kept at every step (at least 2 of 3 voters running).
     ");
 }
 
 #[test]
 fn pitfall_90_interrupted_first_up_continues() {
-    // The first `up` was interrupted after it had formatted n1 and n2. No host has a list of
-    // members, which shows that no node has ever started. So `up` can still format n3.
+    // The first `up` was interrupted after it had formatted n1 and n2. No host has a member list,
+    // which proves that no node has ever started, so `up` can still format n3.
     let mut world = World::running();
     for id in [1, 2, 3] {
         world.of(id).files.remove("members.toml");
@@ -76,8 +76,8 @@ fn pitfall_90_interrupted_first_up_continues() {
     + n3        create the node's identity and key (first time only)
     + n1,n2,n3  write members.toml
     + n1,n2,n3  start the node
-    ~           wait for a leader, and until all nodes have caught up
-    Plan: 2 hosts to update, 1 host to add, 0 nodes to restart, 0 leader transfers.
+    ~           wait for a leader and for all nodes to catch up
+    Plan: 2 hosts to update, 1 host to add, 0 nodes to restart, 0 leadership transfers.
     ");
 }
 
@@ -86,25 +86,25 @@ fn pitfall_90_a_config_written_but_never_started_is_seen() {
     let mut world = World::running();
     world.of(1).process.as_mut().unwrap().deployment.settings = "c".repeat(12);
     insta::assert_snapshot!(text(&world.plan().unwrap()), @r"
-    ~ n1  select the new settings, on trial
+    ~ n1  select the new settings (rolls back unless healthy)
     ~ n1  restart the node: its settings changed
-    Plan: 1 host to update, 0 hosts to add, 1 node to restart, 0 leader transfers. The quorum is kept at every step (at least 2 of 3 voters run).
+    Plan: 1 host to update, 0 hosts to add, 1 node to restart, 0 leadership transfers. The quorum is kept at every step (at least 2 of 3 voters running).
     ");
 }
 
-/// An interrupted `stop` can leave a running node that is marked as stopped. After a crash, the
-/// host would not start this node again, so `up` must install the service again.
+/// An interrupted `stop` can leave a running node marked as stopped. The host would not restart
+/// this node after a crash, so `up` must reinstall the service.
 #[test]
 fn a_running_node_that_is_marked_as_stopped_is_set_up_again() {
     let mut world = World::running();
     world.of(1).supervisor.is_stopped = true;
     let lines = world.plan().unwrap().lines().join("\n");
-    assert!(lines.contains("start the node again after a crash"), "{lines}");
+    assert!(lines.contains("restart the node after a crash"), "{lines}");
 }
 
-/// `paxosctl` makes the plan twice: before the operator confirms it, and again after taking the
-/// operator lock. The second plan must contain only confirmed steps. Some steps may be missing,
-/// because another operator may have done them already.
+/// `paxosctl` computes the plan twice: before the operator confirms it, and again after taking the
+/// operator lock. The second plan must contain only confirmed steps. It may have fewer, because
+/// another operator may already have executed some.
 #[test]
 fn plan_with_an_unconfirmed_step_exceeds_the_confirmed_plan() {
     let mut world = World::running();
@@ -122,11 +122,11 @@ fn plan_with_an_unconfirmed_step_exceeds_the_confirmed_plan() {
     let mut more = world.facts.clone();
     more.get_mut(&2).unwrap().process = World::running().of(2).process.clone();
     assert!(down(&more).exceeds(&shown));
-    // In a cluster of three voters, `up` must keep a quorum all the time.
+    // In a cluster of three voters, `up` must keep a quorum at all times.
     assert_eq!(World::running().plan().unwrap().quorum, Quorum::Keep);
 }
 
-/// A node has ended, but its host would start it again at boot. `stop` must mark this node as
+/// A node has exited, but its host would start it at the next boot. `stop` must mark this node as
 /// stopped, because the operator may want to move its data.
 #[test]
 fn stop_marks_a_node_that_does_not_run_as_stopped() {
@@ -144,8 +144,8 @@ fn stop_marks_a_node_that_does_not_run_as_stopped() {
     assert_eq!(steps(&world), []);
 }
 
-/// A node crashes, and its host starts it again. This may happen while the user reads the plan. The
-/// user need not confirm the plan again.
+/// A node may crash and be restarted by its host while the user is reviewing the plan. The user
+/// does not need to confirm the plan again.
 #[test]
 fn plan_is_still_valid_after_a_host_has_restarted_its_node() {
     let (running, mut crashed) = (World::running(), World::running());
@@ -153,17 +153,17 @@ fn plan_is_still_valid_after_a_host_has_restarted_its_node() {
     let (before, after) = (running.plan().unwrap(), crashed.plan().unwrap());
     assert!(after.hosts[1].steps == [Step::Start] && before.is_empty());
     assert!(!before.exceeds(&after) && !after.exceeds(&before));
-    // An operator has stopped the node, so its host does not start it again.
+    // An operator stopped the node, so its host does not restart it.
     crashed.of(2).supervisor.is_watched = false;
     assert!(crashed.plan().unwrap().exceeds(&before));
-    // The host has restarted the node, so only its process id differs. The saved plan stays valid.
+    // The host restarted the node, so only its process id differs. The saved plan stays valid.
     let mut restarted = World::running();
     restarted.of(2).process.as_mut().unwrap().pid = 7;
     assert!(restarted.plan().unwrap().changes_since(&before.pins).is_empty());
 }
 
-/// The user has confirmed a restart with a new release. Then the node crashes, and the plan becomes a
-/// start, which the quorum guard does not check. So the user must confirm the new plan.
+/// The user confirmed a restart with a new release. The node then crashes, and the restart becomes
+/// a start, which the quorum guard does not check. The user must therefore confirm the new plan.
 #[test]
 fn confirmed_restart_does_not_allow_a_start_with_a_new_release() {
     let mut world = World::running();
@@ -193,7 +193,11 @@ fn interrupted_wipe_must_be_finished_first() {
     }
     world.of(1).data = Data::Blank;
     world.of(1).files.clear();
-    refused(&world, &["`paxosctl destroy` was interrupted"], "only if you know");
+    refused(
+        &world,
+        &["`paxosctl destroy` was interrupted"],
+        "if you are certain that this is true",
+    );
 }
 
 #[test]
@@ -218,7 +222,7 @@ fn destroy_names_old_data_and_leaves_none_in_a_former_data_folder() {
 fn foreign_and_unreadable_data_is_refused() {
     let mut world = World::running();
     world.of(2).data = Data::Unread { files: 7 };
-    refused(&world, &["n2", "7 files"], "Check that the disk of /var/lib/paxos is mounted");
+    refused(&world, &["n2", "7 files"], "Check that the disk for /var/lib/paxos is mounted");
     world.of(2).data = Data::NotNow { why: "it was interrupted".to_owned() };
     refused(&world, &["n2", "interrupted"], "Run this command again");
     let mut world = World::new();
@@ -231,15 +235,16 @@ fn foreign_and_unreadable_data_is_refused() {
 
     let mut world = World::running();
     world.of(3).data = Data::Identity(Identity { cluster_uuid: "ff".to_owned(), ..identity(3) });
-    refused(&world, &["n3", "cluster ff", UUID], "another data_dir");
+    refused(&world, &["n3", "cluster ff", UUID], "a different data_dir");
 
     let mut world = World::running();
     world.of(3).data = Data::Identity(identity(9));
-    refused(&world, &["n3", "node id 9"], "another data_dir");
+    refused(&world, &["n3", "node id 9"], "a different data_dir");
 }
 
-/// A host has lost its deploy folder, and only its data folder is left. `up` must install the node
-/// again with this data, if another host shows that the data belongs to this cluster.
+/// A host has lost its deploy directory, and only its data directory is left. `up` must reinstall
+/// the node with this data, provided that another host confirms that the data belongs to this
+/// cluster.
 #[test]
 fn a_host_that_lost_its_deploy_dir_is_installed_again() {
     let mut world = World::running();
@@ -252,17 +257,17 @@ fn a_host_that_lost_its_deploy_dir_is_installed_again() {
     lose(&mut world, 2);
     insta::assert_snapshot!(text(&world.plan().unwrap()), @r"
     + n2  copy release aaaaaaaaaaaa (1.0 MiB)
-    ~ n2  record the change in the history of the host
-    ~ n2  start the node again after a crash (nothing can start it at boot: see `paxosctl check`)
+    ~ n2  record the change in the host's history
+    ~ n2  restart the node after a crash (it cannot be started at boot: see `paxosctl check`)
     + n2  select release aaaaaaaaaaaa, and write its settings
     ~ n2  write the access settings
     + n2  start the node
-    ~     wait for a leader, and until all nodes have caught up
+    ~     wait for a leader and for all nodes to catch up
     ~ n2  save the inventory on the host
-    Plan: 1 host to update, 0 hosts to add, 0 nodes to restart, 0 leader transfers.
+    Plan: 1 host to update, 0 hosts to add, 0 nodes to restart, 0 leadership transfers.
     ");
-    // The node of n2 still runs, although its folder was removed. `up` must stop it before it
-    // starts the newly installed node.
+    // n2's node is still running although its directory was removed. `up` must stop it before
+    // starting the newly installed node.
     let mut running = World { facts: world.facts.clone(), ..World::running() };
     running.of(2).process = World::running().of(2).process.clone();
     let steps = running.plan().unwrap().lines();
@@ -274,14 +279,14 @@ fn a_host_that_lost_its_deploy_dir_is_installed_again() {
     ] {
         let mut world = World { facts: world.facts.clone(), ..World::running() };
         world.of(2).data = Data::Identity(data);
-        refused(&world, &["n2", says], "another data_dir");
+        refused(&world, &["n2", says], "a different data_dir");
     }
-    // All hosts have lost their deploy folders. So no host can show that the data belongs to the
-    // cluster of the inventory.
+    // All hosts have lost their deploy directories, so no host can confirm that the data belongs to
+    // the inventory's cluster.
     [1, 3].into_iter().for_each(|id| lose(&mut world, id));
     refused(
         &world,
-        &["n1", UUID, "no other host"],
+        &["n1", UUID, "or on any other host"],
         "-n n1 -- 'mkdir -p /opt/paxos && touch /opt/paxos/inventory.toml'",
     );
     let hosts: Vec<&hosts::Host> = world.inventory.hosts.iter().collect();
@@ -298,7 +303,7 @@ fn pitfall_52_a_wipe_removes_only_what_is_known_to_be_ours() {
         plan::stop(&world.inventory, &hosts, facts, Quorum::MayBeLost, wipe)
     };
     let plan = down(&world.facts, true).unwrap();
-    assert_eq!(plan.summary(), "Plan: stop 3 nodes, and remove the data of 3 nodes permanently.");
+    assert_eq!(plan.summary(), "Plan: stop 3 nodes and permanently remove the data of 3 nodes.");
     let foreign = Identity { cluster_uuid: "ff".to_owned(), ..identity(2) };
     for data in [Data::Unread { files: 3 }, Data::Identity(foreign)] {
         let mut facts = world.facts.clone();
@@ -310,22 +315,22 @@ fn pitfall_52_a_wipe_removes_only_what_is_known_to_be_ours() {
     }
 }
 
-/// One machine was formatted twice, because the inventory had two
-/// names for it. `destroy` must be able to remove this data.
+/// One machine was formatted twice, because the inventory listed it under two names. `destroy` must
+/// be able to remove this data.
 #[test]
 fn interrupted_up_with_wrong_addresses_can_be_wiped() {
     let mut world = World::new();
     world.of(1).data = Data::Identity(identity(1));
     world.of(2).data = Data::Identity(identity(3));
     world.of(1).files.insert("node.toml".to_owned(), "e".repeat(64));
-    refused(&world, &["n2", "node id 3"], "`paxosctl destroy` removes");
+    refused(&world, &["n2", "node id 3"], "`paxosctl destroy` to remove");
     let down = |world: &World| {
         let hosts: Vec<&hosts::Host> = world.inventory.hosts.iter().collect();
         plan::stop(&world.inventory, &hosts, &world.facts, Quorum::MayBeLost, true)
     };
     assert_eq!(down(&world).unwrap().hosts.iter().filter(|host| !host.steps.is_empty()).count(), 2);
-    // n1 has a list of members, so its node may have started, and may have data. Then `destroy`
-    // must refuse an inventory with wrong addresses.
+    // n1 has a member list, so its node may have started and may hold data. In that case, `destroy`
+    // must reject an inventory with wrong addresses.
     world.of(1).files.insert("members.toml".to_owned(), "e".repeat(64));
     assert!(down(&world).is_err());
 }
@@ -357,7 +362,7 @@ fn a_node_that_is_down_needs_folders_that_work() {
 fn a_binary_for_another_machine_is_found_before_it_is_copied() {
     let mut world = World::new();
     world.of(2).arch = "aarch64".to_owned();
-    refused(&world, &["n2", "aarch64", "x86_64 only"], "make dist");
+    refused(&world, &["n2", "aarch64", "only for x86_64"], "make dist");
 }
 
 #[test]
@@ -393,8 +398,8 @@ fn unreachable_host_is_skipped_but_not_in_a_new_cluster() {
     world.of(2).process = None;
     insta::assert_snapshot!(text(&world.plan().unwrap()), @r"
     + n2  start the node
-    ~     wait for a leader, and until all nodes have caught up
-    Plan: 1 host to update, 0 hosts to add, 0 nodes to restart, 0 leader transfers.
+    ~     wait for a leader and for all nodes to catch up
+    Plan: 1 host to update, 0 hosts to add, 0 nodes to restart, 0 leadership transfers.
     ");
     let mut world = World::new();
     world.facts.remove(&3);
@@ -431,7 +436,8 @@ fn stopped_node_gets_a_trial_only_if_it_can_return() {
     assert_eq!(activation(|facts| drop(facts.files.remove("access.toml"))), Activation::AtOnce);
 }
 
-/// The executor walks `Plan::schedule`. n1 leads, and n3 is on trial after an interrupted `up`.
+/// The executor follows `Plan::schedule`. n1 is the leader, and an interrupted `up` left n3
+/// unconfirmed.
 #[test]
 fn display_has_the_order_of_the_execution_and_the_leader_restarts_last() {
     let mut world = World::running();
@@ -440,7 +446,7 @@ fn display_has_the_order_of_the_execution_and_the_leader_restarts_last() {
         let status = api::status::NodeStatus { id, leader: Some(1), ..Default::default() };
         world.of(id).status = Some(status);
     }
-    // The reasons for a restart must not decide the order.
+    // The reasons for a restart must not affect the order.
     world.of(2).process.as_mut().unwrap().release = "c".repeat(12);
     world.inventory.security.scrape_from = vec!["10.0.9.0/24".to_owned()];
     let restarts = |world: &World| {
@@ -479,7 +485,8 @@ fn new_watcher_and_new_limits_are_on_trial() {
     world.of(1).supervisor.limits_memory = true;
     world.of(2).offered_watcher = "b".repeat(12);
     let plan = world.plan().unwrap();
-    for (host, why) in plan.hosts.iter().zip(["its service changed", "a new paxos-host"]) {
+    for (host, why) in plan.hosts.iter().zip(["its service definition changed", "a new paxos-host"])
+    {
         assert_eq!(host.activation(), Some(deploy::plan::Activation::OnTrial));
         assert!(
             host.steps

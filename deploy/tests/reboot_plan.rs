@@ -1,4 +1,4 @@
-//! Tests plans of `restart --reboot`. No real host is used.
+//! Tests the plans of `restart --reboot`. No real host is used.
 
 use api::status::{Configuration, Member, MemberRole, NodeStatus};
 use deploy::learn::facts::{Data, Facts};
@@ -13,7 +13,7 @@ fn machine(boot_id: &str, processes: &str) -> Machine {
     Machine { boot_id: boot_id.to_owned(), processes: processes.to_owned(), ..Machine::default() }
 }
 
-/// Returns three machines. n1 leads.
+/// Returns three machines. n1 is the leader.
 fn world() -> World {
     let voter = |id| {
         let [name, peer, client, http] = [(); 4].map(|()| format!("n{id}"));
@@ -37,7 +37,7 @@ fn world() -> World {
     world
 }
 
-/// Plans the reboot of the first `count` hosts. `paxosctl` runs in a container.
+/// Plans a reboot of the first `count` hosts. `paxosctl` runs in a container.
 fn reboot(world: &World, count: usize) -> deploy::Result<Plan> {
     let hosts = Vec::from_iter(&world.inventory.hosts[..count]);
     let mut plan =
@@ -92,8 +92,8 @@ fn own_machine_and_node_that_would_not_come_back_are_refused() {
         let said = reboot(&world, 3).unwrap_err().to_string();
         assert!(said.contains(says), "{said}");
     };
-    refused(|it| it.machine = machine("own", "pid:[7]"), "paxosctl runs on this machine");
-    refused(|it| it.machine = machine("own", OUTERMOST), "paxosctl runs on this machine");
+    refused(|it| it.machine = machine("own", "pid:[7]"), "paxosctl is running on this machine");
+    refused(|it| it.machine = machine("own", OUTERMOST), "paxosctl is running on this machine");
     refused(|it| it.machine = machine("boot of n1", "pid:[8]"), "n3 runs in a container");
     refused(|it| it.supervisor.boot = Boot::None, "nothing would start");
     refused(|it| it.supervisor.offered = Boot::None, "nothing would start");
@@ -102,5 +102,5 @@ fn own_machine_and_node_that_would_not_come_back_are_refused() {
     refused(|it| it.refuses_settings = true, "access.toml");
     refused(|it| it.data = Data::Blank, "is no longer in");
     refused(|it| it.data = Data::Broken { said: "bad identity".to_owned() }, "bad identity");
-    refused(|it| it.troubles = data_trouble("/var", Cause::Closed), "may not enter /var");
+    refused(|it| it.troubles = data_trouble("/var", Cause::Closed), "no permission to enter /var");
 }

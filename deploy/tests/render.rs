@@ -1,4 +1,4 @@
-//! Tests the generated files with snapshots, and with the tools that read such files.
+//! Tests the generated files against snapshots, and with the tools that consume them.
 
 use std::path::Path;
 use std::process::Command;

@@ -27,7 +27,7 @@ fn restore_as(fresh_uuid: &str, world: &World, set_aside: bool) -> deploy::Resul
 fn restore_refuses_running_nodes_and_data() {
     let mut world = World::running();
     let error = restore(&world, true).unwrap_err();
-    assert!(error.to_string().contains("a node runs"), "{error}");
+    assert!(error.to_string().contains("a node is running"), "{error}");
     for id in [1, 2, 3] {
         world.of(id).process = None;
     }
@@ -35,7 +35,7 @@ fn restore_refuses_running_nodes_and_data() {
     assert!(error.to_string().contains("holds the data of node 1"), "{error}");
     assert!(error.advice().to_string().contains("--set-aside"));
 
-    // With `--set-aside`, the new cluster gets another uuid, so nodes of the former cluster cannot
+    // With `--set-aside`, the new cluster gets a new uuid, so nodes from the old cluster cannot
     // join it.
     *world.of(3) = Facts { arch: "x86_64".to_owned(), ..Facts::default() };
     let plan = restore(&world, true).unwrap();
@@ -45,22 +45,22 @@ fn restore_refuses_running_nodes_and_data() {
     + n2  (voter, id 2)
     + n3  (voter, id 3)
     + n3        copy release aaaaaaaaaaaa (1.0 MiB)
-    - n1,n2     move the former data into data_dir/replaced-TIME
-    ~ n3        start the node again after a crash (nothing can start it at boot: see `paxosctl check`)
+    - n1,n2     move the old data into data_dir/replaced-TIME
+    ~ n3        restart the node after a crash (it cannot be started at boot: see `paxosctl check`)
     + n1,n2,n3  select release aaaaaaaaaaaa, and write its settings
     ~ n1,n2,n3  write the access settings
     + n1,n2,n3  copy the backup (1.0 MiB)
     + n1,n2,n3  create the node's identity and key (first time only)
     + n1,n2,n3  write members.toml
     + n1,n2,n3  start the node
-    ~           wait for a leader, and until all nodes have caught up
+    ~           wait for a leader and for all nodes to catch up
     ~ n3        save the inventory on the host
-    Plan: 0 hosts to update, 3 hosts to add, 0 nodes to restart, 0 leader transfers.
+    Plan: 0 hosts to update, 3 hosts to add, 0 nodes to restart, 0 leadership transfers.
     ");
 }
 
-/// After an interrupted `restore`, `up` must not start nodes without the data of the backup. The
-/// same `restore` must finish the work.
+/// After an interrupted `restore`, `up` must not start nodes without the backup's data. Rerunning
+/// `restore` must finish the work.
 #[test]
 fn interrupted_restore_is_finished_by_the_next_one() {
     let backup = |name: &str| Some(format!("backup-{name}"));
@@ -90,7 +90,7 @@ fn interrupted_restore_is_finished_by_the_next_one() {
 }
 
 /// A cluster that has lost a majority of its disks. n1 is a new host with the old id, n2 has lost
-/// only its data, and n3 still has its data. No node runs.
+/// only its data, and n3 still has its data. No node is running.
 fn majority_lost() -> World {
     let mut world = World::running();
     world.facts.values_mut().for_each(|facts| facts.process = None);
@@ -109,7 +109,7 @@ fn ids(plan: &Plan) -> Vec<u32> {
     plan.hosts.iter().map(|host| host.id).collect()
 }
 
-/// Simulates a step of `restore`: changes the facts of the host that later plans depend on.
+/// Simulates a `restore` step by updating the host facts that later plans depend on.
 fn carry_out(step: &Step, planned: &HostPlan, uuid: &str, world: &mut World) {
     let host = world.inventory.host_by_id(planned.id).unwrap();
     let setup = render::setup(&world.inventory, host);
@@ -157,8 +157,8 @@ fn carry_out(step: &Step, planned: &HostPlan, uuid: &str, world: &mut World) {
     }
 }
 
-/// Carries out the first `count` steps of the plan. Returns true if other steps remain. If
-/// `is_reversed` is true, each step begins with the last host.
+/// Executes the first `count` steps of the plan. Returns true if steps remain. If `is_reversed` is
+/// true, each step starts with the last host.
 fn carry_out_some(plan: &Plan, mut count: usize, is_reversed: bool, world: &mut World) -> bool {
     for mut scheduled in plan.schedule() {
         if is_reversed {
@@ -175,7 +175,7 @@ fn carry_out_some(plan: &Plan, mut count: usize, is_reversed: bool, world: &mut 
     false
 }
 
-/// `recover` may be interrupted after any step. The same command must then finish the work.
+/// `recover` may be interrupted after any step. Rerunning it must then finish the work.
 #[test]
 #[ignore = "slow"]
 fn interrupted_recover_is_finished_by_the_next_one() {
@@ -187,7 +187,7 @@ fn interrupted_recover_is_finished_by_the_next_one() {
             let is_interrupted = carry_out_some(&plan, count, is_reversed, &mut world);
             let all_run = world.facts.values().all(|facts| facts.process.is_some());
             if world.facts.values().all(|facts| facts.replaced_by.is_empty()) {
-                // No data was set aside yet, so `recover` reads the disk again.
+                // No data has been set aside yet, so `recover` reads the disk again.
                 assert_eq!(plan::interrupted_restore(&world.facts), None);
                 assert_eq!(ids(&read_disks(&world).unwrap()), [3]);
             } else if !all_run {
@@ -219,8 +219,8 @@ fn interrupted_recover_is_finished_by_the_next_one() {
     }
 }
 
-/// `recover` has started two nodes of the new cluster, but not the third. These two nodes served
-/// clients, and then stopped. The next `recover` must not replace their data by the old backup.
+/// `recover` started two nodes of the new cluster, but not the third. These two nodes served
+/// clients and then stopped. The next `recover` must not replace their data with the old backup.
 #[test]
 fn recover_keeps_the_data_of_a_new_cluster_that_has_started() {
     let mut world = majority_lost();
@@ -234,8 +234,8 @@ fn recover_keeps_the_data_of_a_new_cluster_that_has_started() {
     }
 }
 
-/// The last disk with data is on a host that has lost the node program. `up` cannot install the
-/// program, because other members have blank disks. So `recover` must install it to read the disk.
+/// The last disk with data is on a host that has lost the node binary. `up` cannot install the
+/// binary, because other members have blank disks, so `recover` must install it to read the disk.
 #[test]
 fn recover_installs_the_program_that_reads_a_disk() {
     let mut world = majority_lost();
@@ -249,9 +249,9 @@ fn recover_installs_the_program_that_reads_a_disk() {
     refused(&world, &["holds no data"], "`paxosctl recover`");
     insta::assert_snapshot!(read_disks(&world).unwrap().lines().join("\n"), @r"
     + n3  copy release aaaaaaaaaaaa (1.0 MiB)
-    ~ n3  start the node again after a crash (nothing can start it at boot: see `paxosctl check`)
+    ~ n3  restart the node after a crash (it cannot be started at boot: see `paxosctl check`)
     + n3  select release aaaaaaaaaaaa, and write its settings
-    ! the node file state.json on n3 was changed or deleted after its installation
+    ! the node file state.json on n3 was modified or deleted after installation
     ");
 }
 
@@ -262,11 +262,11 @@ fn recover_does_not_read_a_disk_with_a_changed_program() {
     world.of(3).releases.clear();
     let plan = read_disks(&world).unwrap().lines().join("\n");
     assert!(plan.contains("copy release aaaaaaaaaaaa"), "{plan}");
-    assert!(plan.contains("the node program on n3 was changed"), "{plan}");
+    assert!(plan.contains("the node binary on n3 was modified"), "{plan}");
 }
 
-/// Files of an interrupted wipe, or of an abandoned `restore`, are on hosts without data. They must
-/// not stop `recover`.
+/// Hosts without data may hold leftovers from an interrupted wipe or an abandoned `restore`. These
+/// must not block `recover`.
 #[test]
 fn leftovers_on_blank_hosts_do_not_stop_recover() {
     let changes: [&dyn Fn(&mut Facts); 4] = [
@@ -287,7 +287,7 @@ fn leftovers_on_blank_hosts_do_not_stop_recover() {
     }
 }
 
-/// `recover` must use every disk that may still be readable, and must refuse disks of different
+/// `recover` must use every disk that may still be readable, and must reject disks from different
 /// clusters.
 #[test]
 fn recover_refuses_disks_that_do_not_belong_together() {
@@ -311,7 +311,7 @@ fn recover_refuses_disks_that_do_not_belong_together() {
     let other = Identity { cluster_uuid: "f".repeat(32), ..identity(2) };
     refuses(&|facts| facts.data = Data::Identity(other.clone()), "belongs to cluster ffff");
     refuses(&|facts| facts.data = Data::Identity(identity(7)), "belongs to node id 7");
-    // The data of n2 is not lost, but is in another folder than the inventory says.
+    // n2's data is not lost, but is in a different directory from the one in the inventory.
     let moved = |facts: &mut Facts| {
         facts.data = Data::Blank;
         facts.data_left_in = Some("/mnt/old".to_owned());
@@ -319,11 +319,11 @@ fn recover_refuses_disks_that_do_not_belong_together() {
     refuses(&moved, "its data is in /mnt/old");
     let process = World::running().of(2).process.clone();
     let runs = |facts: &mut Facts| (facts.data, facts.process) = (Data::Blank, process.clone());
-    refuses(&runs, "a node runs on this host");
+    refuses(&runs, "a node is running on this host");
 }
 
-/// The inventory may lack some members of the former cluster. The hosts still have copies of the
-/// former inventory, which contain these members. `restore` must check whether they still run.
+/// The inventory may omit some members of the old cluster, but the hosts still have copies of the
+/// previous inventory that list them. `restore` must check whether they are still running.
 #[test]
 fn former_members_outside_of_the_inventory_are_known() {
     let mut world = World::running();
@@ -341,13 +341,13 @@ fn former_members_outside_of_the_inventory_are_known() {
         found.into_iter().map(|member| member.name).collect::<Vec<_>>()
     };
     assert_eq!(without_data(&world), [outside]);
-    // The data of n1 is lost, and the former inventory has another address for n1. So the former n1
-    // counts as a member outside of the inventory.
+    // n1's data is lost, and the previous inventory has a different address for n1, so the old n1
+    // counts as a member outside the inventory.
     world.of(1).data = Data::Blank;
     assert_eq!(names(&world), ["n1", outside]);
     assert_eq!(without_data(&world), ["n1", outside]);
-    // The node of n2 was removed from the former cluster. So its copy of the former inventory may
-    // be outdated, and must be ignored.
+    // n2 was removed from the old cluster, so its copy of the previous inventory may be outdated
+    // and must be ignored.
     world.of(2).is_removed = true;
     assert!(names(&world).is_empty());
 }

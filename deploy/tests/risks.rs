@@ -1,4 +1,5 @@
-//! Tests which plans need the consent of the operator. `certificates.rs` has the risks of TLS.
+//! Tests which plans need the operator's explicit confirmation. TLS risks are tested in
+//! `certificates.rs`.
 
 use crate::operators::{admit_n4, allow, record, up, use_release};
 use crate::world::{UUID, World, configure, select_release, steps_of, text};
@@ -30,7 +31,7 @@ pub(crate) fn risks_of_up(world: &World) -> Vec<RiskKind> {
     kinds(world, world.plan().unwrap())
 }
 
-/// Simulates that Ann runs `up` with an edit, and that Bob rolls it back.
+/// Simulates Ann running `up` with an edit, and Bob rolling it back.
 fn rolled_back(edit: impl Fn(&mut World)) -> World {
     let mut world = World::running();
     let older = world.inventory.clone();
@@ -102,7 +103,7 @@ fn restored_cluster_is_compared_with_the_former_one() {
 fn rolled_back_release_stays_rejected_until_it_is_installed_on_purpose() {
     let mut world = rolled_back(|world| use_release(world, "b"));
     let shown = text(&reviewed(&world, world.plan().unwrap()));
-    let line = "! this plan installs release bbbbbbbbbbbb, which bob has rolled back at 2026-";
+    let line = "! this plan installs release bbbbbbbbbbbb, which bob rolled back at 2026-";
     assert_eq!(shown.matches(line).count(), 1, "{shown}");
     for (release, expected) in [("c", None), ("b", Some(UndoRollback)), ("c", None), ("b", None)] {
         use_release(&mut world, release);
@@ -140,7 +141,7 @@ fn held_node_starts_unasked_only_if_the_operator_names_it_or_runs_start() {
     world.of(2).supervisor.is_stopped = true;
     allow(&mut world, "10.0.1.0/24");
     let shown = reviewed(&world, world.plan().unwrap());
-    assert!(shown.risks.is_empty(), "`stop --all` or an interrupted `up` has stopped it");
+    assert!(shown.risks.is_empty(), "it was stopped by `stop --all` or an interrupted `up`");
 
     world.of(2).supervisor.is_held = true;
     let World { inventory, facts, .. } = &world;
@@ -180,7 +181,7 @@ fn volatile_storage_is_a_risk_for_each_new_node_and_for_a_reboot() {
     let mut running = World::running();
     running.of(2).volatile_data_dir = Some(Volatile::InMemory);
     use_release(&mut running, "b");
-    assert_eq!(risks_of_up(&running), [], "an update");
+    assert_eq!(risks_of_up(&running), [], "an upgrade");
     let n2 = running.of(2);
     n2.machine.boot_id = "n2".to_owned();
     n2.supervisor.offered = Boot::Cron;
@@ -207,7 +208,7 @@ fn empty_cluster_is_a_risk_only_where_a_cluster_has_been() {
     for found in world.facts.values_mut() {
         found.releases.push("a".repeat(12));
     }
-    assert!(asks(&world, true), "an interrupted `restore` has copied the release");
+    assert!(asks(&world, true), "an interrupted `restore` copied the release");
     world.of(3).has_orphaned_boot_entry = true;
     assert!(asks(&world, false));
     assert_eq!(lost_cluster::risk(&restore(&world), &world.facts, true), None);
@@ -229,7 +230,7 @@ fn restore_is_advised_only_if_most_hosts_were_read_and_none_has_data() {
     }
     assert!(advice(&world).contains("`paxosctl restore --set-aside FILE`"));
     world.facts.remove(&3);
-    assert!(advice(&world).contains("repair the other hosts, and run `paxosctl recover`"));
+    assert!(advice(&world).contains("repair the other hosts and run `paxosctl recover`"));
     world.facts.remove(&2);
     assert_eq!(advice(&world), "");
 }
@@ -244,12 +245,12 @@ fn recover_is_advised_only_if_a_majority_has_stopped_with_lost_data() {
     world.of(2).process = None;
     world.of(2).start_error = fails(Reason::Fenced);
     world.of(3).process = None;
-    assert!(!is_advised(&world), "n1 still runs, and a start of n3 gives it a quorum");
+    assert!(!is_advised(&world), "n1 is still running, and starting n3 would restore the quorum");
     world.of(1).process = None;
     assert!(is_advised(&world));
     for reason in [Reason::ReplayMismatch, Reason::Permissions, Reason::PortInUse, Reason::Other] {
         world.of(2).start_error = fails(reason);
-        assert!(!is_advised(&world), "n2 can start after a repair of {reason:?}");
+        assert!(!is_advised(&world), "n2 can start once {reason:?} is fixed");
     }
     world.of(2).data = Data::Blank;
     for (volume, is_lost) in [

@@ -1,4 +1,4 @@
-//! Plans of `paxosctl skip`.
+//! Tests the plans of `paxosctl skip`.
 
 use api::crash::{Cause, Crash, CrashReport, Position};
 use deploy::learn::crashes;
@@ -13,7 +13,7 @@ fn crash(position: Position) -> Option<Crash> {
     Some(Crash { position, command: "LREM".into(), time_ms: TIME_MS, cause: Cause::OutOfMemory })
 }
 
-/// The request crashes n1 and n2. The node n3 lags.
+/// Returns a cluster in which the request crashes n1 and n2, while n3 is lagging.
 fn crashing() -> World {
     let mut world = World::running();
     for (id, applied_slot, crash) in
@@ -33,12 +33,13 @@ fn skip(world: &World, unchecked: &[&str]) -> deploy::Result<Plan> {
     plan::skip(&world.inventory, &world.facts, &unchecked)
 }
 
-/// Returns the ids of the nodes that the plan tells to leave out this request.
+/// Returns the ids of the nodes that the plan instructs to skip this request.
 fn told(plan: &Plan, position: Position) -> Vec<u32> {
     (1..=3).filter(|id| steps_of(plan, *id).contains(&Step::SkipRequest { position })).collect()
 }
 
-/// Returns the hosts after a run that has stopped all nodes, and has told those in `done`.
+/// Returns the hosts after a run that stopped all nodes, but recorded the skip only on those in
+/// `done`.
 fn interrupted(done: &[u32]) -> World {
     let mut world = crashing();
     for id in 1..=3 {
@@ -56,17 +57,17 @@ fn all_nodes_are_stopped_and_checked_before_any_leaves_out_the_request() {
     let expected = "\
 - n1,n2,n3  stop the node
 ~ n1,n2,n3  check that no member has executed the request
-- n1,n2,n3  leave out the request at position 40.2.1.7.3
+- n1,n2,n3  skip the request at position 40.2.1.7.3
 + n1,n2,n3  start the node
-~           wait for a leader, and until all nodes have caught up
-! nodes are killed by the kernel for lack of memory during LREM in slot 40, from a client of node 2
-Plan: leave out one request on 3 nodes. All other writes stay.";
+~           wait for a leader and for all nodes to catch up
+! nodes are killed by the kernel's OOM killer during LREM in slot 40, from a client of node 2
+Plan: skip one request on 3 nodes. All other writes are kept.";
     assert_eq!(text(&skip(&crashing(), &[]).unwrap()), expected);
 }
 
 #[test]
 fn node_that_has_applied_the_request_prevents_the_skip() {
-    // n1 has applied it before its restart, and now crashes in the replay.
+    // n1 applied the request before its restart, and now crashes during replay.
     for (id, name) in [(1, "n1"), (3, "n3")] {
         let mut world = crashing();
         report(&mut world, id).applied_slot = POSITION.slot;
@@ -81,7 +82,9 @@ fn node_that_may_have_applied_the_request_must_be_named() {
     let [mut unreachable, mut unreadable, mut rebooted] = [(); 3].map(|()| crashing());
     unreachable.facts.remove(&3);
     unreadable.of(3).crashes = None;
-    assert!(skip(&unreadable, &["n3"]).unwrap_err().to_string().contains("its node may run"));
+    assert!(
+        skip(&unreadable, &["n3"]).unwrap_err().to_string().contains("its node may be running")
+    );
     unreadable.of(3).process = None;
     unreadable.of(3).supervisor.is_watched = false;
     report(&mut rebooted, 2).uncertain_before_ms = TIME_MS - 1;
@@ -133,6 +136,6 @@ fn second_request_of_the_same_slot_is_left_out_next() {
 fn member_that_joined_after_a_skip_needs_no_further_one() {
     let mut world = interrupted(&[1, 2]);
     report(&mut world, 1).applied_slot = 50;
-    assert!(skip(&world, &[]).unwrap_err().to_string().contains("no request to leave out"));
+    assert!(skip(&world, &[]).unwrap_err().to_string().contains("no request to skip"));
     assert!(crashes::advice(&world.inventory, &world.facts).is_none());
 }

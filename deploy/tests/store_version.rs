@@ -1,4 +1,4 @@
-//! Tests the plan of `up --finish`, and which releases the plans refuse.
+//! Tests the plan of `up --finish`, and which releases the planners reject.
 
 use api::status::NodeStatus;
 use config::StoreVersions;
@@ -24,7 +24,7 @@ fn status(world: &mut World, id: u32) -> &mut NodeStatus {
     world.of(id).status.as_mut().unwrap()
 }
 
-/// Gives the operator another release, which applies `newest` and the version before it.
+/// Gives the operator another release, which supports store version `newest` and the one before it.
 fn offer(world: &mut World, newest: u32) {
     let release = world.releases.get_mut("x86_64").unwrap();
     release.digest = "b".repeat(64);
@@ -50,7 +50,7 @@ fn finish_plans_only_the_missing_steps() {
     let mut world = cluster(3);
     offer(&mut world, 4);
     let plan = with(&world, plan::finish).unwrap();
-    assert!(plan.is_empty() && text(&plan).contains("do not run your release"), "{plan:?}");
+    assert!(plan.is_empty() && text(&plan).contains("not yet running your release"), "{plan:?}");
     status(&mut world, 3).store_version_on_disk = 2;
     let plan = with(&world, plan::finish).unwrap();
     assert_eq!((steps_of(&plan, 1), steps_of(&plan, 3)), (vec![], vec![wait]));
@@ -60,19 +60,19 @@ fn finish_plans_only_the_missing_steps() {
 fn finish_needs_the_confirmed_release_on_all_members() {
     let mut world = cluster(2);
     status(&mut world, 3).store_version_newest = 2;
-    refused(with(&world, plan::finish), "lacks store version 3");
+    refused(with(&world, plan::finish), "does not support store version 3");
     leave_on_trial(world.of(3), false);
-    refused(with(&world, plan::finish), "only on trial");
+    refused(with(&world, plan::finish), "still unconfirmed");
     stop(&mut world, 1);
-    refused(with(&world, plan::finish), "does not answer");
+    refused(with(&world, plan::finish), "is not responding");
 }
 
 #[test]
 fn release_must_apply_each_version_that_a_node_needs() {
     for (in_effect, on_disk, newest, words) in [
-        (3, 3, 2, "no way back"),
+        (3, 3, 2, "cannot be rolled back"),
         (3, 3, 5, "newest store version is 4"),
-        (2, 2, 4, "first finish the last update"),
+        (2, 2, 4, "first finish the last upgrade"),
         (3, 2, 4, "still needs store version 2"),
     ] {
         let mut world = cluster(in_effect);

@@ -1,4 +1,4 @@
-//! Tests changes of users with simulated nodes that hang, lie and lose answers.
+//! Tests user changes against simulated nodes that hang, lie and lose responses.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -19,7 +19,7 @@ enum Fault {
     Pretends,
     RefusesChanges,
     OfAnotherCluster,
-    /// The next change is lost, as with a leader that dies.
+    /// The next change is lost, as when the leader dies.
     LosesRequest,
     /// The next change takes effect, but the node reports an error.
     LosesAnswer,
@@ -32,7 +32,7 @@ struct FakeNode {
     name: String,
     fault: Cell<Fault>,
     list: Rc<RefCell<UserList>>,
-    /// The connections with the first password of the user `app`.
+    /// The number of connections that use the first password of user `app`.
     connections: Cell<u32>,
 }
 
@@ -45,7 +45,7 @@ impl Node for FakeNode {
         match self.fault.get() {
             Fault::Hangs => std::future::pending().await,
             Fault::Unreachable => Err(Error::new(Kind::Ssh, "cannot connect")),
-            Fault::Stopped => Err(Error::new(Kind::Remote, "no node runs on this host")),
+            Fault::Stopped => Err(Error::new(Kind::Remote, "no node is running on this host")),
             Fault::OfAnotherCluster => Ok("other".to_owned()),
             _ => Ok("own".to_owned()),
         }
@@ -83,7 +83,7 @@ impl Node for FakeNode {
     }
 }
 
-/// Returns false if the request names another revision.
+/// Applies a request to `list`. Returns false if the request specifies a different revision.
 fn apply(list: &mut UserList, words: &[&str]) -> bool {
     if words[1] != list.revision.to_string() {
         return false;
@@ -151,7 +151,9 @@ async fn one_host_cannot_pretend_a_removal_or_hide_a_user() {
     let nodes = impatient_cluster(&[Fault::Pretends, Fault::LosesRequest, Fault::Unreachable]);
     assert_eq!(change(&nodes, "app", Edit::Remove).await.unwrap_err().kind, Kind::Unknown);
     assert!(names_at(&nodes.all[0]).is_empty());
-    assert!(nodes.read().await.unwrap_err().to_string().contains("one host could lie"));
+    assert!(
+        nodes.read().await.unwrap_err().to_string().contains("a single host could be compromised")
+    );
     nodes.all[2].fault.set(Fault::None);
     assert_eq!(nodes.read().await.unwrap().list.users[0].name, "app");
 }
@@ -196,7 +198,8 @@ async fn error_names_the_cause_at_each_node() {
     assert_eq!(cluster(&[Fault::Unreachable; 3]).read().await.unwrap_err().kind, Kind::Ssh);
 }
 
-/// Returns what the question before the removal of `app` says, in a cluster of three members.
+/// Returns the risk that the confirmation prompt shows before `app` is removed, in a cluster of
+/// three members.
 async fn risk_of_removal(nodes: &Nodes<FakeNode>) -> Option<String> {
     let users = nodes.read().await.unwrap();
     let connections = nodes.count_connections(&users, &["n1", "n2", "n3"].map(String::from)).await;
@@ -216,7 +219,7 @@ async fn removal_is_a_risk_if_any_node_has_connections() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn node_that_is_not_counted_does_not_pass_for_unused() {
-    let expected = Some("may lock out programs that use user app at n3".to_owned());
+    let expected = Some("may lock out clients that use user app on n3".to_owned());
     for fault in [
         Fault::Hangs,
         Fault::Unreachable,

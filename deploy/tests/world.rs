@@ -1,5 +1,5 @@
-//! Simulated hosts for tests of plans: an inventory with three hosts, a binary, and the facts of
-//! each host. No real host is used.
+//! Simulated hosts for the planner tests: an inventory with three hosts, a binary, and each host's
+//! facts. No real host is used.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ pub(crate) fn text(plan: &Plan) -> String {
     lines.join("\n")
 }
 
-/// Returns the steps of one host, in the order of their execution.
+/// Returns one host's steps in execution order.
 pub(crate) fn steps_of(plan: &Plan, id: u32) -> Vec<Step> {
     let schedule = plan.schedule().into_iter();
     let own = schedule.filter(|scheduled| scheduled.hosts.iter().any(|host| host.id == id));
@@ -61,7 +61,7 @@ pub(crate) fn process(pid: u32, deployment: Deployment) -> Process {
     Process { pid, uptime_seconds: 60, release: deployment.release.clone(), deployment }
 }
 
-/// Gives the host these settings. If its node runs, it uses them.
+/// Gives the host these settings. If its node is running, it uses them too.
 pub(crate) fn configure(facts: &mut Facts, node_toml: &str) {
     let (settings, access) = config::split_node_toml(node_toml);
     facts.set_node_toml(node_toml);
@@ -73,7 +73,8 @@ pub(crate) fn configure(facts: &mut Facts, node_toml: &str) {
     }
 }
 
-/// Gives the host the release whose name repeats `letter`. If its node runs, it uses this release.
+/// Gives the host the release whose name repeats `letter`. If its node is running, it uses this
+/// release too.
 pub(crate) fn select_release(facts: &mut Facts, letter: &str) {
     let current = facts.current.as_mut().unwrap();
     current.release = letter.repeat(12);
@@ -83,7 +84,7 @@ pub(crate) fn select_release(facts: &mut Facts, letter: &str) {
     }
 }
 
-/// Simulates that an interrupted command has left the node on trial.
+/// Simulates an interrupted command that left the node's deployment unconfirmed.
 pub(crate) fn leave_on_trial(facts: &mut Facts, is_rollback: bool) {
     facts.supervisor.trial =
         Some(Trial { deployment: facts.current.clone().unwrap(), is_rollback });
@@ -93,7 +94,7 @@ pub(crate) fn data_trouble(place: &str, cause: Cause) -> Vec<Trouble> {
     vec![Trouble { folder: Folder::Data, place: place.to_owned(), cause }]
 }
 
-/// An inventory with three hosts, a binary, and the facts of each host.
+/// An inventory with three hosts, a binary, and each host's facts.
 pub(crate) struct World {
     pub(crate) inventory: hosts::Inventory,
     pub(crate) releases: BTreeMap<String, Release>,

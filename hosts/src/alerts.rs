@@ -1,4 +1,4 @@
-//! The table `[monitoring.alerts]`: who gets the alerts of the monitor.
+//! Reads the `[monitoring.alerts]` table, which configures the receivers of the monitor's alerts.
 
 use std::path::PathBuf;
 
@@ -9,11 +9,11 @@ use config::validate::Parsed;
 
 use crate::model::{Alerts, Monitor};
 
-const USE_A_VARIABLE: &str = "a secret must stay out of the inventory: write \"$NAME\" here, and \
-                              NAME='value' into the file that `environment` names";
+const USE_A_VARIABLE: &str = "secrets must stay out of the inventory: write \"$NAME\" here, and \
+                              put NAME='value' in the file named by `environment`";
 
-/// Reads `[monitoring.alerts]`, and checks that it fits the monitor. `resolve` makes a local path
-/// absolute.
+/// Reads `[monitoring.alerts]` and checks that it is consistent with the monitor's settings.
+/// `resolve` makes a local path absolute.
 pub(crate) fn read(
     table: &Section<'_>,
     monitor: Option<&Monitor>,
@@ -31,15 +31,17 @@ pub(crate) fn read(
     };
     if environment.is_none() && receivers.variables().next().is_some() {
         refuse(
-            "the alerts use variables, but no file has their values",
-            r#"name a file with lines NAME='value': environment = "~/.config/paxos/alerts.env""#,
+            "the alert receivers use variables, but no environment file defines them",
+            r#"set `environment` to a file of NAME='value' lines: environment = "~/.config/paxos/alerts.env""#,
         );
     }
     match monitor {
-        None => refuse("only a monitor sends alerts", "add [monitoring.host] with its address"),
+        None => {
+            refuse("sending alerts requires a monitor", "add [monitoring.host] with its address")
+        }
         Some(it) if it.alertmanager_config.is_some() && !receivers.integrations().is_empty() => {
             refuse(
-                "both this table and `alertmanager_config` say who gets the alerts",
+                "both this table and `alertmanager_config` define alert receivers",
                 "remove `alertmanager_config`, or keep only `heartbeat` here",
             );
         }
@@ -48,7 +50,7 @@ pub(crate) fn read(
     Alerts { receivers, environment }
 }
 
-/// Reads the table `mail`. `None` if a required key is missing or invalid.
+/// Reads the `mail` table. Returns `None` if a required key is missing or invalid.
 fn read_mail(table: &Section<'_>) -> Option<Mail> {
     table.require(&["to", "from", "server"]);
     let to = table.parsed("to", mail_address);
@@ -87,13 +89,14 @@ fn variable(text: &str) -> Parsed<Setting> {
     Ok(Setting::Variable(name.to_owned()))
 }
 
-/// Parses a URL or `$NAME`. A URL with a login or a query is refused, because it usually has a secret.
+/// Parses a URL or `$NAME`. A URL with credentials or a query string is rejected, because it
+/// usually contains a secret.
 fn url(text: &str) -> Parsed<Setting> {
     if text.contains(['$', '@', '?']) {
         return variable(text);
     }
     if !is_url(text) {
-        return Err("write a URL that begins with https:// or http://, or \"$NAME\"".to_owned());
+        return Err("write a URL that starts with https:// or http://, or \"$NAME\"".to_owned());
     }
     Ok(Setting::Literal(text.to_owned()))
 }
@@ -106,13 +109,13 @@ mod tests {
         let own_file = format!("{monitor}alertmanager_config = '/etc/am.yml'\n");
         let mail = |more| format!("mail = {{ to = 'a@b', from = 'a@b', {more} }}");
         for (before, table, expected) in [
-            ("", "webhook = 'http://a'", "only a monitor"),
+            ("", "webhook = 'http://a'", "requires a monitor"),
             (&own_file, "webhook = 'http://a'", "both this table"),
             (monitor, "webhook = 'a/b'", "write a URL"),
             (monitor, "webhook = 'http://ann:secret@a'", "must stay out"),
             (monitor, "heartbeat = 'http://a/$KEY'", "must stay out"),
             (monitor, "slack = 'https://hooks.slack.com/secret'", "must stay out"),
-            (monitor, "slack = '$URL'", "no file has their values"),
+            (monitor, "slack = '$URL'", "no environment file defines them"),
             (monitor, &mail("server = 'a'"), "a host and a port"),
             (monitor, &mail("server = 'smtp://a:25'"), "a host and a port"),
             (monitor, &mail("server = 'a:25', user = 'ann'"), "has no password"),

@@ -1,4 +1,4 @@
-//! Checks that compare several values of an inventory, for example the ports of two hosts.
+//! Inventory checks that involve more than one value, such as port conflicts between two hosts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::PermissionsExt;
@@ -12,11 +12,11 @@ use config::{PeerSecurity, Problem, Span, VOTERS_MAX};
 use crate::model::{ConfigChoice, Host, is_same_address};
 use crate::read::Draft;
 
-/// The limit of Linux.
+/// The Linux limit on the length of a Unix socket path.
 const SOCKET_PATH_BYTES_MAX: usize = 107;
 
-/// A host, and the tables of the inventory that contain its settings. Messages about a setting use
-/// the tables to show its position in the file.
+/// A host together with the inventory tables that define it, so that messages can point to a
+/// setting's position in the file.
 struct PlacedHost<'a> {
     host: &'a Host,
     table: &'a Spanned,
@@ -24,7 +24,7 @@ struct PlacedHost<'a> {
 }
 
 impl<'a> PlacedHost<'a> {
-    /// Returns the value from the table of the host, or else from `[defaults]`.
+    /// Returns the value from the host's table, falling back to `[defaults]`.
     fn written(&self, key: &str) -> Option<&'a Spanned> {
         self.table.get(key).or_else(|| self.defaults?.get(key))
     }
@@ -34,8 +34,8 @@ impl<'a> PlacedHost<'a> {
         &self.written(key).unwrap_or(self.table).span
     }
 
-    /// Returns the position of a port in the inventory. If the port is missing or invalid there,
-    /// the host uses a default port, and this function returns the position of the host's table.
+    /// Returns the position of a port in the inventory. If the port is missing or invalid, the host
+    /// uses the default port, and this returns the position of the host's table.
     fn port_place(&self, key: &str, port: u16) -> &'a Span {
         let is_port = |item: &&Spanned| matches!(item.value, Value::Integer(n) if n == port.into());
         &self.written(key).filter(is_port).unwrap_or(self.table).span
@@ -73,7 +73,7 @@ fn placed_hosts<'a>(draft: &'a Draft<'a>) -> Vec<PlacedHost<'a>> {
     hosts.map(|(host, table)| PlacedHost { host, table, defaults }).collect()
 }
 
-/// Reports names and node ids that two hosts share.
+/// Reports duplicate host names and node ids.
 fn check_names_and_ids(hosts: &[PlacedHost<'_>], findings: &Findings) {
     let mut names: BTreeMap<&str, &PlacedHost<'_>> = BTreeMap::new();
     let mut ids: BTreeMap<u32, &PlacedHost<'_>> = BTreeMap::new();
@@ -92,9 +92,9 @@ fn check_names_and_ids(hosts: &[PlacedHost<'_>], findings: &Findings) {
         {
             let message = format!("two hosts have the id {}", host.id);
             let problem = Problem::error(this.place("id"), message)
-                .label(format!("{} has it too", host.name))
-                .conflict(first.place("id"), format!("{} has it", first.host.name))
-                .hint(format!("id {free_id} is free; never use the id of a removed host again"));
+                .label(format!("used again by {}", host.name))
+                .conflict(first.place("id"), format!("already used by {}", first.host.name))
+                .hint(format!("id {free_id} is free; never reuse the id of a removed host"));
             findings.add(problem);
         }
     }
@@ -105,9 +105,11 @@ fn check_sockets(hosts: &[PlacedHost<'_>], findings: &Findings) {
         let Some(path) = this.host.socket() else { continue };
         let bytes = path.as_os_str().len();
         if bytes > SOCKET_PATH_BYTES_MAX {
-            let message = format!("the path of the socket {} is too long", path.display());
+            let message = format!("the socket path {} is too long", path.display());
             let problem = Problem::error(this.place("socket"), message)
-                .label(format!("it has {bytes} bytes, but Linux allows {SOCKET_PATH_BYTES_MAX}"))
+                .label(format!(
+                    "it is {bytes} bytes long, but Linux allows at most {SOCKET_PATH_BYTES_MAX}"
+                ))
                 .hint("choose a shorter data_dir for this gateway");
             findings.add(problem);
         }
@@ -142,8 +144,8 @@ fn port_conflict(this: &PlacedHost<'_>, other: &PlacedHost<'_>, findings: &Findi
     }
     let clashing = host.shared_ports(earlier);
     let Some((key, other_key, port)) = clashing.first() else { return };
-    // The message shows the lines of both ports. If both ports come from one line in `[defaults]`,
-    // it shows the lines of the addresses.
+    // The message points to the lines of both ports. If both come from the same line in
+    // `[defaults]`, it points to the addresses instead.
     let mut places = [this.port_place(key, *port), other.port_place(other_key, *port)];
     if places[0] == places[1] {
         places = [this.place("address"), other.place("address")];
@@ -166,26 +168,25 @@ fn port_conflict(this: &PlacedHost<'_>, other: &PlacedHost<'_>, findings: &Findi
         .label(host.name.clone())
         .conflict(places[1], earlier.name.clone())
         .hint(format!(
-            "use other ports for {} ({keys} above {highest_port}), or another address",
+            "use different ports for {} ({keys} above {highest_port}), or another address",
             host.name
         ));
     findings.add(problem);
 }
 
-/// Reports folders that overlap, within one host or between the hosts of one machine.
+/// Reports overlapping directories, within a host or between hosts on the same machine.
 fn check_folders(hosts: &[PlacedHost<'_>], findings: &Findings) {
     for (position, this) in hosts.iter().enumerate() {
         let host = this.host;
-        // `deploy_dir` must not be inside the data folder, because `destroy` deletes the whole
-        // data folder.
+        // `deploy_dir` must not be inside the data directory, because `destroy` deletes that
+        // directory entirely.
         if host.deploy_dir.starts_with(&host.data_dir) {
             let message = format!("host {}: deploy_dir is inside data_dir", host.name);
             let problem = Problem::error(this.place("deploy_dir"), message)
                 .label(host.deploy_dir.display().to_string())
                 .conflict(this.place("data_dir"), host.data_dir.display().to_string())
                 .hint(
-                    "use separate folders. Otherwise the program would be removed together with \
-                     the data",
+                    "use separate directories, or removing the data would also remove the binaries",
                 );
             findings.add(problem);
         }
@@ -197,7 +198,7 @@ fn check_folders(hosts: &[PlacedHost<'_>], findings: &Findings) {
     }
 }
 
-/// Reports folders of two nodes on one machine that are the same or inside each other.
+/// Reports identical or nested directories of two hosts on the same machine.
 fn folder_conflict(this: &PlacedHost<'_>, other: &PlacedHost<'_>, findings: &Findings) {
     for (key, own) in named_folders(this.host) {
         for (other_key, theirs) in named_folders(other.host) {
@@ -208,7 +209,7 @@ fn folder_conflict(this: &PlacedHost<'_>, other: &PlacedHost<'_>, findings: &Fin
                 (false, false) => continue,
             };
             let message = format!(
-                "on one machine, {key} of {} {relation} {other_key} of {}",
+                "on the same machine, {key} of {} {relation} {other_key} of {}",
                 this.host.name, other.host.name
             );
             let mut places = [this.place(key), other.place(other_key)];
@@ -218,7 +219,7 @@ fn folder_conflict(this: &PlacedHost<'_>, other: &PlacedHost<'_>, findings: &Fin
             let problem = Problem::error(places[0], message)
                 .label(own.display().to_string())
                 .conflict(places[1], theirs.display().to_string())
-                .hint(format!("use other folders for {}", this.host.name));
+                .hint(format!("use different directories for {}", this.host.name));
             findings.add(problem);
         }
     }
@@ -228,7 +229,7 @@ fn named_folders(host: &Host) -> [(&'static str, &Path); 2] {
     [("deploy_dir", &host.deploy_dir), ("data_dir", &host.data_dir)]
 }
 
-/// If a node is on another machine, refuses loopback addresses and peers without TLS.
+/// If any node is on another machine, rejects loopback addresses and peer connections without TLS.
 fn check_loopback(draft: &Draft<'_>, hosts: &[PlacedHost<'_>], findings: &Findings) {
     let local = hosts.iter().find(|this| this.host.is_loopback());
     let Some(remote) = hosts.iter().find(|this| !this.host.is_loopback()) else { return };
@@ -252,14 +253,15 @@ fn check_loopback(draft: &Draft<'_>, hosts: &[PlacedHost<'_>], findings: &Findin
     if draft.inventory.security.peers == PeerSecurity::Plain {
         let message = "peers = \"plain\" is allowed only if all hosts have loopback addresses";
         let problem = Problem::error(draft.root.place("security.peers"), message)
-            .label("any program that can reach a peer port could join the cluster")
+            .label("anyone who can reach a peer port could join the cluster")
             .conflict(remote, "this host is on another machine")
             .hint("write peers = \"tls\"; the nodes create their own keys, so no certificates are needed");
         findings.add(problem);
     }
 }
 
-/// Reports ssh keys that are missing or open to other users. A key in `[defaults]` is reported once.
+/// Reports ssh keys that are missing or accessible to other users. A key in `[defaults]` is
+/// reported only once.
 fn check_identity_files(hosts: &[PlacedHost<'_>], findings: &Findings) {
     let mut seen: BTreeSet<(&Path, usize)> = BTreeSet::new();
     for this in hosts {
@@ -278,10 +280,10 @@ fn check_identity_files(hosts: &[PlacedHost<'_>], findings: &Findings) {
             }
             Ok(file) if file.permissions().mode() & 0o077 != 0 => Problem::error(
                 place,
-                format!("ssh refuses the key {shown}, because other users can read it"),
+                format!("ssh will reject the key {shown}, because other users can read it"),
             )
             .label(format!("mode {:04o}", file.permissions().mode() & 0o7777))
-            .hint(format!("`chmod 600 {shown}` corrects this")),
+            .hint(format!("run `chmod 600 {shown}`")),
             Ok(_) => continue,
         };
         findings.add(problem);
@@ -297,14 +299,15 @@ fn check_config(draft: &Draft<'_>, findings: &Findings) {
         }
         ConfigChoice::File(path) if !path.is_file() => {
             let problem = Problem::error(place, format!("there is no file {}", path.display()));
-            let hint = "write an absolute path, or one relative to the folder of the inventory";
+            let hint = "write an absolute path, or a path relative to the inventory's directory";
             findings.add(problem.hint(hint));
         }
         _ => {}
     }
 }
 
-/// Some alert rules compute a rate over one minute. For this, they need two readings in a minute.
+/// Warns about a long scrape interval. Some alert rules compute a rate over one minute, which needs
+/// two samples per minute.
 fn check_scrape_interval(draft: &Draft<'_>, findings: &Findings) {
     if draft.inventory.monitoring.scrape_interval > Duration::from_secs(30) {
         let place = draft.root.place("monitoring.scrape_interval");
@@ -313,13 +316,14 @@ fn check_scrape_interval(draft: &Draft<'_>, findings: &Findings) {
     }
 }
 
-/// Refuses no voter and too many voters. Warns of a single voter and of an even number.
+/// Rejects a cluster with no voters or too many. Warns about a single voter or an even number of
+/// voters.
 fn check_voters(hosts: &[PlacedHost<'_>], findings: &Findings) {
     let count = hosts.iter().filter(|this| this.is_voter()).count();
     let Some(last_voter) = hosts.iter().rfind(|this| this.is_voter()) else {
         if let Some(first) = hosts.first() {
             let message = "no host is a voter, but the cluster needs at least one";
-            let hint = "write role = \"voter\" for at least one host, or better for three";
+            let hint = "write role = \"voter\" for at least one host, preferably for three";
             findings.add(Problem::error(&first.table.span, message).hint(hint));
         }
         return;
@@ -327,17 +331,19 @@ fn check_voters(hosts: &[PlacedHost<'_>], findings: &Findings) {
     let place = last_voter.place("name");
     if count > VOTERS_MAX {
         let message = format!("there are {count} voters, but at most {VOTERS_MAX} are supported");
-        let hint = "write role = \"learner\" for some hosts; learners copy all data and do not slow down writes";
+        let hint = "write role = \"learner\" for some hosts; learners replicate all data but do not slow \
+             down writes";
         findings.add(Problem::error(place, message).hint(hint));
     } else if count == 1 {
         let message = "there is only one voter, so the cluster stops when this host fails";
         let problem = Problem::warning(place, message);
-        findings.add(problem.hint("use three voters: then the cluster survives the loss of one"));
+        findings
+            .add(problem.hint("use three voters, so that the cluster survives the loss of one"));
     } else if count.is_multiple_of(2) {
         let (fewer, more) = (count - 1, count + 1);
         let message = format!(
-            "{count} voters survive the loss of {}, and so do {fewer} voters: the additional \
-             voter only adds cost",
+            "{count} voters tolerate the loss of {}, the same as {fewer} voters: the extra voter \
+             only adds cost",
             fewer / 2
         );
         let hint = format!("use {fewer} or {more} voters, or make one a learner");
@@ -345,7 +351,7 @@ fn check_voters(hosts: &[PlacedHost<'_>], findings: &Findings) {
     }
 }
 
-/// Warns if the loss of one zone or rack (`guard.spread`) would cost the quorum.
+/// Warns if the failure of one zone or rack (`guard.spread`) would cause a loss of quorum.
 fn check_spread(draft: &Draft<'_>, findings: &Findings) {
     let Some(label) = &draft.inventory.guard.spread else { return };
     let place = draft.root.place("guard");
@@ -375,7 +381,7 @@ fn check_spread(draft: &Draft<'_>, findings: &Findings) {
         };
         let size_max = voters.len() - quorum;
         let problem = Problem::warning(place, message)
-            .label(format!("if this {label} fails, the quorum is lost"))
+            .label(format!("if this {label} fails, the cluster loses quorum"))
             .hint(format!("place the voters so that no {label} has more than {size_max} of them"));
         findings.add(problem);
     }

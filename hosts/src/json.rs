@@ -3,7 +3,7 @@
 use config::Problem;
 use config::spanned::{Key, Spanned, Value};
 
-/// Parses JSON into a tree that has the position of each value.
+/// Parses JSON into a tree that records the position of each value.
 pub(crate) fn parse(text: &str) -> Result<Spanned, Vec<Problem>> {
     // serde_json checks the syntax and limits the nesting depth, because `JsonScan` does not.
     if let Err(error) = serde_json::from_str::<serde_json::Value>(text) {
@@ -19,7 +19,7 @@ pub(crate) fn parse(text: &str) -> Result<Spanned, Vec<Problem>> {
     if scan.errors.is_empty() { Ok(node) } else { Err(scan.errors) }
 }
 
-/// Walks through text that is known to be valid JSON, and records the positions.
+/// Scans text that is known to be valid JSON, and records the position of each value.
 struct JsonScan<'a> {
     text: &'a str,
     at: usize,
@@ -68,7 +68,7 @@ impl JsonScan<'_> {
         Value::Array(items)
     }
 
-    /// Skips white space and a comma. If `bracket` comes next, skips it too and returns true.
+    /// Skips whitespace and a comma. If `bracket` comes next, skips it too and returns true.
     fn closes(&mut self, bracket: u8) -> bool {
         self.skip_space();
         if self.text.as_bytes()[self.at] == b',' {
@@ -106,7 +106,7 @@ impl JsonScan<'_> {
         }
     }
 
-    /// Returns the position after the white space.
+    /// Skips whitespace and returns the new position.
     fn skip_space(&mut self) -> usize {
         while self.text.as_bytes().get(self.at).is_some_and(u8::is_ascii_whitespace) {
             self.at += 1;

@@ -1,11 +1,11 @@
-//! Reads and checks the inventory of a cluster.
+//! Reads and validates a cluster's inventory.
 //!
-//! An inventory is a TOML file (or JSON with the same schema) that an operator keeps in git. It
-//! says which nodes exist, on which machines they run, how ssh connects to them, and which security
-//! settings apply.
+//! An inventory is a TOML file (or JSON with the same schema) that the operator keeps in git. It
+//! lists the nodes, the machines they run on, how to reach those machines over ssh, and the
+//! security settings.
 //!
-//! [`load`] fills in every default. If the inventory is wrong, it returns *all* [`Problems`]
-//! together. An unknown key is an error, so that a misspelt `max_lag_slot` is not silently ignored.
+//! [`load`] fills in all defaults. If the inventory is invalid, it returns *all* [`Problems`] at
+//! once. Unknown keys are errors, so that a typo such as `max_lag_slot` is not silently ignored.
 
 use std::path::{Path, PathBuf};
 
@@ -51,8 +51,8 @@ pub fn load(path: impl AsRef<Path>) -> Result<Inventory, Problems> {
     }
 }
 
-/// Parses an inventory of the operator. `origin` is its name in messages. Relative paths start at
-/// `folder`.
+/// Parses the operator's inventory. `origin` identifies it in messages. Relative paths are resolved
+/// against `folder`.
 pub fn parse(text: &str, origin: &str, folder: &Path) -> Result<Inventory, Problems> {
     // Some editors write a byte order mark.
     let text = text.trim_start_matches('\u{feff}');
@@ -68,9 +68,9 @@ pub fn parse(text: &str, origin: &str, folder: &Path) -> Result<Inventory, Probl
     Ok(Inventory { origin: origin.to_owned(), text: text.to_owned(), warnings, ..inventory })
 }
 
-/// Returns the hosts in the copy of an inventory that `up` has saved on a host. Use them only for
-/// their names, ids and addresses, because the host may be hostile. The copy is not checked, because
-/// it may belong to a former state of the cluster.
+/// Returns the hosts listed in the copy of the inventory that `up` saved on a host. Use only their
+/// names, ids and addresses, because that host may be compromised. The copy is not validated,
+/// because it may describe an earlier state of the cluster.
 pub fn hosts_of_copy(text: &str) -> Vec<Host> {
     let Ok(root) = tree(text) else { return Vec::new() };
     let findings = Findings::default();
@@ -80,15 +80,16 @@ pub fn hosts_of_copy(text: &str) -> Vec<Host> {
 }
 
 fn tree(text: &str) -> Result<Spanned, Vec<Problem>> {
-    // A text that begins with a brace is JSON, because a TOML text never does.
+    // A TOML document never starts with a brace, so this must be JSON.
     if text.trim_start().starts_with('{') { json::parse(text) } else { spanned::parse(text) }
 }
 
 fn unreadable(origin: &str, error: &std::io::Error) -> Problems {
     let hint = if error.kind() == std::io::ErrorKind::NotFound {
-        "name another file with -i, or create one with `paxosctl init h1 h2 h3 > mine.toml`"
+        "specify another file with -i, or create one with `paxosctl init h1 h2 h3 > mine.toml`"
     } else {
-        "check that it is a TOML or JSON file in UTF-8, and that you may read it"
+        "check that it is a UTF-8 encoded TOML or JSON file, and that you have permission to read \
+         it"
     };
     let message = format!("cannot read the inventory {origin}: {error}");
     Problem::error(&NOWHERE, message).hint(hint).into()

@@ -10,26 +10,25 @@ use config::{ClientSecurity, PeerSecurity, Problems, Role as MemberRole, Securit
 use crate::backup::Backup;
 use crate::tls::{Certificates, Tls};
 
-/// The machines of one cluster and their settings. Names and ids of hosts are unique, and no two
-/// nodes have the same address and port. There are 1 to 9 voters. Hosts are in the order of the
-/// file.
+/// A cluster's machines and their settings. Host names and ids are unique, and no two nodes share
+/// an address and port. There are 1 to 9 voters. Hosts are in file order.
 #[derive(Clone, Debug)]
 pub struct Inventory {
     pub cluster: Cluster,
-    /// The hosts of the nodes.
+    /// The hosts that run nodes.
     pub hosts: Vec<Host>,
-    /// The hosts of the gateways, and then that of the monitor.
+    /// The gateway hosts, followed by the monitor host.
     pub services: Vec<Host>,
-    /// A `[[gateway]]` that sets no key. It has no name and no address.
+    /// The defaults for a `[[gateway]]` table. Has no name or address.
     pub default_gateway: Host,
     pub guard: Guard,
     pub security: Security,
-    /// `None` if the client ports have no TLS.
+    /// `None` if the client ports do not use TLS.
     pub tls: Option<Tls>,
     pub monitoring: Monitoring,
-    /// `None` if the hosts send no backups.
+    /// `None` if scheduled backups are not configured.
     pub backup: Option<Backup>,
-    /// Maximum number of ssh connections at the same time.
+    /// Maximum number of concurrent ssh connections.
     pub max_parallel: usize,
     /// The source of the inventory: a path, or `stdin`.
     pub origin: String,
@@ -71,7 +70,8 @@ impl Binary {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Host {
     pub name: String,
-    /// The id in the Paxos protocol. The id of a removed node is never used again. See also [`Host::NO_ID`].
+    /// The node id in the Paxos protocol. The id of a removed node is never reused. See also
+    /// [`Host::NO_ID`].
     pub id: u32,
     /// The address that ssh connects to.
     pub address: String,
@@ -88,11 +88,11 @@ pub struct Host {
     pub supervisor: Supervisor,
     pub ssh: Ssh,
     pub limits: Limits,
-    /// A gateway or a monitor uses only the ports that [`Host::ports`] names.
+    /// Gateways and monitors use only the ports that [`Host::ports`] returns.
     pub role_settings: RoleSettings,
 }
 
-/// What a host runs. The word is the noun in messages, and the value for `-l kind=…`.
+/// What a host runs. Its string form is used in messages and as the value for `-l kind=…`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     Node,
@@ -102,7 +102,7 @@ pub enum Role {
 
 words!(Role { Node = "node", Gateway = "gateway", Monitor = "monitor" });
 
-/// The settings that only one [`Role`] has.
+/// The settings that are specific to one [`Role`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RoleSettings {
     Node,
@@ -116,20 +116,20 @@ pub struct Monitor {
     pub prometheus_port: u16,
     pub grafana_port: u16,
     pub alertmanager_port: u16,
-    /// A file on this host with the receivers of the alerts.
+    /// An Alertmanager configuration file on this host that defines the alert receivers.
     pub alertmanager_config: Option<PathBuf>,
-    /// The URLs of further Alertmanagers.
+    /// The URLs of additional Alertmanagers.
     pub alertmanagers: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Supervisor {
-    /// Systemd if the host has it, otherwise cron.
+    /// systemd if the host has it, otherwise cron.
     Auto,
     Systemd,
     /// Cron, even on a host with systemd. The node then runs as a detached process.
     Process,
-    /// Neither systemd nor cron. The node starts again after a crash, but not after a reboot.
+    /// Neither systemd nor cron. The node restarts after a crash, but not after a reboot.
     None,
 }
 
@@ -143,24 +143,24 @@ impl Supervisor {
     }
 }
 
-/// How ssh connects to a host. If a value is `None`, the operator's ssh configuration decides.
+/// How ssh connects to a host. Fields that are `None` are left to the operator's ssh configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ssh {
     pub user: Option<String>,
     pub port: Option<u16>,
     pub identity_file: Option<PathBuf>,
-    /// Jump hosts as `[user@]host[:port]`, in the order of the connection.
+    /// Jump hosts as `[user@]host[:port]`, in connection order.
     pub jump: Vec<String>,
     pub known_hosts: PathBuf,
     pub host_keys: HostKeys,
     pub connect_timeout: Duration,
-    /// Whether a login other than root uses sudo. `None`: only if it neither owns nor can create the
-    /// folders of the node.
+    /// Whether a non-root login uses sudo. If `None`, it uses sudo only when it neither owns nor
+    /// can create the node's directories.
     pub sudo: Option<bool>,
 }
 
-/// What ssh does if the key of a host is not in `known_hosts`: refuse, or store the key and
-/// connect. It always refuses a changed key.
+/// What ssh does if a host's key is not in `known_hosts`: refuse to connect, or save the key and
+/// connect. A changed key is always rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HostKeys {
     Strict,
@@ -169,16 +169,17 @@ pub enum HostKeys {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Limits {
-    /// Maximum memory of the node, in bytes. `None` means no limit.
+    /// The node's memory limit in bytes. `None` means no limit.
     pub memory_max: Option<u64>,
-    /// Maximum number of open files. `None` means 1 000 000 under systemd, and the limit of the
-    /// account under cron.
+    /// Maximum number of open files. `None` means 1 000 000 under systemd, and the account's limit
+    /// under cron.
     pub nofile: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Guard {
-    /// Name of the label that says which hosts can fail together, such as `zone` or `rack`.
+    /// The label that defines failure domains (hosts that can fail together), such as `zone` or
+    /// `rack`.
     pub spread: Option<String>,
     pub max_lag_slots: u64,
 }
@@ -192,7 +193,7 @@ pub struct Monitoring {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Alerts {
     pub receivers: api::receivers::Receivers,
-    /// A file on the operator's machine, with the secret variables of the receivers.
+    /// A file on the operator's machine that defines the receivers' secret variables.
     pub environment: Option<PathBuf>,
 }
 
@@ -222,7 +223,7 @@ impl Inventory {
         self.hosts.iter().find(|host| host.name == name)
     }
 
-    /// Returns the hosts of the nodes, and then those of the services.
+    /// Returns the node hosts, followed by the service hosts (gateways and monitor).
     pub fn all_hosts(&self) -> impl Iterator<Item = &Host> {
         self.hosts.iter().chain(&self.services)
     }
@@ -239,7 +240,7 @@ impl Inventory {
         self.hosts.iter().find(|host| host.id == id)
     }
 
-    /// Returns the files on this machine that the inventory names. Some may not exist yet.
+    /// Returns the local files that the inventory refers to. Some may not exist yet.
     pub fn local_files(&self) -> impl Iterator<Item = &Path> {
         let mut files = Vec::from_iter(self.cluster.binary.file());
         if let ConfigChoice::File(path) = &self.cluster.config {
@@ -268,9 +269,8 @@ impl Inventory {
     pub fn insecure(&self) -> Vec<&'static str> {
         let mut exceptions = Vec::new();
         if !self.needs_login() {
-            exceptions.push(
-                "clients = \"open\": any program that reaches a client port may read and write",
-            );
+            exceptions
+                .push("clients = \"open\": anyone who can reach a client port can read and write");
         }
         if self.security.peers == PeerSecurity::Plain {
             exceptions.push(
@@ -284,11 +284,12 @@ impl Inventory {
             );
         }
         if self.gateways().any(|host| !host.listen.is_loopback()) {
-            exceptions
-                .push("`listen` of a gateway: passwords and data reach it without encryption");
+            exceptions.push(
+                "`listen` of a gateway: clients send it passwords and data without encryption",
+            );
         }
         if self.monitor_host().is_some_and(|host| !host.listen.is_loopback()) {
-            exceptions.push("`listen` of the monitor: Prometheus and Grafana ask for no password");
+            exceptions.push("`listen` of the monitor: Prometheus and Grafana require no password");
         }
         exceptions
     }
@@ -299,8 +300,9 @@ impl Inventory {
 }
 
 impl Host {
-    /// The `id` of each gateway and monitor. No node has it, and `paxos-node identity` prints it on their hosts.
-    /// It is unique as the key of facts and plans, because each service is read and planned alone.
+    /// The `id` of every gateway and monitor. No node has this id, and `paxos-node identity` prints
+    /// it on their hosts. It still works as a unique key for facts and plans, because each service
+    /// is inspected and planned separately.
     pub const NO_ID: u32 = 0;
 
     pub fn role(&self) -> Role {
@@ -326,8 +328,8 @@ impl Host {
         }
     }
 
-    /// Returns the path of a gateway's Unix socket. It is in the data folder, because the gateway can
-    /// write there under each supervisor, also after a boot.
+    /// Returns the path of a gateway's Unix socket. It is in the data directory, which the gateway
+    /// can write to under every supervisor, even after a reboot.
     pub fn socket(&self) -> Option<PathBuf> {
         matches!(self.role_settings, RoleSettings::Gateway { has_socket: true, .. })
             .then(|| self.data_dir.join(config::GATEWAY_SOCKET))
@@ -348,7 +350,8 @@ impl Host {
         }
     }
 
-    /// Returns the address on which the HTTP port listens. Prometheus reads a gateway through the network.
+    /// Returns the listen address of the HTTP port. A gateway's is not limited to loopback, because
+    /// Prometheus scrapes it over the network.
     pub fn http_listen(&self) -> IpAddr {
         match self.role_settings {
             RoleSettings::Node => self.listen,
@@ -369,7 +372,7 @@ impl Host {
         endpoint(&self.advertise, self.http_port)
     }
 
-    /// Returns the path with the name of this host in place of `{name}`.
+    /// Returns `pattern` with `{name}` replaced by this host's name.
     pub fn own_file(&self, pattern: &Path) -> PathBuf {
         pattern.to_string_lossy().replace("{name}", &self.name).into()
     }
@@ -405,7 +408,8 @@ pub fn endpoint(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-/// Returns whether both texts are the same address. An IPv6 address can be written in several ways.
+/// Returns whether two strings denote the same address. An IPv6 address can be written in several
+/// ways.
 pub(crate) fn is_same_address(one: &str, other: &str) -> bool {
     let ip = |text: &str| text.parse::<IpAddr>().ok();
     one == other || (ip(one).is_some() && ip(one) == ip(other))
@@ -426,7 +430,8 @@ pub(crate) fn listen_for(advertise: &str) -> IpAddr {
     }
 }
 
-/// Returns a path on this machine. `~` is the home folder, and relative paths start at `folder`.
+/// Resolves a local path. `~` is the home directory, and relative paths are resolved against
+/// `folder`.
 pub(crate) fn local_path(text: &str, folder: &Path) -> PathBuf {
     match (text.strip_prefix("~/"), std::env::var_os("HOME")) {
         (Some(rest), Some(home)) => PathBuf::from(home).join(rest),

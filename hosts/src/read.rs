@@ -1,4 +1,4 @@
-//! Reads the tables of an inventory. This module contains all its keys and defaults.
+//! Reads the tables of an inventory. All keys and their defaults are defined here.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -17,25 +17,25 @@ use crate::model::{
 };
 use crate::{alerts, backup, tls, validate};
 
-/// An inventory that was read but not checked yet, with the positions of its values.
+/// An inventory that has been parsed but not yet validated, with the positions of its values.
 pub(crate) struct Draft<'a> {
     pub(crate) inventory: Inventory,
     pub(crate) root: &'a Spanned,
     /// The table of each host, in the order of [`Inventory::all_hosts`].
     pub(crate) tables: Vec<&'a Spanned>,
-    /// True if `inventory` lacks a host, because its table is invalid. Checks that count hosts are
-    /// then skipped.
+    /// True if a host is missing from `inventory` because its table is invalid. Checks that count
+    /// hosts are then skipped.
     pub(crate) incomplete: bool,
 }
 
 const PORT: RangeInclusive<i128> = 1..=65_535;
 
-/// A forged inventory with more hosts would take much memory, and its checks would take long.
+/// Limits the memory and validation time that a maliciously crafted inventory can consume.
 const HOSTS_MAX: usize = 100;
-/// A node answers the heartbeats of this many gateways without delay.
+/// The number of gateways whose heartbeats a node can reply to without delay.
 const GATEWAYS_MAX: usize = 250;
 
-/// Reads all tables, and fills in the defaults. Relative paths start at `folder`.
+/// Reads all tables and fills in the defaults. Relative paths are resolved against `folder`.
 pub(crate) fn read<'a>(root: &Section<'a>, folder: &Path) -> Draft<'a> {
     root.require(&["schema", "cluster", "host"]);
     root.schema("upgrade paxosctl");
@@ -98,7 +98,7 @@ pub(crate) fn read<'a>(root: &Section<'a>, folder: &Path) -> Draft<'a> {
         };
         let message = format!("an inventory can have at most {count_max} {key}s");
         let problem = Problem::error(&first_surplus.span, message);
-        root.findings.add(problem.hint("write one inventory for each cluster"));
+        root.findings.add(problem.hint("use a separate inventory for each cluster"));
         return Draft { inventory, root: root.content, tables: Vec::new(), incomplete: true };
     }
     let hosts = root.tables("host", |table| {
@@ -146,7 +146,8 @@ fn config_choice(text: &str, folder: &Path) -> Result<ConfigChoice, String> {
         return Ok(ConfigChoice::File(local_path(text, folder)));
     }
     word(text).map(ConfigChoice::Preset).map_err(|_| {
-        "write the name of a preset, or the path of a TOML file beside the inventory".to_owned()
+        "write the name of a preset, or the path of a TOML file relative to the inventory"
+            .to_owned()
     })
 }
 
@@ -172,8 +173,8 @@ fn default_host(folder: &Path) -> Host {
     }
 }
 
-/// A gateway or monitor takes `ssh` and `supervisor` from `[defaults]`. Its folders lie beside those of
-/// a node.
+/// Returns the defaults for a gateway or monitor. It inherits `ssh` and `supervisor` from
+/// `[defaults]`, and its directories are siblings of a node's.
 fn default_service(defaults: &Host, cluster: &str, kind: &str) -> Host {
     let beside = |path: &Path| {
         let name = path.file_name().unwrap_or_default().display();
@@ -188,7 +189,7 @@ fn default_service(defaults: &Host, cluster: &str, kind: &str) -> Host {
     }
 }
 
-/// Reads the settings that are allowed both in `[defaults]` and in the table of one host.
+/// Reads the settings that are allowed both in `[defaults]` and in a host's table.
 fn read_settings(table: &Section<'_>, host: &mut Host) {
     set(&mut host.client_port, table.integer("client_port", PORT));
     set(&mut host.peer_port, table.integer("peer_port", PORT));
@@ -207,7 +208,7 @@ fn read_service(table: &Section<'_>, host: &mut Host) {
     });
 }
 
-/// Overwrites the values in `ssh` that the table sets.
+/// Overrides the fields of `ssh` that the table sets.
 fn read_ssh(table: &Section<'_>, ssh: &mut Ssh, folder: &Path) {
     let path = |key| table.parsed(key, |text| Ok(local_path(text, folder)));
     set(&mut ssh.user, table.parsed("user", validate::login).map(Some));
@@ -220,7 +221,7 @@ fn read_ssh(table: &Section<'_>, ssh: &mut Ssh, folder: &Path) {
     set(&mut ssh.connect_timeout, table.parsed("connect_timeout", duration));
 }
 
-/// Reads a `[[host]]`. `None` if its name, id or address is missing or invalid.
+/// Reads a `[[host]]` table. Returns `None` if its name, id or address is missing or invalid.
 fn read_host(table: &Section<'_>, defaults: &Host, folder: &Path) -> Option<Host> {
     table.require(&["name", "id", "address"]);
     let name = table.parsed("name", validate::host_name);
@@ -229,7 +230,7 @@ fn read_host(table: &Section<'_>, defaults: &Host, folder: &Path) -> Option<Host
     let advertise = table.parsed("advertise", validate::address);
     let listen = table.parsed("listen", |text| {
         text.parse::<IpAddr>()
-            .map_err(|_| "the listen address of a node must be an IP address".to_owned())
+            .map_err(|_| "a node's listen address must be an IP address".to_owned())
     });
     let mut host = defaults.clone();
     set(&mut host.member_role, table.word("role"));
@@ -258,7 +259,8 @@ fn read_gateway_or_monitor(table: &Section<'_>, mut host: Host, folder: &Path) -
     Some(host)
 }
 
-/// Reads a `[[gateway]]`, whose default name is made of its address. `None` without a valid address.
+/// Reads a `[[gateway]]` table. The default name is derived from the address. Returns `None` if the
+/// address is missing or invalid.
 fn read_gateway(table: &Section<'_>, defaults: &Host, folder: &Path) -> Option<Host> {
     let mut host = defaults.clone();
     set(&mut host.client_port, table.integer("client_port", PORT));
@@ -273,15 +275,18 @@ fn read_gateway(table: &Section<'_>, defaults: &Host, folder: &Path) -> Option<H
     }
     let mut host = read_gateway_or_monitor(table, host, folder)?;
     if host.name.is_empty() {
-        // A number would change when another gateway leaves the list.
+        // Use the address, because an index would change when another gateway is removed from the
+        // list.
         let is_special = |c: char| !c.is_ascii_alphanumeric() && c != '.';
         host.name = format!("gw-{:.60}", host.address.to_lowercase().replace(is_special, "-"));
     }
     Some(host)
 }
 
-/// Reads `[monitoring.host]`. `None` without a valid address.
-/// The default ports leave those of a packaged Prometheus, Grafana and Alertmanager free.
+/// Reads `[monitoring.host]`. Returns `None` if the address is missing or invalid.
+///
+/// The default ports do not conflict with a Prometheus, Grafana or Alertmanager installed from a
+/// distribution package.
 fn read_monitor(table: &Section<'_>, defaults: &Host, folder: &Path) -> Option<Host> {
     let absolute_path = |text: &str| match text.starts_with('/') {
         true => Ok(text.into()),
@@ -298,8 +303,9 @@ fn read_monitor(table: &Section<'_>, defaults: &Host, folder: &Path) -> Option<H
     let host = Host { name, http_port: 7_384, role_settings, ..defaults.clone() };
     let host = read_gateway_or_monitor(table, host, folder)?;
     if host.advertise.parse::<IpAddr>().is_err() {
-        let message = "the nodes need the IP address of the monitor, to let it read their metrics";
-        let hint = "write the IP address from which this host reaches the nodes as `advertise`";
+        let message = "the monitor needs an IP address, so that the nodes can allow it to scrape their \
+             metrics";
+        let hint = "set `advertise` to the IP address from which this host connects to the nodes";
         table.findings.add(Problem::error(&table.content.span, message).hint(hint));
     }
     Some(host)
@@ -309,7 +315,7 @@ fn read_monitor(table: &Section<'_>, defaults: &Host, folder: &Path) -> Option<H
 fn read_labels(table: &Section<'_>) -> BTreeMap<String, String> {
     let label = |(key, value): &(config::spanned::Key, Spanned)| {
         if let Err(why) = word(&key.name) {
-            let message = format!("a label cannot be called {:?}", key.name);
+            let message = format!("invalid label name {:?}", key.name);
             table.findings.add(Problem::error(&key.span, message).hint(why));
         }
         Some((key.name.clone(), table.parse(&format!("label {}", key.name), value, word)?))

@@ -1,4 +1,5 @@
-//! Selects the hosts for a command, by the options `-n n1,n2` (names) and `-l zone=a` (labels).
+//! Selects the hosts that a command applies to, from the options `-n n1,n2` (names) and `-l zone=a`
+//! (labels).
 
 use std::collections::BTreeSet;
 
@@ -8,7 +9,7 @@ use crate::model::{Host, Inventory};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selection {
-    /// An empty list selects hosts with any name.
+    /// An empty list matches any name.
     pub names: Vec<String>,
     /// Labels and their values. Only hosts that have all of them are selected.
     pub labels: Vec<(String, String)>,
@@ -22,7 +23,8 @@ pub struct SelectionError {
 }
 
 impl Selection {
-    /// Returns whether the host is selected. The label `kind` also matches its role.
+    /// Returns whether the selection matches the host. The label `kind` also matches the host's
+    /// role.
     fn admits(&self, host: &Host) -> bool {
         let has_name = self.names.is_empty() || self.names.contains(&host.name);
         let has_label = |(key, value): &(String, String)| {
@@ -34,22 +36,27 @@ impl Selection {
 }
 
 impl Inventory {
-    /// Like [`Inventory::select_all`], but returns only the hosts of nodes.
+    /// Like [`Inventory::select_all`], but returns only hosts that run nodes.
     pub fn select(&self, selection: &Selection) -> Result<Vec<&Host>, SelectionError> {
         let mut hosts = self.select_all(selection)?;
         let first = hosts[0];
         hosts.retain(|host| host.is_node());
         if hosts.is_empty() {
             return Err(SelectionError {
-                message: format!("{} is a {}, but this needs a node", first.name, first.role()),
+                message: format!(
+                    "{} is a {}, but this command needs a node",
+                    first.name,
+                    first.role()
+                ),
                 hint: "`paxosctl status` lists the nodes".to_owned(),
             });
         }
         Ok(hosts)
     }
 
-    /// Returns the selected hosts, or all hosts if `selection` is empty. It is an error if no host
-    /// matches. Otherwise a command with a misspelt name would do nothing and report success.
+    /// Returns the selected hosts, or all hosts if `selection` is empty. Returns an error if no
+    /// host matches, so that a command with a misspelled name does not do nothing and report
+    /// success.
     pub fn select_all(&self, selection: &Selection) -> Result<Vec<&Host>, SelectionError> {
         let known: Vec<&str> = self.all_hosts().map(|host| host.name.as_str()).collect();
         for name in &selection.names {

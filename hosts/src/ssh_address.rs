@@ -7,16 +7,16 @@ use config::validate::Parsed;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SshAddress<'a> {
     pub user: Option<&'a str>,
-    /// An IPv6 address has no brackets here.
+    /// IPv6 addresses are stored without brackets.
     pub address: &'a str,
     pub port: Option<u16>,
 }
 
 impl SshAddress<'_> {
     /// Parses `[USER@]HOST[:PORT]`.
-    /// The caller must check which characters the user and the address contain.
+    /// The caller must validate the characters in the user name and the address.
     pub fn parse(text: &str) -> Parsed<SshAddress<'_>> {
-        // Split at the last `@`, because the name of the user may contain `@` too.
+        // Split at the last `@`, because the user name may also contain one.
         let (user, rest) = match text.rsplit_once('@') {
             Some((user, rest)) => (Some(user), rest),
             None => (None, text),
@@ -38,10 +38,10 @@ impl SshAddress<'_> {
             }
         };
         if user == Some("") {
-            return Err("the name of the user is missing before `@`".to_owned());
+            return Err("the user name is missing before `@`".to_owned());
         }
         if address.is_empty() {
-            return Err("the address of the host is missing".to_owned());
+            return Err("the host address is missing".to_owned());
         }
         Ok(SshAddress { user, address, port: port.map(parse_port).transpose()? })
     }
@@ -53,7 +53,7 @@ fn parse_port(text: &str) -> Parsed<u16> {
     port.ok_or_else(|| format!("`{text}` is not a port number from 1 to 65535"))
 }
 
-/// Writes the address as ssh reads it for a jump host: an IPv6 address must have brackets.
+/// Formats the address in ssh's jump host syntax, which requires brackets around an IPv6 address.
 impl fmt::Display for SshAddress<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let SshAddress { user, address, port } = self;
@@ -95,9 +95,9 @@ mod tests {
         check("[fd77::1]garbage:22", "not `garbage:22`");
         check("[fd77::1]22", "not `22`");
         check("[fd77::1:22", "`]` is missing");
-        check("@h1", "user is missing");
-        check("ops@", "host is missing");
-        check("ops@:22", "host is missing");
+        check("@h1", "user name is missing");
+        check("ops@", "host address is missing");
+        check("ops@:22", "host address is missing");
         for port in ["0", "70000", "x", "", "+22", " 22", "22 "] {
             check(&format!("h1:{port}"), "is not a port number");
             check(&format!("[fd77::1]:{port}"), "is not a port number");

@@ -1,4 +1,5 @@
-//! The key `tls` under `[security]`: TLS on the client ports, and where its certificates come from.
+//! Reads the `tls` key under `[security]`, which enables TLS on the client ports and selects the
+//! source of the certificates.
 
 use std::path::{Path, PathBuf};
 
@@ -10,22 +11,23 @@ pub struct Tls {
     pub certificates: Certificates,
     /// Whether the client ports also serve clients without TLS.
     pub allow_plain: bool,
-    /// Further names or addresses in the certificates of all nodes, such as that of a load balancer.
+    /// Additional names or addresses to include in every node's certificate, such as a load
+    /// balancer's.
     pub names: Vec<String>,
 }
 
-/// All paths name PEM files on the operator's machine.
+/// All paths refer to PEM files on the operator's machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Certificates {
-    /// `paxosctl` makes and renews the certificates with this CA.
+    /// `paxosctl` issues and renews the certificates with this CA.
     Issued { ca: PathBuf, ca_key: PathBuf },
-    /// The operator's own certificates. In `certificate` and `key`, `{name}` stands for the name of a
-    /// host. Without `ca`, a CA that this machine trusts must have signed them.
+    /// Certificates supplied by the operator. In `certificate` and `key`, `{name}` stands for the
+    /// host name. Without `ca`, they must be signed by a CA that this machine trusts.
     Files { ca: Option<PathBuf>, certificate: PathBuf, key: PathBuf },
 }
 
 impl Certificates {
-    /// Returns the certificate of the CA, which clients must trust.
+    /// Returns the CA certificate that clients must trust.
     pub fn ca(&self) -> Option<&Path> {
         match self {
             Certificates::Issued { ca, .. } => Some(ca),
@@ -33,7 +35,7 @@ impl Certificates {
         }
     }
 
-    /// Returns the certificate and the key of the CA, if `paxosctl` makes the certificates.
+    /// Returns the CA's certificate and key, if `paxosctl` issues the certificates.
     pub fn authority(&self) -> Option<(&Path, &Path)> {
         match self {
             Certificates::Issued { ca, ca_key } => Some((ca, ca_key)),
@@ -42,7 +44,8 @@ impl Certificates {
     }
 }
 
-/// Reads the table `tls`. `None` after a reported error. `resolve` makes a local path absolute.
+/// Reads the `tls` table. Returns `None` if an error was reported. `resolve` makes a local path
+/// absolute.
 pub(crate) fn read(table: &Section<'_>, resolve: impl Fn(&str) -> PathBuf) -> Option<Tls> {
     let allow_plain = table.boolean("allow_plain").unwrap_or(false);
     let names = table.list("names", crate::validate::address).unwrap_or_default();
@@ -53,8 +56,8 @@ pub(crate) fn read(table: &Section<'_>, resolve: impl Fn(&str) -> PathBuf) -> Op
         _ => {
             let message = "tls needs two files: `ca` and `ca_key`, or `certificate` and `key`";
             table.findings.add(Problem::error(&table.content.span, message).hint(
-                "with `ca` and `ca_key`, `paxosctl up` creates a CA there and makes the certificates. \
-                 `certificate` and `key` name your own files",
+                "with `ca` and `ca_key`, `paxosctl up` creates a CA at those paths and issues the \
+                 certificates. Use `certificate` and `key` to supply your own",
             ));
             return None;
         }

@@ -1,7 +1,7 @@
-//! Checks the strings in an inventory. Some become arguments of ssh, or part of a unit file or a
-//! shell line. An inventory may come from another person, and an address like `-oProxyCommand=…`
-//! would run a command of that person. Therefore only safe characters are allowed, and no string
-//! may begin with `-`.
+//! Validates the strings in an inventory. Some of them end up in ssh arguments, unit files or shell
+//! commands. An inventory may come from an untrusted source, and an address such as
+//! `-oProxyCommand=…` would run arbitrary commands. Therefore only safe characters are allowed, and
+//! no string may start with `-`.
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::path::{Component, Path, PathBuf};
@@ -12,15 +12,16 @@ use crate::ssh_address::SshAddress;
 
 /// Accepts names that match `^[a-z][a-z0-9-]{0,30}$`.
 pub fn cluster_name(text: &str) -> Parsed<String> {
-    let rule =
-        "a cluster's name is a lower-case letter, then up to 30 lower-case letters, digits or `-`";
+    let rule = "a cluster name must be a lowercase letter followed by up to 30 lowercase letters, digits \
+         or `-`";
     let rest = |byte: u8| is_lower_or_digit(byte) || byte == b'-';
     name(text, 31, |byte| byte.is_ascii_lowercase(), rest, rule)
 }
 
 /// Accepts names that match `^[a-z0-9][a-z0-9.-]{0,62}$`.
 pub(crate) fn host_name(text: &str) -> Parsed<String> {
-    let rule = "a host's name has up to 63 lower-case letters, digits, `.` or `-`, and begins with a letter or digit";
+    let rule = "a host name must consist of up to 63 lowercase letters, digits, `.` or `-`, and start \
+         with a letter or digit";
     let rest = |byte: u8| is_lower_or_digit(byte) || b".-".contains(&byte);
     name(text, 63, is_lower_or_digit, rest, rule)
 }
@@ -29,13 +30,13 @@ pub(crate) fn host_name(text: &str) -> Parsed<String> {
 pub(crate) fn address(text: &str) -> Parsed<String> {
     if let Ok(ip) = text.parse::<IpAddr>() {
         return if ip.is_unspecified() {
-            Err(format!("{text} means every address of a machine, so no program can connect to it"))
+            Err(format!("{text} is the wildcard address, which cannot be connected to"))
         } else {
             Ok(text.to_owned())
         };
     }
-    // ssh and other programs read `10.0.0.013` as an octal number, and `10.1` as `10.0.0.1`. They
-    // could connect to another machine than the operator meant.
+    // ssh and other tools parse `10.0.0.013` as octal, and `10.1` as `10.0.0.1`, so they could
+    // connect to a machine that the operator did not intend.
     let is_number = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
     let is_hex = |part: &str| part.starts_with("0x") || part.starts_with("0X");
     if text.contains('.') && text.split('.').all(|part| is_number(part) || is_hex(part)) {
@@ -45,7 +46,7 @@ pub(crate) fn address(text: &str) -> Parsed<String> {
         ));
     }
     let rule = if text.starts_with('-') {
-        "an address never begins with `-`: ssh would read it as an option"
+        "an address must not start with `-`: ssh would parse it as an option"
     } else if text.contains('@') {
         "an address must not contain a user name: write ssh = { user = \"…\" }"
     } else if text.starts_with('[') && text.trim_matches(['[', ']']).parse::<Ipv6Addr>().is_ok() {
@@ -54,8 +55,8 @@ pub(crate) fn address(text: &str) -> Parsed<String> {
         "an address must not contain a port: write ssh = { port = … }, client_port, \
          peer_port or http_port"
     } else {
-        "write an IP address, or a name of letters, digits, `.`, `_` and `-` that begins \
-         with a letter, digit or `_`"
+        "write an IP address, or a name of letters, digits, `.`, `_` and `-` that starts with a \
+         letter, digit or `_`"
     };
     let first = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
     name(text, 253, first, is_word_byte, rule)
@@ -64,8 +65,8 @@ pub(crate) fn address(text: &str) -> Parsed<String> {
 /// Accepts names that match `^[A-Za-z_][A-Za-z0-9._-]{0,31}$`.
 pub(crate) fn login(text: &str) -> Parsed<String> {
     let first = |byte: u8| byte.is_ascii_alphabetic() || byte == b'_';
-    let rule =
-        "a login name is up to 32 letters, digits, `.`, `_` or `-`, beginning with a letter or `_`";
+    let rule = "a login name must consist of up to 32 letters, digits, `.`, `_` or `-`, and start with a \
+         letter or `_`";
     name(text, 32, first, is_word_byte, rule)
 }
 
@@ -77,8 +78,8 @@ pub(crate) fn jump(text: &str) -> Parsed<String> {
     Ok(parts.to_string())
 }
 
-/// Checks the path of a folder on a host. It must not need quotes in units and crontabs. System folders are
-/// not allowed, because `destroy` deletes files in the folder.
+/// Validates the path of a directory on a host. The path must not need quoting in unit files and
+/// crontabs. System directories are not allowed, because `destroy` deletes files in the directory.
 pub(crate) fn host_dir(text: &str) -> Parsed<PathBuf> {
     const SYSTEM_FOLDERS: &str = "/ /home /lib /lib64 /media /mnt /opt /root /run /srv /tmp /usr /usr/bin \
                           /usr/lib /usr/local /usr/local/bin /usr/local/etc /usr/local/lib \
@@ -88,17 +89,16 @@ pub(crate) fn host_dir(text: &str) -> Parsed<PathBuf> {
     let system_trees = ["/proc", "/sys", "/dev", "/bin", "/sbin", "/boot", "/etc"];
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"/._+@-".contains(&byte);
     let rule = if !path.is_absolute() {
-        "the folder must be an absolute path, because the meaning of a relative path depends on \
-         the login user"
+        "the directory must be an absolute path, because a relative path depends on the login user"
     } else if !text.bytes().all(is_allowed) {
-        "the folder may contain only letters, digits and `/._+@-`, because other characters have a \
+        "the path may contain only letters, digits and `/._+@-`, because other characters have a \
          special meaning in shell scripts and unit files"
     } else if path.components().any(|part| part == Component::ParentDir) {
-        "the folder must not contain `..`"
+        "the path must not contain `..`"
     } else if SYSTEM_FOLDERS.split(' ').any(|folder| Path::new(folder) == clean)
         || system_trees.iter().any(|folder| clean.starts_with(folder))
     {
-        "this folder belongs to the system: choose a folder that contains nothing else"
+        "this is a system directory: choose a dedicated directory"
     } else {
         return Ok(clean);
     };
@@ -142,13 +142,13 @@ mod tests {
             "0x7f.1",
             "10.0.0.256",
         ] {
-            assert!(address(text).is_err(), "{text:?} was admitted as an address");
+            assert!(address(text).is_err(), "{text:?} was accepted as an address");
         }
         for text in ["-oProxyCommand=x", "root ", "a@b", "a:b", "$USER", "1abc", ""] {
-            assert!(login(text).is_err(), "{text:?} was admitted as a login name");
+            assert!(login(text).is_err(), "{text:?} was accepted as a login name");
         }
         for text in ["-W", "ops@-oProxyCommand=x", "-o@h", "h:0", "h:70000", "h:x", "a,b", ""] {
-            assert!(jump(text).is_err(), "{text:?} was admitted as a jump host");
+            assert!(jump(text).is_err(), "{text:?} was accepted as a jump host");
         }
     }
 
@@ -160,7 +160,7 @@ mod tests {
         for text in ["bastion", "ops@bastion", "ops@bastion:8022", "10.0.0.1:22", "[fd00::2]:22"] {
             assert_eq!(jump(text).as_deref(), Ok(text));
         }
-        // ssh refuses a jump host with an IPv6 address that has no brackets.
+        // ssh rejects an IPv6 jump host without brackets.
         assert_eq!(jump("ops@fd00::2").as_deref(), Ok("ops@[fd00::2]"));
     }
 
@@ -180,7 +180,7 @@ mod tests {
             "/opt/pa xos",
             "/opt/%h",
         ] {
-            assert!(host_dir(text).is_err(), "{text:?} was admitted");
+            assert!(host_dir(text).is_err(), "{text:?} was accepted");
         }
         assert_eq!(host_dir("/opt//paxos/"), Ok(PathBuf::from("/opt/paxos")));
     }

@@ -1,6 +1,6 @@
-//! Tests damaged inventories. For any text, the reader must return a value, or problems with their
-//! places in the text. It must never panic, and its memory use must be limited by the length of the
-//! text. The tests damage an example at random, with fixed seeds.
+//! Fuzzes the inventory parser by randomly corrupting an example, with fixed seeds. For any input,
+//! the parser must return either an inventory or problems with valid positions. It must never
+//! panic, and its memory use must be bounded by the input length.
 
 #![allow(unreachable_pub, reason = "modules of a test target, not of a library")]
 
@@ -47,7 +47,7 @@ const PIECES: &[&str] = &[
     "null",
 ];
 
-/// A small random number generator. The same seed gives the same text on every machine.
+/// A small random number generator. The same seed produces the same input on every machine.
 struct Dice(u64);
 
 impl Dice {
@@ -91,7 +91,7 @@ fn survives(original: &str) {
             }
             Err(problems) => {
                 outcomes[1] += 1;
-                assert!(problems.has_errors(), "seed {seed}: refused without an error");
+                assert!(problems.has_errors(), "seed {seed}: rejected without an error");
                 problems
             }
         };
@@ -101,7 +101,10 @@ fn survives(original: &str) {
         }
         drop(problems.to_string());
     }
-    assert!(outcomes.iter().all(|count| *count > ROUNDS / 100), "one-sided damage: {outcomes:?}");
+    assert!(
+        outcomes.iter().all(|count| *count > ROUNDS / 100),
+        "almost all inputs had the same outcome: {outcomes:?}"
+    );
 }
 
 #[test]
@@ -117,8 +120,8 @@ fn damaged_json_is_survived() {
     survives(&serde_json::to_string_pretty(&toml).unwrap());
 }
 
-/// Tests the memory check. It must detect a reader that allocates as many bytes as a number in the
-/// text says.
+/// Tests the memory check itself: it must detect a parser that allocates as many bytes as a number
+/// in its input specifies.
 #[test]
 fn excessive_memory_use_is_detected() {
     let text = "hosts = 10000000";

@@ -1,5 +1,5 @@
-//! Tests of valid and invalid inventories. They check the values, and the exact text of all
-//! problems.
+//! Tests with valid and invalid inventories. They check the parsed values and the exact text of
+//! every problem.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -41,7 +41,7 @@ fn complaints(text: &str) -> String {
     }
 }
 
-/// Returns only the messages of the problems, without their places in the text.
+/// Returns only the problems' messages, without their positions.
 fn messages(text: &str) -> Vec<String> {
     let problems = match read(text) {
         Ok(inventory) => inventory.warnings,
@@ -278,7 +278,8 @@ fn an_even_number_of_voters_is_doubtful_and_ten_are_refused() {
     assert_eq!(first(3), "");
     assert_eq!(
         first(4),
-        "warning: 4 voters survive the loss of 1, and so do 3 voters: the additional voter only adds cost"
+        "warning: 4 voters tolerate the loss of 1, the same as 3 voters: the extra voter only adds \
+         cost"
     );
     assert_eq!(first(9), "");
     assert_eq!(first(10), "error: there are 10 voters, but at most 9 are supported");
@@ -332,7 +333,7 @@ fn a_key_that_ssh_would_refuse_is_found_before() {
                 .replacen("[cluster]\nname = \"demo\"\n", "cluster = { name = \"demo\" }\n", 1)
         };
     let missing = messages(&text(&key));
-    assert_eq!(missing.len(), 1, "one key, said once: {missing:?}");
+    assert_eq!(missing.len(), 1, "a shared key is reported once: {missing:?}");
     assert!(missing[0].contains("No such file"), "{missing:?}");
     std::fs::write(&key, "").unwrap();
     std::fs::set_permissions(&key, std::fs::Permissions::from_mode(0o644)).unwrap();
@@ -400,8 +401,8 @@ fn hosts_are_selected_by_name_and_label() {
     );
 }
 
-/// Each host gets a copy of the defaults, and each message searches the text for its line. So a
-/// short forged text could take gigabytes or hours.
+/// Each host gets a copy of the defaults, and each message searches the input for its line, so
+/// without limits a short crafted input could take gigabytes or hours.
 #[test]
 fn forged_copy_takes_little_memory_and_time() {
     let copy = |jumps: usize, hosts: usize| {

@@ -1,8 +1,9 @@
-//! The requests of `paxos-node admin`. On the command line and on the admin socket, a request is a
-//! list of words. Only this module builds and parses these lists.
+//! The requests of `paxos-node admin`. A request is a list of words, both on the command line and
+//! on the admin socket. Only this module builds and parses these lists.
 //!
-//! Nodes and toolkits of different releases exchange them, so the words of a request never change.
-//! The parser checks syntax and numbers. The node validates names, addresses, keys and ACL rules.
+//! Nodes and tools from different releases exchange requests, so the encoding of a request must
+//! never change. The parser checks syntax and numeric ranges; the node validates names, addresses,
+//! keys and ACL rules.
 
 use std::ops::RangeInclusive;
 
@@ -10,13 +11,13 @@ use crate::users::Edit;
 
 pub const USAGE: &str = include_str!("admin/usage.txt");
 
-/// Maximum injected delay of an fsync. A longer delay would look like a failed disk.
+/// Maximum injected fsync delay. A longer delay would look like a failed disk.
 const SLOWER_MS_MAX: u64 = 10_000;
-/// Maximum injected error of the wall clock: two years.
+/// Maximum injected wall-clock offset: two years.
 const CLOCK_OFF_MS_MAX: u64 = 2 * 366 * 24 * 3_600_000;
 const FAULT_SECONDS_MAX: u64 = 3_600;
 
-/// [`USAGE`] describes each request.
+/// An admin request. [`USAGE`] documents each one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     Status,
@@ -39,7 +40,8 @@ pub enum Request {
     TestAlert { seconds: u64 },
 }
 
-/// A member. Only a node can resolve a name, because it knows the configuration.
+/// The id or name of a member. Only a node can resolve a name, because that requires the
+/// configuration.
 pub type IdOrName = String;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,14 +55,14 @@ pub enum MemberChange {
     Settings(Settings),
 }
 
-/// A node that need not be a member yet.
+/// The identity and addresses of a node, which may not be a member yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
     pub id: u32,
     pub name: String,
-    /// In hex.
+    /// Hex-encoded.
     pub incarnation: String,
-    /// In hex. Empty if the node has no key.
+    /// Hex-encoded. Empty if the node has no key.
     pub public_key: String,
     pub addresses: Addresses,
 }
@@ -104,7 +106,7 @@ pub enum ParseError {
 
 type Result<T> = std::result::Result<T, ParseError>;
 
-/// Builds a list of words from values of different types. `; rest` appends more words.
+/// Builds a `Vec<String>` from values of different types. `; rest` appends an iterator of strings.
 macro_rules! words {
     ($($word:expr),+ $(; $rest:expr)?) => {
         [$($word.to_string()),+].into_iter()$(.chain($rest))?.collect::<Vec<String>>()
@@ -112,17 +114,17 @@ macro_rules! words {
 }
 
 impl Request {
-    /// Returns the words that the admin socket receives.
+    /// Encodes the request for the admin socket.
     pub fn words(&self) -> Vec<String> {
         [self.operands(), self.options()].concat()
     }
 
-    /// Returns the arguments with which `paxos-node` sends this request.
+    /// Returns the command-line arguments that make `paxos-node` send this request.
     pub fn arguments(&self) -> Vec<String> {
         words!["admin"; self.words()]
     }
 
-    /// Returns the words for a log. They contain no password digest.
+    /// Encodes the request for logging, without password digests.
     pub fn redacted_words(&self) -> Vec<String> {
         let mut words = self.words();
         if let Request::ChangeUser { .. } = self {
@@ -132,7 +134,7 @@ impl Request {
         words
     }
 
-    /// Returns the words before the options.
+    /// Returns the positional arguments, which precede the options.
     pub fn operands(&self) -> Vec<String> {
         match self {
             Request::Status => words!["status"],
@@ -273,7 +275,7 @@ impl Node {
         words![self.id, self.name, self.incarnation, key, peer, client, http]
     }
 
-    /// Parses the first words. Also returns the remaining ones.
+    /// Parses a node from the leading words, and returns it with the remaining words.
     fn parse<'w>(words: &'w [&'w str]) -> Result<(Node, &'w [&'w str])> {
         let [id, name, incarnation, key, peer, client, http, ref rest @ ..] = *words else {
             return Err(invalid("member"));
@@ -363,7 +365,7 @@ fn parse_edit(verb: &str, values: &[&str]) -> Result<Edit> {
     })
 }
 
-/// Returns the error for invalid words after `verb`.
+/// Returns the error for invalid arguments to `verb`.
 fn invalid(verb: &str) -> ParseError {
     let requests = USAGE.lines().filter_map(|line| line.strip_prefix("  "));
     let forms: Vec<_> = requests.filter(|form| form.split(' ').next() == Some(verb)).collect();

@@ -1,4 +1,4 @@
-//! The Alertmanager to which Prometheus sends its alerts.
+//! The URL of an Alertmanager that Prometheus sends alerts to.
 
 use std::net::SocketAddr;
 use std::str::FromStr;
@@ -10,14 +10,14 @@ use serde_json::{Value, json};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alertmanager {
     scheme: String,
-    /// As host:port.
+    /// In `host:port` form.
     pub address: String,
-    /// Empty, or a path without a slash at its end.
+    /// The path prefix, without a trailing slash. May be empty.
     prefix: String,
 }
 
 impl Alertmanager {
-    /// Returns the URL of a page, such as `/metrics`.
+    /// Returns the URL of an endpoint such as `/metrics`.
     pub fn url(&self, path: &str) -> String {
         format!("{}://{}{}{path}", self.scheme, self.address, self.prefix)
     }
@@ -37,7 +37,7 @@ impl FromStr for Alertmanager {
     type Err = String;
 
     fn from_str(url: &str) -> Result<Alertmanager, String> {
-        let wrong = || "write a URL such as http://127.0.0.1:9093, without a password".to_owned();
+        let wrong = || "use a URL such as http://127.0.0.1:9093, without a password".to_owned();
         let (scheme, rest, default_port) = match url.split_once("://") {
             Some(("http", rest)) => ("http", rest, 80),
             Some(("https", rest)) => ("https", rest, 443),
@@ -61,7 +61,8 @@ impl FromStr for Alertmanager {
     }
 }
 
-/// Returns the list for Prometheus' `file_sd_configs`. `prometheus.yml` makes URLs from its labels.
+/// Returns the target list for Prometheus' `file_sd_configs`. `prometheus.yml` builds the URLs from
+/// its labels.
 pub fn to_json(all: &[Alertmanager]) -> String {
     let group = |Alertmanager { scheme, address, prefix }: &Alertmanager| {
         let labels = json!({ "scheme": scheme, "path": format!("{prefix}/api/v2/alerts") });
@@ -70,7 +71,7 @@ pub fn to_json(all: &[Alertmanager]) -> String {
     format!("{:#}\n", Value::from_iter(all.iter().map(group)))
 }
 
-/// Returns the addresses in a list of [`to_json`].
+/// Extracts the addresses from the output of [`to_json`].
 pub fn addresses_in(json: &str) -> Vec<String> {
     let groups: Vec<Value> = serde_json::from_str(json).unwrap_or_default();
     groups.iter().filter_map(|group| Some(group["targets"][0].as_str()?.to_owned())).collect()

@@ -1,42 +1,44 @@
-//! The job that sends backups from a host: the settings that `paxosctl` gives it, and what it reports.
-//! All times are wall clocks of hosts, in milliseconds since 1970.
+//! The scheduled backup job on a host: the settings it gets from `paxosctl`, and the status it
+//! reports. All timestamps come from the hosts' wall clocks, in milliseconds since the Unix epoch.
 
 use serde::{Deserialize, Serialize};
 
-/// The clock of another host may be ahead by this time.
+/// How far ahead another host's clock may be.
 const CLOCK_ERROR_MS_MAX: u64 = 60_000;
 
-/// The file `backup.json` on a host. It holds no secrets.
+/// The contents of `backup.json` on a host. Contains no secrets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
     pub every_ms: u64,
-    /// The program that reads a backup from stdin, and its arguments.
+    /// The command and its arguments. The command reads the backup from stdin.
     pub send: Vec<String>,
-    /// A random word, while `paxosctl up` tries these settings. The job then sends a backup at once.
+    /// A random id that is set while `paxosctl up` tests these settings. It makes the job send a
+    /// backup immediately.
     #[serde(rename = "trial")]
     pub test_id: Option<String>,
 }
 
-/// What the job of one host has done and heard. It is a part of the page `/status`.
+/// The status of one host's backup job, including what it has heard from other members. Part of
+/// `/status`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Report {
     pub every_ms: u64,
-    /// The newest backup of any member that this host knows of.
+    /// The newest backup that this host knows of, from any member.
     pub newest: Option<Success>,
-    /// When the last attempt of this host began. 0 before the first one.
+    /// Start time of this host's last attempt, or 0 if there has been none.
     pub attempt_ms: u64,
     pub is_running: bool,
-    /// `Some` if the last finished attempt of this host has failed.
+    /// `Some` if this host's last completed attempt failed.
     pub failure: Option<Failure>,
-    /// The [`Settings::test_id`] of the last finished attempt.
+    /// The [`Settings::test_id`] of the last completed attempt.
     #[serde(rename = "trial")]
     pub test_id: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Success {
-    /// When the attempt began. The data is from this time.
+    /// Start time of the attempt. The backup holds the data as of this time.
     pub time_ms: u64,
     pub file: String,
 }
@@ -44,7 +46,7 @@ pub struct Success {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
     pub kind: FailureKind,
-    /// The cause, with the last output of the command.
+    /// The cause, including the end of the command's output.
     pub reason: String,
 }
 
@@ -55,7 +57,7 @@ pub enum FailureKind {
     CommandNotStarted,
     CommandFailed,
     TimeLimit,
-    /// A kind of a newer release.
+    /// A kind that only a newer release knows.
     #[serde(other)]
     Other,
 }
@@ -75,8 +77,8 @@ impl FailureKind {
 }
 
 impl Report {
-    /// Returns the newest backup, unless its time is in the future. Otherwise, one wrong clock could
-    /// make the backups look new for years.
+    /// Returns the newest backup, unless its timestamp is in the future. Without this check, one
+    /// wrong clock could make backups look fresh for years.
     pub fn newest_at(&self, now_ms: u64) -> Option<&Success> {
         self.newest.as_ref().filter(|it| it.time_ms <= now_ms.saturating_add(CLOCK_ERROR_MS_MAX))
     }

@@ -1,48 +1,48 @@
-//! What a node knows about a request that crashes it. `paxos-node crashes` prints a [`CrashReport`],
-//! also while the node is down.
+//! Reports about a request that repeatedly crashes a node. `paxos-node crashes` prints a
+//! [`CrashReport`], even while the node is down.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// The place of one request in the log. A transaction or a script is one request.
+/// The position of a request in the log. A transaction or script counts as one request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Position {
     pub slot: u64,
-    /// The id of the node whose client has sent the request.
+    /// The id of the node that received the request from its client.
     pub node: u64,
-    /// How often that node had been started.
+    /// That node's start count at the time.
     pub start: u64,
-    /// The number of the batch, among the batches of that start.
+    /// The batch's sequence number since that start.
     pub batch: u64,
-    /// The number of earlier requests in the batch.
+    /// The zero-based index of the request in the batch.
     pub index: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CrashReport {
-    /// The request that ends the node again and again, if there is one.
+    /// The request that repeatedly crashes the node, if any.
     pub crash: Option<Crash>,
-    /// The highest slot that any process of this node has applied completely. Clients get no reply
-    /// from a slot before that.
+    /// The highest slot that any process of this node has fully applied. Clients get no replies
+    /// from a slot until it is fully applied.
     pub applied_slot: u64,
-    /// `applied_slot` may lack slots from before this time, because the machine was restarted. In
-    /// milliseconds since 1970.
+    /// `applied_slot` may not account for slots applied before this time, because the machine
+    /// rebooted. In milliseconds since the Unix epoch.
     pub uncertain_before_ms: u64,
-    /// The requests that this node leaves out.
+    /// The requests that this node skips.
     pub skipped: Vec<Position>,
-    /// The toolkit reads this field only from a node without `paxos-node diagnose`.
+    /// Used only for nodes that do not support `paxos-node diagnose`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refusal: Option<DataRefusal>,
 }
 
-/// The last process has refused its data, and another start would end in the same way.
+/// The last process refused to load its data, and a restart would fail the same way.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DataRefusal {
-    /// The error of the process, with its remedy.
+    /// The process's error message, including the remedy.
     pub reason: String,
-    /// False if the files are whole. Then another release may be able to use them.
+    /// False if the files are intact, in which case another release may be able to use them.
     pub is_damage: bool,
 }
 
@@ -51,7 +51,7 @@ pub struct Crash {
     pub position: Position,
     #[serde(deserialize_with = "crate::format::read_name")]
     pub command: String,
-    /// The wall time of the log entry, in milliseconds since 1970.
+    /// The wall-clock time of the log entry, in milliseconds since the Unix epoch.
     pub time_ms: u64,
     pub cause: Cause,
 }
@@ -61,9 +61,9 @@ pub struct Crash {
 pub enum Cause {
     OutOfMemory,
     Panic,
-    /// A fault of the program, such as SIGSEGV.
+    /// A fatal signal raised by the process itself, such as SIGSEGV.
     Signal(u8),
-    /// Another process has ended the node.
+    /// Another process killed the node.
     Killed,
 }
 
@@ -75,7 +75,7 @@ impl fmt::Display for Position {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("the position of a request has five numbers, such as 4711.2.1.30.0")]
+#[error("a request position consists of five numbers, such as 4711.2.1.30.0")]
 pub struct InvalidPosition;
 
 impl FromStr for Position {
@@ -95,9 +95,9 @@ impl FromStr for Position {
 impl fmt::Display for Crash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.cause {
-            Cause::OutOfMemory => write!(f, "killed by the kernel for lack of memory"),
-            Cause::Panic => write!(f, "ended by a panic"),
-            Cause::Signal(number) => write!(f, "ended by signal {number}"),
+            Cause::OutOfMemory => write!(f, "killed by the kernel's OOM killer"),
+            Cause::Panic => write!(f, "terminated by a panic"),
+            Cause::Signal(number) => write!(f, "terminated by signal {number}"),
             Cause::Killed => write!(f, "killed by another process"),
         }?;
         let Position { slot, node, .. } = self.position;

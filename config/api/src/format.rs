@@ -1,4 +1,4 @@
-//! Formats numbers, durations and names for people.
+//! Formats numbers, durations and names for display, and sanitizes untrusted strings from hosts.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
@@ -39,16 +39,17 @@ pub fn mebibytes(bytes: u64) -> String {
     format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
 }
 
-/// Replaces the characters that have a special meaning in a shell. Hints contain commands with words
-/// from hosts, and the user may copy such a command into a shell. An attacker may control a host.
+/// Replaces shell metacharacters. Hints contain commands built from values that hosts report, and
+/// users paste these commands into a shell, so a compromised host must not be able to inject
+/// anything.
 pub fn harmless(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:@%+,".contains(c);
-    // A word that begins with `-` would be an option.
+    // A leading `-` would turn the word into an option.
     let replace = |(at, c)| if is_plain(c) && (at, c) != (0, '-') { c } else { '_' };
     word.char_indices().map(replace).collect()
 }
 
-/// Reads the name of a node from an answer of a host.
+/// Deserializes and sanitizes a name in a host's response.
 pub(crate) fn read_name<'a, D: Deserializer<'a>>(from: D) -> Result<String, D::Error> {
     String::deserialize(from).map(|name| harmless(&name))
 }
@@ -57,9 +58,9 @@ pub(crate) fn read_names<'a, D: Deserializer<'a>>(from: D) -> Result<Vec<String>
     Ok(Vec::<String>::deserialize(from)?.iter().map(|name| harmless(name)).collect())
 }
 
-/// Replaces the characters with which a text of a host could forge a line of output, or a command in a
-/// hint: backquotes mark the commands that `paxosctl` itself suggests. Beyond ASCII, only letters stay,
-/// because several other characters look like a backquote.
+/// Replaces characters that a host could use to forge a line of output or a suggested command
+/// (`paxosctl` puts its own suggestions in backticks). The only non-ASCII characters kept are
+/// letters, because several others look like a backtick.
 pub fn harmless_text(text: &str) -> String {
     const ACCENTS: std::ops::RangeInclusive<char> = '\u{2b0}'..='\u{37a}';
     let replace = |c: char| match c {
@@ -71,8 +72,8 @@ pub fn harmless_text(text: &str) -> String {
     text.chars().map(replace).collect()
 }
 
-/// Reads an answer of a host, and passes all its texts through [`harmless_text`]. Cuts long texts and
-/// lists, because messages repeat some texts for each item of a list.
+/// Deserializes a host's response and passes every string through [`harmless_text`]. Also truncates
+/// long strings and lists, because messages repeat some strings for each list item.
 pub(crate) fn read_harmless_json<'a, D: Deserializer<'a>>(from: D) -> Result<Value, D::Error> {
     const LENGTH_MAX: usize = 1_000;
     fn clean(value: &mut Value) {
@@ -91,7 +92,8 @@ pub(crate) fn read_harmless_json<'a, D: Deserializer<'a>>(from: D) -> Result<Val
     Ok(value)
 }
 
-/// Parses JSON from a host. Its texts are cleaned by [`harmless_text`], and long texts and lists are cut.
+/// Parses JSON from a host. Sanitizes its strings with [`harmless_text`], and truncates long
+/// strings and lists.
 pub fn parse_harmless<T: DeserializeOwned>(json: &str) -> serde_json::Result<T> {
     T::deserialize(read_harmless_json(serde_json::from_str::<Value>(json)?)?)
 }
@@ -110,7 +112,7 @@ pub fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-/// Returns how much is used, in per cent. `None` if the total is unknown.
+/// Returns the used share in percent, or `None` if the total is unknown.
 pub fn used_percent(free: u64, total: u64) -> Option<u64> {
     total.checked_sub(free)?.saturating_mul(100).checked_div(total)
 }

@@ -1,16 +1,16 @@
 //! Before a node installs a snapshot, it saves its own state if that may be the last copy of
-//! acknowledged writes. This module has the reasons why it cannot.
+//! acknowledged writes. This module lists the reasons why saving can fail.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Why a node does not install the snapshot that it needs. It is displayed as this reason.
+/// Why a node cannot save its state, and therefore does not install the snapshot it needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum InstallBlocker {
     NoSpace,
-    /// The node never overwrites a saved state, and writes no second one.
+    /// A saved state already exists. The node neither overwrites it nor writes a second one.
     EarlierFile,
     WriteFailed,
     #[serde(other)]
@@ -23,7 +23,7 @@ impl fmt::Display for InstallBlocker {
             InstallBlocker::NoSpace => "its disk has no space for the file",
             InstallBlocker::EarlierFile => "an earlier saved state is still on its disk",
             InstallBlocker::WriteFailed => "writing the file failed",
-            InstallBlocker::Other => "this release does not know the reason",
+            InstallBlocker::Other => "the reason is unknown to this release",
         })
     }
 }

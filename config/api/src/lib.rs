@@ -1,15 +1,16 @@
-//! The interface between `paxos-node` and the toolkit: the settings and reports that they exchange.
-//! The two sides can be of different releases, so the names of all fields must stay.
+//! The interface between `paxos-node` and the operator tools: the settings and reports they
+//! exchange. The two sides may be from different releases, so serialized field names must never
+//! change.
 //!
-//! - [`status`]: the page `/status` of a node. [`users`]: the list of users.
-//! - [`admin`]: the requests of the admin socket, and their words.
-//! - [`backup`]: the reports about backups and disks. [`backup_job`]: the job that sends backups.
+//! - [`status`]: a node's `/status` endpoint. [`users`]: the user list.
+//! - [`admin`]: admin socket requests and their encoding.
+//! - [`backup`]: reports about backups and disks. [`backup_job`]: the scheduled backup job.
 //! - [`crash`]: the report about a request that crashes a node.
-//! - [`start_error`]: why a node cannot start. [`node_texts`]: the same for nodes of release 0.3.
-//! - [`service`]: the settings and the status of a gateway or monitor.
+//! - [`start_error`]: why a node cannot start. [`node_texts`]: the same for release 0.3 nodes.
+//! - [`service`]: the settings and status of a gateway or monitor.
 //! - [`alertmanager`]: where Prometheus sends alerts. [`receivers`]: where Alertmanager sends them.
-//! - [`format`](mod@format): formats values for people, and makes the texts of a host safe to show.
-//! - [`messages`]: problems and hints, with the commands that they suggest.
+//! - [`format`](mod@format): formats values for display, and sanitizes strings from hosts.
+//! - [`messages`]: problems and hints, with the commands they suggest.
 
 pub mod admin;
 pub mod alertmanager;

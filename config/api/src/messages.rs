@@ -1,5 +1,5 @@
-//! Messages for the operator, and the `paxosctl` commands that they suggest. Both stay values until
-//! they are shown, so that `paxosctl` can merge the same message about several hosts.
+//! Messages for the operator, and the `paxosctl` commands they suggest. Both remain structured
+//! until they are displayed, so that `paxosctl` can merge identical messages about several hosts.
 
 use std::fmt;
 
@@ -9,14 +9,14 @@ const PROGRAM: &str = "paxosctl";
 
 macro_rules! verbs {
     ($($verb:ident: $before:literal, $after:literal;)*) => {
-        /// A verb of `paxosctl` with its constant options. A test parses each one with clap.
+        /// A `paxosctl` subcommand with its fixed options. A test checks that clap parses each one.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Verb { $($verb),* }
 
         impl Verb {
             pub const ALL: &[Verb] = &[$(Verb::$verb),*];
 
-            /// Returns the words before and after the option `-n`.
+            /// Returns the arguments that go before and after the `-n` option.
             fn words(self) -> (&'static str, &'static str) {
                 match self { $(Verb::$verb => ($before, $after)),* }
             }
@@ -40,7 +40,7 @@ verbs! {
     Rollback: "rollback", "";
     Destroy: "destroy", "";
     Logs: "logs", "";
-    DamageLogs: "logs", "--grep damage";
+    DamageLogs: "logs", "--grep corrupt";
     Exec: "exec", "--";
     MemberAdd: "member add", "";
     MemberPromote: "member promote", "";
@@ -65,13 +65,14 @@ impl Verb {
     }
 }
 
-/// A suggested command. It is displayed without `paxosctl`, because `-i FILE` may follow that word.
+/// A suggested command. It is displayed without the leading `paxosctl`, because `-i FILE` may have
+/// to be inserted there.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Command {
     pub verb: Verb,
     /// The hosts that `-n` selects.
     pub hosts: Vec<String>,
-    /// Further arguments, as they are typed into a shell.
+    /// Additional arguments, as they would be typed in a shell.
     pub arguments: Vec<String>,
 }
 
@@ -106,10 +107,11 @@ impl fmt::Display for Command {
     }
 }
 
-/// A problem, a hint or a note. In JSON, it is one string.
+/// A problem, hint or note. Serialized to JSON as a single string.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Message {
-    /// The name of the host that the message is about. By default, its first command selects this host.
+    /// The name of the host that the message is about. Defaults to the host that its first command
+    /// selects.
     pub subject: Option<String>,
     pub parts: Vec<Part>,
 }
@@ -120,8 +122,8 @@ pub enum Part {
     Command(Command),
 }
 
-/// Joins format strings, commands and other messages to one [`Message`]:
-/// `message!("{name} is down: ", Verb::Start.on(name), " starts it")`.
+/// Concatenates format strings, commands and other messages into one [`Message`]: `message!("{name}
+/// is down: ", Verb::Start.on(name), " starts it")`.
 #[macro_export]
 macro_rules! message {
     (@part $text:literal) => { format!($text) };
@@ -137,7 +139,7 @@ impl Message {
         Message { subject: Some(host.to_owned()), ..self }
     }
 
-    /// Appends `next`. The first subject stays.
+    /// Appends `next`. An existing subject takes precedence.
     pub fn and(mut self, next: impl Into<Message>) -> Message {
         let next = next.into();
         self.subject = self.subject.or(next.subject);

@@ -1,12 +1,12 @@
 //! Derives a [`Reason`] from the error messages of release 0.3, which has no `paxos-node diagnose`.
 //!
-//! No other code may classify an error of a node by its text. Delete this module together with the
-//! support for nodes of release 0.3.
+//! No other code may classify a node's error by its message. Delete this module when support for
+//! release 0.3 nodes is dropped.
 
 use crate::crash::DataRefusal;
 use crate::start_error::{Reason, StartError};
 
-/// A phrase of each message, with its reason. The first match counts.
+/// A distinctive phrase from each message, and the reason it indicates. The first match wins.
 const PHRASES: [(&str, Reason); 11] = [
     ("is fenced, because", Reason::Fenced),
     ("computes other data from the log", Reason::ReplayMismatch),
@@ -21,7 +21,7 @@ const PHRASES: [(&str, Reason); 11] = [
     ("cannot load the list of members in", Reason::Corrupt),
 ];
 
-/// Classifies the output of a process that has failed. An unknown text is [`Reason::Other`].
+/// Classifies the output of a failed process. Unrecognized output yields [`Reason::Other`].
 pub fn reason_in(output: &str) -> Reason {
     let found = PHRASES.iter().find(|(phrase, _)| output.contains(phrase));
     found.map_or(Reason::Other, |(_, reason)| *reason)

@@ -1,4 +1,4 @@
-//! Who gets the alerts of a monitor, and the settings of Alertmanager that follow from this.
+//! The receivers of a monitor's alerts, and the Alertmanager configuration generated from them.
 
 use std::collections::BTreeMap;
 
@@ -6,15 +6,16 @@ use http::Uri;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-/// The file with the [`Secrets`] as JSON, in the deploy folder of the monitor.
+/// The JSON file that holds the [`Secrets`], in the monitor's deploy directory.
 pub const SECRETS_FILE: &str = "alert-secrets.json";
-/// The alert of `paxosctl monitor test-alert`.
+/// The alert that `paxosctl monitor test-alert` fires.
 pub const TEST_ALERT: &str = "PaxosTestAlert";
 
 const TITLE: &str = "{{ if eq .Status `firing` }}[{{ .CommonLabels.severity | toUpper }}] \
                      {{ (index .Alerts.Firing 0).Annotations.summary }}\
                      {{ else }}[RESOLVED] {{ (index .Alerts 0).Annotations.summary }}{{ end }}";
-/// Has no link, because the reader cannot reach the pages of the monitor or of the nodes.
+/// The notification body. It has no links, because recipients cannot reach the HTTP endpoints of
+/// the monitor or the nodes.
 const TEXT: &str = "{{ range $index, $_ := .Alerts.Firing }}{{ if lt $index 5 }}\
                     {{ .Annotations.summary }} ({{ .Labels.alertname }}, since \
                     {{ .StartsAt.UTC.Format `2006-01-02T15:04:05Z` }})\n\
@@ -22,17 +23,18 @@ const TEXT: &str = "{{ range $index, $_ := .Alerts.Firing }}{{ if lt $index 5 }}
                     {{ else if eq $index 5 }}{{ len $.Alerts.Firing }} alerts fire in all.\n{{ end }}\
                     {{ else }}This alert has ended. `paxosctl status` shows the present state.{{ end }}";
 
-/// The values of the variables that [`Receivers`] names.
+/// The values of the variables that [`Receivers`] refers to.
 pub type Secrets = BTreeMap<String, String>;
 
-/// The table `[monitoring.alerts]` of the inventory. It has no secret.
+/// The inventory's `[monitoring.alerts]` table. Contains no secrets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Receivers {
     pub webhook: Option<Setting>,
     pub slack: Option<Setting>,
     pub mail: Option<Mail>,
-    /// The monitor requests this URL regularly, as long as an alert would arrive.
+    /// A dead man's switch: the monitor requests this URL periodically for as long as it could
+    /// deliver alerts.
     pub heartbeat: Option<Setting>,
 }
 
@@ -55,12 +57,12 @@ pub enum Setting {
     Variable(String),
 }
 
-/// No message quotes a value, because it is secret.
+/// Error messages never quote the value, because it is secret.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SecretError {
     #[error("the variable {0} is not set")]
     Missing(String),
-    #[error("the variable {0} is no URL that begins with https:// or http://")]
+    #[error("the variable {0} is not a URL that starts with https:// or http://")]
     NoUrl(String),
 }
 
@@ -89,9 +91,9 @@ impl Setting {
     }
 }
 
-/// [`Receivers`] with the values of its secrets.
+/// [`Receivers`] with its secrets filled in.
 pub struct Resolved {
-    /// The settings file of Alertmanager. JSON is valid YAML.
+    /// The Alertmanager configuration file, as JSON (which is valid YAML).
     pub alertmanager_config: String,
     pub heartbeat_url: Option<String>,
 }
@@ -101,7 +103,7 @@ impl Receivers {
         *self == Receivers::default()
     }
 
-    /// Returns the kinds of receivers that get alerts, as the metrics of Alertmanager name them.
+    /// Returns the configured receiver types, by their names in Alertmanager's metrics.
     pub fn integrations(&self) -> Vec<&'static str> {
         let mut names = Vec::new();
         names.extend(self.mail.is_some().then_some("email"));
@@ -125,14 +127,14 @@ impl Receivers {
         let is_real = format!("alertname!={TEST_ALERT}");
         let config = json!({
             "receivers": [self.receiver(secrets)?, { "name": "nobody" }],
-            // A warning waits for a critical alert that would explain it, and so inhibit it.
+            // Delay warnings, so that a critical alert with the same cause can inhibit them.
             "route": {
                 "receiver": "operators", "group_by": ["cluster", "severity"],
                 "group_wait": "2m", "group_interval": "5m", "repeat_interval": "24h",
                 "routes": [
                     { "matchers": [is_test], "group_by": ["..."], "group_wait": "0s", "group_interval": "30s" },
-                    // Prometheus repeats an alert that has ended. In the group of the next outage, it
-                    // would cause a second message.
+                    // Prometheus resends resolved alerts. If one were grouped with the next outage,
+                    // it would trigger a second notification.
                     { "matchers": ["severity=critical"], "group_by": ["cluster", "alertname"],
                       "group_wait": "10s", "group_interval": "30s", "repeat_interval": "1h" },
                     { "matchers": ["severity=info"], "receiver": "nobody" },
@@ -163,7 +165,7 @@ impl Receivers {
         }
         if let Some(Mail { to, from, server, user, password, tls }) = &self.mail {
             let password = password.as_ref().map(|it| it.value(secrets)).transpose()?;
-            // Port 465 begins with TLS. `require_tls` would ask for STARTTLS inside of it.
+            // Port 465 uses implicit TLS, and `require_tls` would request STARTTLS on top of it.
             let needs_starttls = *tls && !server.ends_with(":465");
             receiver["email_configs"] = json!([{
                 "to": to, "from": from, "smarthost": server, "require_tls": needs_starttls,
@@ -175,7 +177,8 @@ impl Receivers {
     }
 }
 
-/// Keeps only the scheme and the host of each URL in a text. The rest of a webhook's URL is its password.
+/// Strips everything but the scheme and host from each URL in `text`. The rest of a webhook URL is
+/// effectively its password.
 pub fn hide_secrets_of_urls(mut text: &str) -> String {
     let (mut shown, mut paths) = (String::new(), Vec::new());
     while let Some((before, after)) = text.split_once("://") {
@@ -189,7 +192,7 @@ pub fn hide_secrets_of_urls(mut text: &str) -> String {
         text = rest;
     }
     shown += text;
-    // The error page of a receiver may repeat the path.
+    // The receiver's error page may echo the path.
     for path in paths.into_iter().filter(|path| path.len() > 1) {
         shown = shown.replace(path, "/...");
     }

@@ -1,6 +1,7 @@
-//! What `paxosctl` tells a gateway or a monitor that it installs, and what these *services* report.
+//! The settings that `paxosctl` gives to the gateways and monitors it installs (*services*), and
+//! the status they report.
 //!
-//! Programs of other releases read all of this. So only add fields, each with a default.
+//! Other releases read all of these types, so only add fields, and give each a default.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -12,16 +13,17 @@ use crate::alertmanager::Alertmanager;
 use crate::format::parse_harmless;
 use crate::receivers::Receivers;
 
-/// The name of the only program without which a monitor cannot work.
+/// The only component that a monitor cannot work without.
 pub const PROMETHEUS: &str = "prometheus";
 
-/// The settings file. A gateway or monitor reads it only at its start, so a change needs a trial.
+/// The settings file. A gateway or monitor reads it only at startup, so a change is rolled out as
+/// an unconfirmed deployment.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Settings {
     pub cluster: String,
     pub name: String,
     pub data_dir: PathBuf,
-    /// The address of the page `/status`.
+    /// The listen address of the `/status` endpoint.
     pub http: SocketAddr,
     #[serde(rename = "companion")]
     pub service: Kind,
@@ -37,7 +39,7 @@ pub enum Kind {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct GatewaySettings {
     pub listen: SocketAddr,
-    /// The path of a Unix socket for clients, besides `listen`.
+    /// The path of a Unix socket for clients, in addition to `listen`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub socket: Option<PathBuf>,
     pub hold: Duration,
@@ -51,7 +53,7 @@ pub struct MonitorSettings {
     pub alertmanager_config: Option<PathBuf>,
 }
 
-/// Where Prometheus and Grafana listen, and how often Prometheus reads the metrics.
+/// Where Prometheus and Grafana listen, and how often Prometheus scrapes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProgramSettings {
     pub prometheus: SocketAddr,
@@ -59,19 +61,19 @@ pub struct ProgramSettings {
     pub scrape_interval: Duration,
 }
 
-/// One node or gateway whose metrics Prometheus reads, with the labels that Prometheus adds to them.
+/// A node or gateway that Prometheus scrapes, with the labels to attach to its metrics.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScrapeTarget {
     pub node: String,
     pub host: String,
-    /// Empty if the inventory names no zone.
+    /// Empty if the inventory specifies no zone.
     pub zone: String,
-    /// Address of the node's HTTP pages, as host:port.
+    /// The target's HTTP address, as host:port.
     pub address: String,
 }
 
-/// The file `access.toml`: how to reach the cluster. A running gateway or monitor follows it. It has no
-/// secret.
+/// The contents of `access.toml`: how to reach the cluster. A running gateway or monitor picks up
+/// changes to this file. Contains no secrets.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Access {
@@ -80,9 +82,9 @@ pub struct Access {
     /// For a gateway: the client addresses of the members.
     pub seeds: Vec<String>,
     pub has_tls: bool,
-    /// The certificates of the CAs, as PEM. Without them, a gateway trusts the CAs of its machine.
+    /// The CA certificates in PEM format. If unset, a gateway uses the system trust store.
     pub ca: Option<String>,
-    /// For a monitor: its targets, and where else it sends alerts.
+    /// For a monitor: its scrape targets and additional alert destinations.
     pub nodes: Vec<ScrapeTarget>,
     pub gateways: Vec<ScrapeTarget>,
     pub alertmanagers: Vec<Alertmanager>,
@@ -90,7 +92,7 @@ pub struct Access {
     pub receivers: Receivers,
 }
 
-/// The page `/status` of a gateway or monitor.
+/// The `/status` response of a gateway or monitor.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Status {
@@ -101,30 +103,31 @@ pub struct Status {
     pub pid: u32,
     /// The [`Access::revision`] that is in effect.
     pub revision: String,
-    /// Why the service cannot do its work.
+    /// Why the service is not working, if it is not.
     pub problem: Option<String>,
-    /// The addresses at which it reaches nodes. A gateway names the node for new clients first.
+    /// The node addresses that it can reach. A gateway lists first the node it uses for new
+    /// clients.
     pub nodes: Vec<String>,
-    /// The addresses that a gateway avoids, because the paths to them lose packets.
+    /// The addresses that a gateway avoids because of packet loss.
     pub lossy_nodes: Vec<String>,
     pub client_count: usize,
-    /// True if a new process of this gateway can get its ports.
+    /// True if a new process of this gateway can bind the same ports.
     pub can_share_ports: bool,
     pub siblings: Vec<Sibling>,
-    /// For a monitor: the programs that are ready, and those that its host lacks.
+    /// For a monitor: the components that are ready, and those that are not installed on its host.
     pub programs: Vec<String>,
     pub missing_programs: Vec<String>,
     pub target_count: usize,
     pub unread_count: usize,
-    /// The names of the first targets that Prometheus cannot read.
+    /// The names of the first few targets that Prometheus cannot scrape.
     pub unread: Vec<String>,
-    /// Why Grafana, although it runs, would show no graphs.
+    /// Why Grafana would show no graphs even though it is running.
     pub dashboard_problem: Option<String>,
-    /// `None` for a gateway, and for a monitor of release 0.2.
+    /// `None` for a gateway or a release 0.2 monitor.
     pub alerts: Option<AlertStatus>,
 }
 
-/// Another process of the same gateway, which an update has started or has left behind.
+/// Another process of the same gateway, either started or left behind by an upgrade.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Sibling {
@@ -137,35 +140,35 @@ pub struct Sibling {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SiblingState {
-    /// It takes no new clients, and ends when its last client has left.
+    /// Accepts no new clients, and exits when its last client disconnects.
     Retired,
-    /// It takes new clients too, because an update is on trial.
+    /// Also accepts new clients, because a deployment is still unconfirmed.
     Accepting,
-    /// It does not answer, so the other fields are old or empty.
+    /// Not responding, so the other fields are stale or empty.
     #[default]
     #[serde(other)]
     Silent,
 }
 
-/// What a monitor knows about its alerts.
+/// The alerting status of a monitor.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AlertStatus {
-    /// The names of the critical alerts that fire.
+    /// The names of the critical alerts that are firing.
     pub critical: Vec<String>,
-    /// Where alerts go. Empty if they go to nobody.
+    /// Where alerts are sent. Empty if they are not sent anywhere.
     pub receivers: Vec<String>,
-    /// The receivers whose latest delivery has failed.
+    /// The receivers whose most recent delivery failed.
     pub failing: Vec<String>,
-    /// The failed attempts to deliver, since Alertmanager and Prometheus have started.
+    /// Number of failed delivery attempts since Alertmanager and Prometheus started.
     pub failed_count: u64,
-    /// The latest error that Alertmanager has printed.
+    /// The most recent error that Alertmanager logged.
     pub last_error: Option<String>,
-    /// Why the heartbeat does not arrive.
+    /// Why the heartbeat is not being delivered.
     pub heartbeat_problem: Option<String>,
 }
 
-/// What has happened to a test alert on its way to one receiver.
+/// The result of sending a test alert to one receiver.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delivery {
     pub receiver: String,
@@ -177,7 +180,8 @@ pub struct Delivery {
 #[serde(rename_all = "snake_case", tag = "outcome")]
 pub enum DeliveryOutcome {
     Delivered,
-    /// A mail server or an Alertmanager of the operator has got the alert. Its further way is unknown.
+    /// A mail server or the operator's own Alertmanager accepted the alert. Whether it was
+    /// delivered from there is unknown.
     HandedOver,
     Failed {
         reason: String,
@@ -189,7 +193,7 @@ impl Status {
         self.missing_programs.iter().any(|name| name == PROMETHEUS)
     }
 
-    /// Reads the page of a host, which may be hostile.
+    /// Parses and sanitizes the `/status` response of a host, which may be compromised.
     pub fn parse(page: &str) -> Option<Status> {
         parse_harmless(page).ok()
     }

@@ -2,42 +2,43 @@
 
 use serde::{Deserialize, Serialize};
 
-/// An error that prevents the next start of a node, or with which its last process exited.
+/// An error that prevents a node from starting, or that made its last process exit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct StartError {
     pub reason: Reason,
-    /// The details for an operator, such as the file and the error of the operating system.
+    /// Details for the operator, such as the file name and the OS error.
     pub message: String,
 }
 
-/// The kind of a [`StartError`]. The toolkit decides by this value, never by the message.
+/// The kind of a [`StartError`]. Tools must branch on this value, never on the message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Reason {
-    /// The data directory is missing, or holds no node.
+    /// The data directory is missing or has not been formatted.
     Unformatted,
-    /// A file has an owner or a mode with which the node cannot use it.
+    /// A file's owner or mode prevents the node from using it.
     Permissions,
     ReadOnly,
     /// The file system has no free blocks or inodes, or the quota is exceeded.
     DiskFull,
-    /// A file that no peer can replace is corrupt or missing.
+    /// A file that cannot be restored from a peer is corrupt or missing.
     Corrupt,
-    /// The data directory is a stale copy: a peer knows of votes that it does not contain.
+    /// The data directory is stale: it is missing votes that a peer has seen.
     Fenced,
     /// The data directory belongs to another node or cluster.
     Foreign,
-    /// The state of the node differs from that of other members.
+    /// The node's state has diverged from that of the other members.
     Diverged,
-    /// This release computes another state from the journal than the cluster has confirmed.
+    /// Replaying the journal with this release produces a different state than the one the cluster
+    /// confirmed.
     ReplayMismatch,
-    /// A file format or a store version needs another release.
+    /// A file format or store version requires a different release.
     UnsupportedFormat,
     /// The node was removed from the cluster.
     Removed,
     PortInUse,
-    /// The host does not have the address on which the node listens.
+    /// The node's listen address is not assigned to this host.
     AddressUnavailable,
     /// A settings file is missing or invalid.
     Settings,

@@ -1,11 +1,11 @@
-//! The status of one node, as shown on the HTTP page `/status`: one JSON object, with 64-bit
-//! numbers as strings, because many JSON parsers round large numbers.
+//! The status of a node, as served by the `/status` endpoint: a single JSON object. 64-bit numbers
+//! are encoded as strings, because many JSON parsers round large numbers.
 //!
-//! The node's event loop fills a [`NodeStatus`] several times a second. The page `/status` and the
-//! metrics both use the newest one, so they never contradict each other.
+//! The node's event loop publishes a [`NodeStatus`] several times a second. `/status` and the
+//! metrics both use the latest one, so they never contradict each other.
 //!
-//! Older and newer releases read this page. So a new field needs a default, and only an enum with
-//! a variant `Other` may get new variants.
+//! Older and newer releases read this format. Every new field therefore needs a default, and only
+//! enums with an `Other` variant may gain variants.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -14,28 +14,28 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::format::{grouped, millis, read_harmless_json, read_name};
 
-/// Version of the page `/status`. It is raised if a field is removed or changes its meaning.
+/// Version of the `/status` format. Incremented when a field is removed or changes meaning.
 pub const SCHEMA_VERSION: u32 = 1;
 
 /// `status` warns this many days before a certificate expires (PaxosCertificateExpiresSoon).
 pub const CERTIFICATE_WARNING_DAYS: u64 = 30;
 
-/// What a process has found when it read its files again.
+/// The results of scrubbing (rereading and verifying the node's files) since the process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ScrubStatus {
     pub finished_count: u64,
-    /// The time since the end of the last scrub, or else since the start of the node.
+    /// Time since the last scrub finished, or since node startup if none has.
     pub age_ms: u64,
-    /// The number of files that are not repaired yet.
+    /// Number of corrupt files that have not been repaired yet.
     pub damaged_count: u64,
     pub repaired_count: u64,
     pub repaired_ago_ms: Option<u64>,
 }
 
-/// The content of the page `/status`. This node knows that all slots up to `chosen_slot` are
-/// chosen, has applied all slots up to `applied_slot`, and has a snapshot of all slots up to
-/// `snapshot_slot`. These fields are 0 if there is no such slot yet.
+/// The `/status` response. This node knows that all slots up to `chosen_slot` are chosen, has
+/// applied all slots up to `applied_slot`, and has a snapshot of all slots up to `snapshot_slot`.
+/// Each of these fields is 0 if there is no such slot yet.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, remote = "Self")]
 pub struct NodeStatus {
@@ -48,31 +48,33 @@ pub struct NodeStatus {
     pub id: u32,
     pub version: String,
     pub git_sha: String,
-    /// Distinguishes builds of the same version. If `paxosctl` has installed the program, this is
-    /// the name of its folder (12 hex digits of the program's digest), otherwise the commit.
+    /// Distinguishes builds of the same version. If `paxosctl` installed the binary, this is the
+    /// name of its directory (12 hex digits of the binary's digest); otherwise it is the commit.
     pub build: String,
-    /// True if the running program, or its file on the host, was changed after its installation.
-    /// Set when the page is read.
+    /// True if the running binary, or its file on the host, was modified after installation.
+    /// Computed at request time.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_changed_program: bool,
-    /// True if other accounts could replace the folders of the node, or if a file for its next boot is
-    /// damaged. `paxosctl` then asks the host for the details. Set when the page is read.
+    /// True if other accounts could replace the node's directories, or if a file needed at the next
+    /// boot is corrupt. `paxosctl` then queries the host for details. Computed at request time.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub needs_host_check: bool,
-    /// The processor architecture of the program, as `uname -m` names it.
+    /// The binary's architecture, as printed by `uname -m`.
     pub arch: String,
     pub role: Role,
-    /// The id of the leader, if this node hears it and can send to it. It may be the node itself.
+    /// The leader's id, if this node can both receive from and send to the leader. May be this
+    /// node's own id.
     pub leader: Option<u32>,
-    /// Time since this node got its last message from the leader. 0 on the leader.
+    /// Time since this node last received a message from the leader. 0 on the leader.
     pub leader_contact_ms: Option<u64>,
-    /// How long this node has known this leader without interruption.
+    /// How long this node has continuously known the current leader.
     pub leader_for_ms: Option<u64>,
-    /// How often another node has become the leader of the cluster. A node of release 0.1 reports
-    /// only what it has seen since its start.
+    /// Number of leader changes in the cluster. A release 0.1 node counts only those it has seen
+    /// since startup.
     #[serde(with = "string")]
     pub leader_changes: u64,
-    /// The highest ballot that this node has promised. On the leader, the ballot of its leadership.
+    /// The highest ballot that this node has promised. On the leader, this is the ballot it leads
+    /// with.
     pub ballot: Ballot,
     pub configuration: Configuration,
     #[serde(with = "string")]
@@ -88,53 +90,55 @@ pub struct NodeStatus {
     pub first_kept_slot: u64,
     #[serde(with = "string")]
     pub snapshot_slot: u64,
-    /// Number of gaps in this node's log: slots without a known chosen value, before a slot that
-    /// has one.
+    /// Number of holes in this node's log: slots with no known chosen value that precede a slot
+    /// that has one.
     #[serde(with = "string")]
     pub log_holes: u64,
-    /// Number of batches that this node has proposed, and whose slot is not chosen yet.
+    /// Number of batches that this node has proposed and that are not chosen yet.
     #[serde(with = "string")]
     pub proposals_pending: u64,
-    /// If proposals of this node are pending: the time since the last slot was chosen. Otherwise 0.
+    /// Time since a slot was last chosen, if this node has pending proposals. Otherwise 0.
     pub stalled_ms: u64,
-    /// Remaining time of the lease that allows this node to serve reads alone.
+    /// Time left on the lease that lets this node serve reads without a quorum.
     pub lease_remaining_us: u64,
     pub peers: Vec<Peer>,
-    /// The largest lag of a follower, as the leader reports it. `None` if the leader or any lag is unknown.
+    /// The largest follower lag, as reported by the leader. `None` if the leader or any follower's
+    /// lag is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub largest_lag_slots: Option<u64>,
-    /// Why new clients should not use this node. `None` if it serves them. `/readyz` shows the same.
+    /// Why new clients should avoid this node, or `None` if it can serve them. `/readyz` reports
+    /// the same reason.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cannot_serve: Option<String>,
-    /// Whether this node leads and knows all chosen entries of earlier leaders, so that it serves
-    /// requests.
+    /// True if this node is the leader and knows all entries chosen under earlier leaders, so it
+    /// can serve requests.
     pub is_ready_to_serve: bool,
-    /// True if this node can accept proposals: its disk has space, and the last sync is not
-    /// overdue.
+    /// True if this node can accept proposals: its disk has free space and no fsync is overdue.
     pub can_accept: bool,
     pub can_accept_reason: Option<String>,
     /// True if the journal has no space for writes that add data.
     pub disk_is_full: bool,
     /// True if the journal has no space for any write, not even for a deletion.
     pub journal_is_blocked: bool,
-    /// True if this node, as leader, refuses writes that add data because disks are full.
+    /// True if this node is the leader and rejects writes that add data because disks are full.
     pub is_read_only: bool,
-    /// True if the identity or the journal is no longer in the data folder.
+    /// True if the identity file or the journal has disappeared from the data directory.
     pub has_lost_data: bool,
     /// `None` for release 0.1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scrub: Option<ScrubStatus>,
-    /// The path of a backup file with this node's state from before it installed a snapshot. It may
-    /// hold acknowledged writes that the cluster does not have. Set until the operator removes the file.
+    /// Path of a backup file holding this node's state from before it installed a snapshot. The
+    /// file may contain acknowledged writes that the cluster has lost. Set until the operator
+    /// removes it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_copy_file: Option<String>,
-    /// Set while this node does not install a snapshot, because it cannot write such a file.
+    /// Set while this node cannot write such a file, which blocks the snapshot installation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub install_blocker: Option<crate::last_copy::InstallBlocker>,
-    /// Names the lagging peers for which the leader slows down clients that write.
+    /// Set while the leader throttles writers. Names the lagging peers it is waiting for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub writers_slowed: Option<String>,
-    /// If this node is isolated: the reason, and what to do.
+    /// If this node is isolated, explains why and what to do.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub alone: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -145,74 +149,75 @@ pub struct NodeStatus {
     pub disk_free_bytes: u64,
     #[serde(with = "string")]
     pub disk_total_bytes: u64,
-    /// Both are 0 if the file system creates inodes on demand.
+    /// Both are 0 if the file system allocates inodes on demand.
     #[serde(with = "string")]
     pub disk_free_inodes: u64,
     #[serde(with = "string")]
     pub disk_total_inodes: u64,
-    /// Memory that the data uses, and its limit: `store_bytes_max`, or less if the host has little
-    /// free memory. The limit is 0 if there is none.
+    /// Memory used by the data, and its limit. The limit is `store_bytes_max`, or less if the host
+    /// is low on memory; 0 means unlimited.
     #[serde(with = "string")]
     pub store_bytes: u64,
     #[serde(with = "string")]
     pub store_limit_bytes: u64,
-    /// Time since the limit for data has refused a write of this node's clients. `None` again when
-    /// the data has room.
+    /// Time since the memory limit last rejected a write from one of this node's clients. Reset to
+    /// `None` once there is room again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refused_write_ago_ms: Option<u64>,
-    /// The number of users in this node's store. `None` while the node does not serve clients.
+    /// The number of users in this node's store. `None` while the node is not serving clients.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub users: Option<u32>,
     /// How much more memory this node can use, and how much it could use if no other process used
-    /// any. Like `age_ms`, these fields are set when the page is read.
+    /// any. Like `age_ms`, both are computed at request time.
     #[serde(with = "string")]
     pub memory_free_bytes: u64,
     #[serde(with = "string")]
     pub memory_total_bytes: u64,
-    /// 99th percentile of the journal syncs of the last minute. `None` if there was no sync.
+    /// 99th percentile of journal fsync latency over the last minute. `None` if there was no fsync.
     pub sync_p99_us: Option<u64>,
-    /// The newest hashes of the replicated state, in the order of their slots. There are several,
-    /// so that the lists of two nodes have a slot in common.
+    /// The most recent hashes of the replicated state, in slot order. Several are kept so that the
+    /// lists of two nodes have a slot in common.
     pub state_hashes: Vec<StateHash>,
     pub uptime_ms: u64,
-    /// Number of processes that were started on this node's data folder.
+    /// Number of times the node has been started on this data directory.
     pub starts: u64,
-    /// The age of each start that followed a crash, up to [`RESTARTS_WITHIN_MS`]. A planned stop
-    /// clears this list.
+    /// Time since each restart that followed a crash, within the last [`RESTARTS_WITHIN_MS`]. A
+    /// clean shutdown clears the list.
     pub restarts_ago_ms: Vec<u64>,
-    /// `None` during the first seconds of the process.
+    /// `None` for the first few seconds after startup.
     pub loop_load: Option<LoopLoad>,
-    /// The mean time in which a quorum has answered this node's heartbeats in the last second.
+    /// Mean time for a quorum to acknowledge this node's heartbeats, over the last second.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quorum_rtt_us: Option<u64>,
-    /// Set for an hour after this node has given up its leadership because it was slow.
+    /// Set for an hour after this node stepped down as leader because it was slow.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resignation: Option<Resignation>,
-    /// The security settings that are switched off, one word for each.
+    /// One entry for each security setting that is disabled.
     pub insecure: Vec<String>,
-    /// When the certificate of the client port expires, in milliseconds since 1970. `None` without TLS.
+    /// Expiry time of the client port's certificate, in milliseconds since the Unix epoch. `None`
+    /// without TLS.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_expires_ms: Option<u64>,
-    /// `None` if the host sends no backups. Set when the page is read.
+    /// `None` if the host has no backup job. Computed at request time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<crate::backup_job::Report>,
-    /// The newest store version (how commands are executed) that this program supports.
+    /// The newest store version (the version of the command semantics) that this binary supports.
     pub store_version_newest: u32,
     /// The oldest store version that this node may need to replay its log.
     pub store_version_on_disk: u32,
-    /// Cluster settings in this node's `node.toml` that the configuration in effect overrides.
+    /// Cluster settings in this node's `node.toml` that are overridden by the active configuration.
     pub file_differs: Vec<String>,
-    /// Addresses in this node's `node.toml` whose port differs from the port in the cluster
-    /// configuration. Other nodes and clients use the port in the configuration, so they cannot
-    /// connect.
+    /// Addresses in this node's `node.toml` whose port differs from the one in the cluster
+    /// configuration. Peers and clients use the configured port, so they cannot connect.
     pub listens_elsewhere: Vec<String>,
-    /// Kinds of faults that tests inject into this node, as in the metric `paxos_chaos_active`.
+    /// The kinds of faults currently injected into this node, as in the `paxos_chaos_active`
+    /// metric.
     pub chaos: Vec<String>,
-    /// Wall clock of the node, in milliseconds since 1970.
+    /// The node's wall clock, in milliseconds since the Unix epoch.
     pub time_ms: u64,
-    /// Age of this status when the page is read. It is high if the node's event loop is stuck.
+    /// Age of this status at request time. A high value means that the node's event loop is stuck.
     pub age_ms: u64,
-    /// What this node has seen in the last hour. Set when the page is read.
+    /// Events that this node observed in the last hour. Filled in at request time.
     pub events: Vec<Event>,
 }
 
@@ -226,29 +231,31 @@ pub enum Role {
     Learner,
 }
 
-/// How the event loop has spent the last ten seconds, as shares from 0 to 1. The rest was idle.
+/// How the event loop spent the last ten seconds, as fractions from 0 to 1. The remainder was idle
+/// time.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct LoopLoad {
     pub working: f64,
-    /// The event loop had work, but its thread did not run.
+    /// The event loop had work to do, but its thread was not scheduled.
     pub waiting: f64,
 }
 
-/// Why a slow leader has given up its leadership. It is displayed as this reason.
+/// Why a slow leader stepped down. `Display` prints the reason.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Resignation {
-    /// Wall clock of the node, in milliseconds since 1970.
+    /// The node's wall clock, in milliseconds since the Unix epoch.
     pub time_ms: u64,
     /// The `quorum_rtt_us` of this node and of the fastest other voter.
     pub own_us: u64,
     pub successor_us: u64,
-    /// [`LoopLoad::waiting`] at this time.
+    /// [`LoopLoad::waiting`] at that time.
     pub waiting: f64,
 }
 
 impl Resignation {
-    /// The limit is low, because the node may have been slow for only half of the measured time.
+    /// Returns whether CPU starvation was the cause. The threshold is low because the node may have
+    /// been slow for only half of the measurement window.
     pub fn lacked_processor(&self) -> bool {
         self.waiting >= 0.2
     }
@@ -257,11 +264,11 @@ impl Resignation {
 impl fmt::Display for Resignation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let cause = match self.lacked_processor() {
-            true => "it waited for a processor",
+            true => "it was starved of CPU",
             false => "its network was slow",
         };
         let (own, successor) = (millis(self.own_us), millis(self.successor_us));
-        write!(f, "{cause} (a quorum answered it in {own}, and another voter in {successor})")
+        write!(f, "{cause} (its quorum round trip was {own}, another voter's was {successor})")
     }
 }
 
@@ -279,17 +286,17 @@ pub struct Ballot {
 pub struct Configuration {
     pub number: u32,
     pub members: Vec<Member>,
-    /// Ids of removed members. They are never used again.
+    /// Ids of removed members. They are never reused.
     pub removed: Vec<u32>,
-    /// True on the leader while a change of the membership or of the settings is in progress, and on
-    /// every node until this configuration is on its disk.
+    /// True on the leader while a membership or settings change is in progress, and on any node
+    /// until it has persisted this configuration.
     pub change_under_way: bool,
-    /// Length of a leader's lease. `None` if each node uses the value in its own `node.toml`.
+    /// The leader lease duration. `None` if each node uses the value from its own `node.toml`.
     pub lease_ms: Option<u64>,
-    /// The largest assumed difference in speed between two clocks. `None` if each node uses the
-    /// value in its own `node.toml`.
+    /// The assumed maximum drift between two clocks. `None` if each node uses the value from its
+    /// own `node.toml`.
     pub drift_percent: Option<u32>,
-    /// The store version (how commands are executed) that the nodes use to apply slots.
+    /// The store version (the version of the command semantics) that nodes apply slots with.
     pub store_version: u32,
 }
 
@@ -299,11 +306,11 @@ pub struct Member {
     #[serde(deserialize_with = "read_name")]
     pub name: String,
     pub role: MemberRole,
-    /// Address for connections from other nodes, as host:port.
+    /// Address for peer connections, as host:port.
     pub peer: String,
-    /// Address for connections from clients, as host:port.
+    /// Address for client connections, as host:port.
     pub client: String,
-    /// Address of the HTTP pages, as host:port.
+    /// Address of the HTTP endpoints, as host:port.
     pub http: String,
 }
 
@@ -314,22 +321,21 @@ pub enum MemberRole {
     Learner,
 }
 
-/// A member that is not connected to this node, because one of the two refuses the other. The
-/// reason is a copied disk, a copied running machine, or a disk that was formatted again.
+/// A member that is not connected to this node because one of the two rejects the other. This is
+/// caused by a copied disk, a cloned running machine or a reformatted disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Refused {
     #[serde(deserialize_with = "read_name")]
     pub name: String,
     pub why: String,
-    /// The node whose data folder is an older copy. `None` if the connection is refused for another
+    /// The node whose data directory is stale. `None` if the connection was rejected for another
     /// reason.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub older_copy: Option<String>,
 }
 
-/// The connection to one peer, as this node sees it. Only the leader knows the lag. On
-/// other nodes, the lag is 0.
+/// This node's view of its connection to a peer. Only the leader tracks lag; other nodes report 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Peer {
@@ -343,11 +349,11 @@ pub struct Peer {
     #[serde(with = "string")]
     pub lag_slots: u64,
     pub lag_ms: u64,
-    /// True on a leader that has not heard from this peer since its own start. The lag above is then
-    /// the whole log.
+    /// True if the leader has not heard from this peer since the leader's process started. The lag
+    /// fields then cover the entire log.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lag_is_unknown: bool,
-    /// True on the leader while it slows down clients that write until this peer has caught up.
+    /// True on the leader while it throttles writers so that this peer can catch up.
     pub slows_writers: bool,
 }
 
@@ -355,19 +361,19 @@ pub struct Peer {
 pub struct StateHash {
     #[serde(with = "string")]
     pub slot: u64,
-    /// 32 hex digits in lower case.
+    /// 32 lowercase hex digits.
     pub hash: String,
 }
 
-/// An event that a node has seen. `monitoring::timeline` collects them.
+/// An event observed by a node. `monitoring::timeline` collects these.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// Wall clock of the node that has seen the event, in milliseconds since 1970.
+    /// The observing node's wall clock, in milliseconds since the Unix epoch.
     pub time_ms: u64,
     pub kind: EventKind,
     /// Name of the node that the event is about.
     pub node: String,
-    /// The ballot of a new leader, or the reason why a node accepts no writes. Otherwise empty.
+    /// The new leader's ballot, or the reason why a node rejects writes. Otherwise empty.
     #[serde(default)]
     pub detail: String,
 }
@@ -375,21 +381,21 @@ pub struct Event {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum EventKind {
-    /// The node has become the leader.
+    /// The node became the leader.
     Leads,
-    /// The node that has seen this event knows no leader any longer.
+    /// The observing node no longer knows a leader.
     NoLeader,
     Disconnected,
     Reconnected,
     AcceptsNoWrites,
     AcceptsWrites,
     Started,
-    /// An event of a newer release.
+    /// An event that only a newer release knows.
     #[serde(other)]
     Other,
 }
 
-/// Prints the same word as in JSON.
+/// Prints the same name as in JSON.
 impl fmt::Display for Role {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(f)
@@ -427,32 +433,33 @@ impl Configuration {
 }
 
 impl StateHash {
-    /// Returns the last 48 bits of the hash. A metric is an `f64` and cannot hold all bits.
+    /// Returns the low 48 bits of the hash, because a metric is an `f64` and cannot hold the full
+    /// value.
     pub fn low48(&self) -> u64 {
         let tail = self.hash.get(self.hash.len().saturating_sub(12)..).unwrap_or_default();
         u64::from_str_radix(tail, 16).unwrap_or(0)
     }
 }
 
-// Limits for [`NodeStatus::readiness`]. Clients should not use a node that exceeds one of them, but
-// this node still takes part in the protocol.
+// Thresholds for [`NodeStatus::readiness`]. Clients should avoid a node that exceeds one of them,
+// but the node still participates in the protocol.
 
 const AGE_MS_MAX: u64 = 2_000;
 const CONTACT_MS_MAX: u64 = 1_000;
 const STALLED_MS_MAX: u64 = 2_000;
-/// The maximum lag of a node that is ready, if the inventory sets no other limit.
+/// The maximum lag of a ready node, unless the inventory overrides it.
 pub const LAG_SLOTS_MAX: u64 = 1_000;
 
-/// A node reports the restarts of this period.
+/// The window within which a node reports restarts.
 pub const RESTARTS_WITHIN_MS: u64 = 300_000;
-/// The memory counts as full if a write of this size does not fit. The leader refuses a write that
-/// would exceed its limit, so the data never reaches the limit exactly.
+/// Memory counts as full if a write of this size does not fit. The leader rejects any write that
+/// would exceed the limit, so usage never reaches the limit exactly.
 const SMALL_WRITE_BYTES: u64 = 4_096;
 
-/// An attacker may control the node. So every way to read a status cleans its texts first.
+/// The node may be compromised, so every way of deserializing a status sanitizes its strings first.
 impl<'a> Deserialize<'a> for NodeStatus {
     fn deserialize<D: Deserializer<'a>>(from: D) -> Result<NodeStatus, D::Error> {
-        // With `remote = "Self"`, the derived code is an inherent function, which is called here.
+        // With `remote = "Self"`, serde derives an inherent function, and this calls it.
         NodeStatus::deserialize(read_harmless_json(from)?).map_err(serde::de::Error::custom)
     }
 }
@@ -464,22 +471,22 @@ impl Serialize for NodeStatus {
 }
 
 impl NodeStatus {
-    /// A word of [`NodeStatus::insecure`]: clients need no password.
+    /// An entry of [`NodeStatus::insecure`]: clients need no password.
     pub const OPEN_CLIENTS: &str = "clients=open";
-    /// A word of [`NodeStatus::insecure`]: the nodes do not encrypt their traffic.
+    /// An entry of [`NodeStatus::insecure`]: peer traffic is not encrypted.
     pub const PLAIN_PEERS: &str = "peers=plain";
 
-    /// Whether a client without a login has all rights at this node.
+    /// Returns whether unauthenticated clients have full permissions on this node.
     pub fn is_open(&self) -> bool {
         self.insecure.iter().any(|word| word == Self::OPEN_CLIENTS)
     }
 
-    /// Whether clients must log in, although there is no user.
+    /// Returns whether authentication is required but no user exists.
     pub fn lacks_users(&self) -> bool {
         self.users == Some(0) && !self.is_open()
     }
 
-    /// Returns the chosen slots that this node has lost with a damaged file, and must fetch from a peer.
+    /// Returns the chosen slots that this node lost to a corrupt file and must fetch from a peer.
     pub fn lost_slots(&self) -> Option<std::ops::RangeInclusive<u64>> {
         let slots = self.chosen_slot.saturating_add(1)..=self.first_kept_slot.saturating_sub(1);
         (!slots.is_empty()).then_some(slots)
@@ -493,7 +500,7 @@ impl NodeStatus {
         }
     }
 
-    /// Returns whether the data has reached the limit of this node.
+    /// Returns whether the data has reached this node's memory limit.
     pub fn lacks_memory(&self) -> bool {
         let limit = self.store_limit_bytes;
         limit > 0 && limit.saturating_sub(self.store_bytes) < SMALL_WRITE_BYTES
@@ -503,14 +510,14 @@ impl NodeStatus {
         self.age_ms > AGE_MS_MAX
     }
 
-    /// Returns an error with the reason if this node does not serve clients, or if the cluster should not
-    /// rely on it as a voter.
+    /// Returns an error with the reason if this node cannot serve clients, or if the cluster should
+    /// not rely on it as a voter.
     pub fn readiness(&self, lag_slots_max: u64) -> Result<(), String> {
         self.readiness_for(lag_slots_max, self.can_accept)
     }
 
-    /// Returns whether this node is ready at least for reads and deletions. They work on a full disk,
-    /// and without a data folder.
+    /// Returns whether this node is ready for at least reads and deletions, which work even with a
+    /// full disk or a missing data directory.
     pub fn serves(&self, lag_slots_max: u64) -> bool {
         let can_accept = self.can_accept || self.disk_is_full || self.has_lost_data;
         self.readiness_for(lag_slots_max, can_accept).is_ok()
@@ -564,7 +571,7 @@ pub fn too_far_behind(slots: u64, limit: u64) -> String {
     format!("{slots} slots behind; the limit is {limit}")
 }
 
-/// Returns the leader's status: the one with the highest ballot, if several nodes say they lead.
+/// Returns the leader's status. If several nodes claim to be the leader, the highest ballot wins.
 pub fn leader<'a>(statuses: impl Iterator<Item = &'a NodeStatus>) -> Option<&'a NodeStatus> {
     statuses.filter(|status| status.role == Role::Leader).max_by_key(|status| status.ballot)
 }
@@ -576,8 +583,8 @@ pub fn newest_configuration<'a>(
     configurations.filter(|c| !c.members.is_empty()).max_by_key(|c| c.number)
 }
 
-/// Returns the ids of the members that any member refuses as an older copy. These nodes have forgotten votes.
-/// So they count for no quorum, even if they run and look healthy.
+/// Returns the ids of the members that another member rejects as stale. These nodes have lost
+/// votes, so they do not count toward a quorum even if they are running and look healthy.
 pub fn older_copies<'a>(statuses: impl Iterator<Item = &'a NodeStatus>) -> BTreeSet<u32> {
     let statuses = Vec::from_iter(statuses);
     let newest = newest_configuration(statuses.iter().copied());
@@ -593,16 +600,17 @@ pub fn older_copies<'a>(statuses: impl Iterator<Item = &'a NodeStatus>) -> BTree
     copies
 }
 
-/// Names the peers for which the leader slows down clients that write, if there are any.
+/// Describes the peers that the leader is throttling writers for, if any.
 pub fn writers_slowed(peers: &[Peer]) -> Option<String> {
     let slow = peers.iter().filter(|peer| peer.slows_writers);
     let slow: Vec<String> = slow
-        .map(|peer| format!("{}, which lacks {} slots", peer.name, grouped(peer.lag_slots)))
+        .map(|peer| format!("{}, which is {} slots behind", peer.name, grouped(peer.lag_slots)))
         .collect();
-    (!slow.is_empty()).then(|| format!("writes are slowed to wait for {}", slow.join(", and for ")))
+    (!slow.is_empty())
+        .then(|| format!("writes are throttled to wait for {}", slow.join(", and for ")))
 }
 
-/// Serializes 64-bit numbers as strings. Reads strings and plain numbers.
+/// Serializes 64-bit numbers as strings. Deserializes both strings and plain numbers.
 pub mod string {
     use serde::{Deserialize, Deserializer, Serializer, de};
     use serde_json::Value;

@@ -1,4 +1,4 @@
-//! Checks the types of this crate against the JSON that other releases read and write.
+//! Checks this crate's types against the JSON that other releases read and write.
 
 use api::{backup, backup_job, crash, service, start_error, status, users};
 use test_support::samples::assert_round_trip;

@@ -1,5 +1,5 @@
-//! Reads the certificates and keys of the client port from PEM text. The node and `paxosctl` both use
-//! this crate, so that a node accepts each certificate that `paxosctl` has accepted.
+//! Parses the client port's certificates and keys from PEM. The node and `paxosctl` share this
+//! crate, so a node accepts every certificate that `paxosctl` accepts.
 
 mod errors;
 mod trust;
@@ -18,20 +18,20 @@ use rustls::{CertificateError, RootCertStore};
 pub use errors::{explain, explain_io, is_marked_as_ca};
 pub use trust::{client_config, roots};
 
-/// No message quotes the text, because the text may contain a private key.
+/// Error messages never quote the input, because it may contain a private key.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Invalid {
-    #[error("there is no X.509 certificate of version 3 in PEM form")]
+    #[error("no X.509 version 3 certificate in PEM format was found")]
     Certificate,
-    #[error("there is no private key in PEM form, or it has a passphrase")]
+    #[error("no private key in PEM format was found, or the key has a passphrase")]
     Key,
     #[error("the key must be ECDSA (P-256, P-384), Ed25519, or RSA with 2048 to 4096 bits")]
     KindOfKey,
-    #[error("the key does not belong to the certificate")]
+    #[error("the key does not match the certificate")]
     OtherKey,
 }
 
-/// The certificate of a node, followed by the certificates of intermediate CAs.
+/// A node's certificate, followed by any intermediate CA certificates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chain {
     certificates: Vec<CertificateDer<'static>>,
@@ -41,7 +41,7 @@ pub struct Chain {
 pub struct Key(PrivateKeyDer<'static>);
 
 impl Chain {
-    /// Ignores all other parts of the text, such as comments and keys.
+    /// Parses the certificates in `pem`, ignoring everything else, such as comments and keys.
     pub fn parse(pem: &str) -> Result<Chain, Invalid> {
         let certificates: Result<Vec<_>, _> =
             CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
@@ -58,12 +58,12 @@ impl Chain {
         &self.certificates[1..]
     }
 
-    /// Returns when the first certificate expires, in milliseconds since 1970.
+    /// Returns the expiry time of the leaf certificate, in milliseconds since the Unix epoch.
     pub fn expires_ms(&self) -> u64 {
         self.expires_ms
     }
 
-    /// Checks that the key belongs to the first certificate, and returns both for rustls.
+    /// Checks that the key matches the leaf certificate, and returns the pair for rustls.
     pub fn with_key(&self, key: &Key) -> Result<CertifiedKey, Invalid> {
         let certificates = self.certificates.clone();
         match CertifiedKey::from_der(certificates, key.0.clone_key(), &default_provider()) {
@@ -79,7 +79,8 @@ impl Chain {
 }
 
 impl Key {
-    /// Ignores all other parts of the text, such as comments and certificates.
+    /// Parses the private key in `pem`, ignoring everything else, such as comments and
+    /// certificates.
     pub fn parse(pem: &str) -> Result<Key, Invalid> {
         PrivateKeyDer::from_pem_slice(pem.as_bytes()).map(Key).map_err(|_| Invalid::Key)
     }
@@ -103,13 +104,14 @@ pub fn pem(label: &str, der: &[u8]) -> String {
     format!("-----BEGIN {label}-----\n{lines}-----END {label}-----\n")
 }
 
-/// Returns a PEM text without its keys and comments.
+/// Strips keys and comments from PEM input.
 pub fn only_certificates(text: &[u8]) -> String {
     CertificateDer::pem_slice_iter(text).flatten().map(|der| pem("CERTIFICATE", &der)).collect()
 }
 
-/// Returns when a certificate expires. rustls names this time only in the error for an expired
-/// certificate. So this function verifies the certificate at the end of time, and needs no second parser.
+/// Returns a certificate's expiry time. rustls exposes it only in the error for an expired
+/// certificate, so this verifies the certificate at the latest representable time. That avoids a
+/// second X.509 parser.
 fn expiry(der: &CertificateDer<'_>) -> Option<UnixTime> {
     let parsed = ParsedCertificate::try_from(der).ok()?;
     let (roots, end) = (RootCertStore::empty(), UnixTime::since_unix_epoch(Duration::MAX));

@@ -1,4 +1,4 @@
-//! The CAs that a client of the nodes trusts.
+//! The trust store that clients use to verify nodes.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore};
 
-/// Returns the CAs in a PEM text. Without a text, returns those of this machine.
+/// Returns the CAs in `pem`, or the system's CAs if it is `None`.
 pub fn roots(pem: Option<&[u8]>) -> RootCertStore {
     let mut roots = RootCertStore::empty();
     match pem {

@@ -13,8 +13,8 @@ pub fn checkout() -> PathBuf {
     ancestor.expect("this crate is two levels below the root").to_owned()
 }
 
-/// Returns a command for a build tool such as `cargo` or `make`, without the variables that cargo sets
-/// for a test. Some build scripts watch these, and would run again.
+/// Returns a command for a build tool such as `cargo` or `make`, without the variables that cargo
+/// sets for tests. Some build scripts depend on them and would be rerun.
 pub fn build_tool(program: &str) -> Command {
     let mut command = Command::new(program);
     for (name, _) in env::vars_os() {

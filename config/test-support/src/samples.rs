@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-/// Reads each line of `samples/{name}.jsonl` as a `T`, and writes it again.
+/// Reads each line of `samples/{name}.jsonl` as a `T`, and serializes it back.
 ///
 /// # Panics
 /// If a line cannot be read, or if a recorded field is lost or changed. New fields are allowed.

@@ -1,15 +1,15 @@
-//! Lets tests wait for a condition, so that they do not depend on the speed of the machine.
+//! Polling helpers that let tests wait for a condition regardless of how fast the machine is.
 //!
-//! A condition must be a state that comes with time, such as "a node leads". A check that can fail
-//! belongs after the wait. Inside it, the check would get a second try.
+//! The condition must be a state that is eventually reached, such as "a leader is elected". Put
+//! assertions after the wait: inside it, a failing check would simply be retried.
 
 use std::time::{Duration, Instant};
 
-/// Returns the time limit of a wait: one minute, or `PAXOS_PATIENCE_SECONDS`. Only a failing test waits this
-/// long. The full suite raises it, because six of its tests share the processors.
+/// Returns the timeout for a wait: one minute, or `PAXOS_PATIENCE_SECONDS`. Only a failing test
+/// waits this long. The full suite raises it, because it runs six tests on the same CPUs.
 pub fn patience() -> Duration {
     let seconds = std::env::var("PAXOS_PATIENCE_SECONDS")
-        .map_or(60, |text| text.parse().expect("PAXOS_PATIENCE_SECONDS must be a whole number"));
+        .map_or(60, |text| text.parse().expect("PAXOS_PATIENCE_SECONDS must be an integer"));
     Duration::from_secs(seconds)
 }
 
@@ -19,12 +19,12 @@ const PAUSE: Duration = Duration::from_millis(10);
 pub async fn until(what: &str, mut is_done: impl AsyncFnMut() -> bool) {
     let (began, patience) = (Instant::now(), patience());
     while !is_done().await {
-        assert!(began.elapsed() < patience, "not within {patience:?}: {what}");
+        assert!(began.elapsed() < patience, "timed out after {patience:?}: {what}");
         tokio::time::sleep(PAUSE).await;
     }
 }
 
-/// Waits that block their thread.
+/// Blocking variants.
 pub mod blocking {
     use super::{Duration, Instant, PAUSE, patience};
 
@@ -37,8 +37,8 @@ pub mod blocking {
             if answer.is_some() || began.elapsed() >= patience {
                 return answer;
             }
-            // The pauses grow with the wait. They grow further if the condition is costly, such as a
-            // run of `paxosctl`, because it takes the processor from the servers that it waits for.
+            // Back off as the wait goes on. Back off further if the check is expensive, such as
+            // running `paxosctl`, because it takes CPU time from the servers it is waiting for.
             let pause_max = (4 * asked.elapsed()).clamp(10 * PAUSE, 100 * PAUSE);
             std::thread::sleep((began.elapsed() / 5).clamp(PAUSE, pause_max));
         }
@@ -49,7 +49,7 @@ pub mod blocking {
     pub fn eventually<T>(what: &str, ask: impl FnMut() -> Option<T>) -> T {
         match within(patience(), ask) {
             Some(answer) => answer,
-            None => panic!("not within {:?}: {what}", patience()),
+            None => panic!("timed out after {:?}: {what}", patience()),
         }
     }
 

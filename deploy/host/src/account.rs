@@ -1,4 +1,4 @@
-//! The accounts of the host, and work with the rights of another account.
+//! Looks up and creates Unix accounts, and runs code with another account's privileges.
 
 use std::ffi::OsStr;
 use std::path::PathBuf;
@@ -44,8 +44,8 @@ impl Account {
         own
     }
 
-    /// Finds an account by its name or its uid. A static program cannot load the modules of the C
-    /// library for LDAP and other directories, so it asks `getent` and `id`.
+    /// Finds an account by name or uid. A statically linked binary cannot load NSS modules (for
+    /// LDAP and similar), so this falls back to `getent` and uses `id`.
     pub(crate) fn find(name_or_uid: &str) -> Option<Account> {
         let matches = |account: &Account| {
             account.name == name_or_uid || account.uid.to_string() == name_or_uid
@@ -76,8 +76,8 @@ impl Account {
         })
     }
 
-    /// Returns the account with this name, and creates it if it is missing. Only an account that
-    /// `logs_in` gets a shell and a home folder.
+    /// Returns the account with this name, creating it if necessary. It gets a shell and a home
+    /// directory only if `logs_in` is set.
     pub(crate) fn create(name: &str, logs_in: bool) -> Result<Account> {
         if Account::find(name).is_none() {
             let (home, shell) = match logs_in {
@@ -86,12 +86,12 @@ impl Account {
             };
             let mut add = process::command("useradd");
             if process::is_installed("useradd") {
-                // sshd without PAM refuses an account whose password is the default `!`.
+                // Without PAM, sshd rejects an account whose password is the default `!`.
                 add.args(["--system", "--user-group", "--password", "*", "--home-dir", &home]);
                 add.arg(if logs_in { "--create-home" } else { "--no-create-home" });
                 add.args(["--shell", shell]);
             } else {
-                // The tools of BusyBox. The group may exist already.
+                // Fall back to the BusyBox tools. The group may already exist.
                 let _ = tool(process::command("addgroup").args(["-S", name]), "");
                 add = process::command("adduser");
                 add.args(["-S", "-D", "-G", name, "-h", &home, "-s", shell]);
@@ -102,16 +102,17 @@ impl Account {
         match Account::find(name) {
             Some(account) if account.uid != 0 => Ok(account),
             Some(_) => fail(format!(
-                "the account {name} has the rights of root, so paxos-node must not use it"
+                "the account {name} has root privileges, so paxos-node must not run as it"
             )),
-            None => fail(format!("the account {name} does not exist after its creation")),
+            None => fail(format!("the account {name} was created but cannot be found")),
         }
     }
 
-    /// Runs `work` with the rights of this account, so that links in its folders gain it nothing.
+    /// Runs `work` with this account's privileges, so that the account cannot escalate through
+    /// symlinks in its directories.
     ///
-    /// Linux keeps the rights for each thread. The thread keeps root as its *saved* user, so the
-    /// account cannot trace it. A program that the thread starts loses this too.
+    /// Linux tracks credentials per thread. The thread keeps root as its *saved* user ID, so the
+    /// account cannot ptrace it. A process that the thread spawns loses the saved ID as well.
     pub(crate) fn run<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
         if self.uid == own_uid() {
             return work();
@@ -124,19 +125,19 @@ impl Account {
         outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
 
-    /// Gives up the rights of root for ever. Call this before the process starts a thread.
+    /// Permanently drops root privileges. Call this before the process starts any threads.
     pub(crate) fn switch_to(&self) -> Result<()> {
         self.take_rights(Uid::from_raw(self.uid))
     }
 
-    /// Gives this thread the user and the groups of this account. It can return only to the user
+    /// Switches this thread to the account's user and groups. It can only switch back to the user
     /// `saved`.
     fn take_rights(&self, saved: Uid) -> Result<()> {
         let (uid, gid) = (Uid::from_raw(self.uid), Gid::from_raw(self.gid));
-        // The account must not inherit the keys or the capabilities of the login. A kernel or a
-        // container may lack these two calls, and then there is nothing to inherit.
+        // The account must not inherit the login session's keyring or capabilities. If the kernel
+        // or container does not support these two calls, there is nothing to inherit.
         let _ = clear_ambient_capability_set();
-        // SAFETY: a null pointer asks for a new keyring without a name.
+        // SAFETY: a null pointer requests a new anonymous keyring.
         unsafe { libc::syscall(libc::SYS_keyctl, libc::KEYCTL_JOIN_SESSION_KEYRING, 0_usize) };
         set_thread_groups(&self.groups)
             .and_then(|()| set_thread_res_gid(gid, gid, gid))
@@ -144,7 +145,7 @@ impl Account {
             .cannot(format_args!("switch to the account {}", self.name))
     }
 
-    /// Returns a command with the environment of this account. Start it inside [`Account::run`].
+    /// Returns a command with this account's environment. Spawn it inside [`Account::run`].
     pub(crate) fn command(&self, program: impl AsRef<OsStr>) -> Command {
         let mut command = process::command(program);
         command.env("USER", &self.name).env("LOGNAME", &self.name).env("HOME", &self.home);
@@ -152,7 +153,7 @@ impl Account {
         command
     }
 
-    /// Runs a tool of the system under this account, and returns its stdout.
+    /// Runs a system tool as this account and returns its stdout.
     pub(crate) fn tool(&self, words: &[&str], input: &str) -> Result<String> {
         self.run(|| tool(self.command(words[0]).args(&words[1..]), input))
     }

@@ -1,4 +1,4 @@
-//! Lets systemd or cron start the watcher at boot, and starts it now in the same way.
+//! Registers the agent with systemd or cron so that it starts at boot, and starts it on demand.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -14,13 +14,13 @@ use crate::state::Installation;
 use crate::watcher::FINAL_EXITS;
 
 const SYSTEM_UNIT: &str = include_str!("paxos-node.service");
-/// Has only those settings of [`SYSTEM_UNIT`] that `systemd --user` supports.
+/// The subset of [`SYSTEM_UNIT`] that `systemd --user` supports.
 const USER_UNIT: &str = include_str!("paxos-node.user.service");
 const NOFILE_DEFAULT: u64 = 1_000_000;
-/// What the `crontab` of Debian, cronie, fcron and BusyBox says to an account that may not use it.
+/// What `crontab` (Debian, cronie, fcron, BusyBox) prints when an account is not allowed to use it.
 const CRONTAB_REFUSALS: [&str; 3] = ["not allowed", "must be suid", "Permission denied"];
 
-/// Returns the best way to start the watcher at boot.
+/// Returns the best available way to start the agent at boot.
 pub(crate) fn offered(site: &Site, allows_systemd: bool, forbids_cron: bool) -> Boot {
     if allows_systemd && process::has_systemd() {
         if site.is_root() {
@@ -39,19 +39,20 @@ pub(crate) fn has_cron() -> bool {
     process::is_installed("crontab") && process::all_pids().any(is_cron)
 }
 
-/// Returns whether cron lets the account of the node have a crontab.
-/// Asks `crontab` if the account of the node exists, because only root may read the lists of cron.
+/// Returns whether the node's account is allowed to have a crontab. If the account exists, this
+/// runs `crontab`, because only root may read cron's allow and deny lists.
 pub(crate) fn may_have_crontab(site: &Site) -> bool {
     let Some(node) = &site.node else {
         let read_list = |path| std::fs::read_to_string(path).ok();
         return lists_admit_node(read_list("/etc/cron.allow"), read_list("/etc/cron.deny"));
     };
-    // A missing crontab has the same exit code as a refusal.
+    // `crontab -l` uses the same exit code for a missing crontab and for denied access.
     let is_refusal = |said: String| CRONTAB_REFUSALS.iter().any(|words| said.contains(words));
     !node.tool(&["crontab", "-l"], "").is_err_and(|failure| is_refusal(failure.to_string()))
 }
 
-/// The arguments are the texts of `cron.allow` and `cron.deny`, if these files exist.
+/// Returns whether cron allows the node's account, given the contents of `cron.allow` and
+/// `cron.deny` (if they exist).
 fn lists_admit_node(allow: Option<String>, deny: Option<String>) -> bool {
     let names_node = |list: String| list.lines().any(|line| line.trim() == NODE_ACCOUNT);
     match allow {
@@ -60,12 +61,13 @@ fn lists_admit_node(allow: Option<String>, deny: Option<String>) -> bool {
     }
 }
 
-/// Returns whether the `systemd --user` of the account runs without a login.
+/// Returns whether lingering is enabled, so that the account's `systemd --user` runs without a
+/// login.
 pub(crate) fn lingers(site: &Site) -> bool {
     Path::new("/var/lib/systemd/linger").join(&site.owner.name).exists()
 }
 
-/// Returns whether systemd can enforce `memory_max`. This needs the cgroup controller `memory`.
+/// Returns whether systemd can enforce `memory_max`. This requires the `memory` cgroup controller.
 pub(crate) fn limits_memory(site: &Site, boot: Boot) -> bool {
     let has_memory = |group: &str| {
         let controllers = system_text(format!("/sys/fs/cgroup/{group}/cgroup.controllers"));
@@ -79,7 +81,7 @@ pub(crate) fn limits_memory(site: &Site, boot: Boot) -> bool {
     }
 }
 
-/// Returns the link that lets systemd start the unit at boot. `None` without systemd.
+/// Returns the symlink that makes systemd start the unit at boot. `None` without systemd.
 pub(crate) fn link(site: &Site, setup: &Setup, boot: Boot) -> Option<PathBuf> {
     let folder = match boot {
         Boot::System => "multi-user.target.wants",
@@ -89,7 +91,7 @@ pub(crate) fn link(site: &Site, setup: &Setup, boot: Boot) -> Option<PathBuf> {
     Some(units_dir(site, boot).join(folder).join(&setup.unit))
 }
 
-/// Returns whether the unit or the line in the crontab is as [`enable`] has written it.
+/// Returns whether the unit or crontab line is still as [`enable`] wrote it.
 pub(crate) fn is_intact(site: &Site, installation: &Installation, boot: Boot) -> bool {
     match link(site, &installation.setup, boot) {
         Some(link) => link.is_file() && system_text(link) == installation.unit,
@@ -97,7 +99,7 @@ pub(crate) fn is_intact(site: &Site, installation: &Installation, boot: Boot) ->
     }
 }
 
-/// Writes the unit or the line in the crontab that starts the watcher at boot.
+/// Writes the unit or crontab line that starts the agent at boot.
 pub(crate) fn enable(site: &Site, installation: &Installation, boot: Boot) -> Result<()> {
     let Installation { setup, unit, .. } = installation;
     match boot {
@@ -105,7 +107,7 @@ pub(crate) fn enable(site: &Site, installation: &Installation, boot: Boot) -> Re
             let units = units_dir(site, boot);
             units.create("", 0o755)?;
             units.write(&setup.unit, Readers::All, unit)?;
-            // `enable` also lets systemd read its units again.
+            // `systemctl enable` also reloads the unit files.
             systemctl(site, boot, &["enable", &setup.unit]).map(drop)
         }
         Boot::Cron => replace_cron_line(site, Some(cron_line(site))),
@@ -113,8 +115,8 @@ pub(crate) fn enable(site: &Site, installation: &Installation, boot: Boot) -> Re
     }
 }
 
-/// Removes all units and lines of the crontab that start this watcher, except for `kept`. It
-/// searches them, because the state file may be lost. A running watcher continues.
+/// Removes every unit and crontab line that starts this agent, except `kept`. It searches for them,
+/// because the state file may be lost. A running agent is not affected.
 pub(crate) fn disable(site: &Site, kept: Option<(Boot, &str)>) -> Result<()> {
     if !matches!(kept, Some((Boot::Cron, _))) && crontab(site).contains(&watch_command(site)) {
         replace_cron_line(site, None)?;
@@ -122,7 +124,7 @@ pub(crate) fn disable(site: &Site, kept: Option<(Boot, &str)>) -> Result<()> {
     let boot = systemd_of(site);
     for name in own_units(site) {
         if kept != Some((boot, &name)) {
-            // systemd may not run. Without the unit, its link starts nothing.
+            // systemd may not be running. Once the unit is gone, a leftover symlink starts nothing.
             let _ = systemctl(site, boot, &["disable", &name]);
             units_dir(site, boot).remove(&name)?;
             let _ = systemctl(site, boot, &["daemon-reload"]);
@@ -131,12 +133,12 @@ pub(crate) fn disable(site: &Site, kept: Option<(Boot, &str)>) -> Result<()> {
     Ok(())
 }
 
-/// Returns whether a unit or a line of the crontab starts the watcher of this deploy folder.
+/// Returns whether a unit or crontab line starts the agent of this deploy directory.
 pub(crate) fn has_entry(site: &Site) -> bool {
     !own_units(site).is_empty() || crontab(site).lines().any(|line| line == cron_line(site))
 }
 
-/// Returns the names of the units that start this watcher.
+/// Returns the names of the units that start this agent.
 fn own_units(site: &Site) -> Vec<String> {
     let units = units_dir(site, systemd_of(site));
     let own_line = format!("ExecStart={}", watch_command(site));
@@ -148,7 +150,7 @@ fn own_units(site: &Site) -> Vec<String> {
     names
 }
 
-/// Starts the confirmed watcher. It is no error if one runs already.
+/// Starts the agent of the confirmed deployment. Succeeds if one is already running.
 pub(crate) fn launch(site: &Site, setup: &Setup, boot: Boot) -> Result<()> {
     match boot {
         Boot::System | Boot::User => systemctl(site, boot, &["start", "--", &setup.unit]).map(drop),
@@ -156,15 +158,17 @@ pub(crate) fn launch(site: &Site, setup: &Setup, boot: Boot) -> Result<()> {
     }
 }
 
-/// Waits until systemd has noticed the end of a watcher, and keeps it from starting another one.
+/// Waits until systemd has noticed that the agent exited, and prevents it from starting another
+/// one.
 pub(crate) fn stop_unit(site: &Site, unit: &str, boot: Boot) {
     if let Boot::System | Boot::User = boot {
-        // The unit may be lost.
+        // The unit file may be missing.
         let _ = systemctl(site, boot, &["stop", "--", unit]);
     }
 }
 
-/// Starts a watcher once, with its own unit. The files for the next boot stay as they are.
+/// Starts the agent of an unconfirmed deployment once, using a temporary unit. The files used at
+/// the next boot are not changed.
 pub(crate) fn launch_on_trial(site: &Site, tried: &Installation, trial_id: &str) -> Result<()> {
     let boot = offered(site, tried.setup.allows_systemd, tried.setup.forbids_cron);
     if let Boot::Cron | Boot::None = boot {
@@ -181,8 +185,9 @@ pub(crate) fn launch_on_trial(site: &Site, tried: &Installation, trial_id: &str)
     launch(site, &tried.setup, boot)
 }
 
-/// Removes the unit of a trial, if there is one, and always runs `before_reload`. systemd reads its
-/// units again only after that, because it would apply the former limits to a running node.
+/// Removes the temporary unit of an unconfirmed deployment, if any, and always runs
+/// `before_reload`. systemd reloads its units only afterwards, because it would otherwise apply the
+/// old limits to a running node.
 pub(crate) fn remove_trial_unit(
     site: &Site,
     unit: &str,
@@ -197,7 +202,8 @@ pub(crate) fn remove_trial_unit(
     systemctl(site, systemd_of(site), &["daemon-reload"]).map(drop)
 }
 
-/// A unit in this folder hides the installed unit of the same name. A reboot empties the folder.
+/// A unit in this directory overrides the installed unit of the same name. A reboot clears the
+/// directory.
 fn trial_units_dir(site: &Site) -> Dir {
     match site.owner.uid {
         0 => Dir::at(Path::new("/run/systemd/system.control")),
@@ -205,7 +211,7 @@ fn trial_units_dir(site: &Site) -> Dir {
     }
 }
 
-/// Returns which systemd this account would use.
+/// Returns which systemd instance (system or user) this account would use.
 pub(crate) fn systemd_of(site: &Site) -> Boot {
     if site.is_root() { Boot::System } else { Boot::User }
 }
@@ -215,7 +221,7 @@ fn spawn_watcher(site: &Site, program: &str, trial_id: Option<&str>) -> Result<(
     command.arg("watch").arg(&site.deploy.path).args(trial_id);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     process::detach(&mut command);
-    site.as_node(|| command.spawn().map(drop).cannot("start the watcher"))
+    site.as_node(|| command.spawn().map(drop).cannot("start the agent"))
 }
 
 fn systemctl(site: &Site, boot: Boot, arguments: &[&str]) -> Result<String> {
@@ -243,10 +249,11 @@ fn crontab(site: &Site) -> String {
     site.account().and_then(|node| node.tool(&["crontab", "-l"], "")).unwrap_or_default()
 }
 
-/// Removes the lines of this watcher from the crontab, and appends `new_line`.
+/// Removes this agent's lines from the crontab and appends `new_line`.
 fn replace_cron_line(site: &Site, new_line: Option<String>) -> Result<()> {
     let node = site.account()?;
-    // Other clusters of the account may change the crontab now. All of them lock its home folder.
+    // Other clusters under the same account may be editing the crontab concurrently. They all lock
+    // the home directory.
     let home = node.run(|| Ok(File::open(&node.home).or_else(|_| File::open("/")).ok()))?;
     let _ = home.as_ref().map(File::lock);
     let (table, own_command) = (crontab(site), format!(" {} ", watch_command(site)));
@@ -255,10 +262,11 @@ fn replace_cron_line(site: &Site, new_line: Option<String>) -> Result<()> {
     node.tool(&["crontab", "-"], &lines.map(|line| line + "\n").collect::<String>()).map(drop)
 }
 
-/// Returns the text of the systemd unit that runs the watcher.
+/// Renders the systemd unit that runs the agent.
 pub(crate) fn unit(deploy_dir: &Path, account: &str, setup: &Setup, boot: Boot) -> String {
     let folders = [deploy_dir, Path::new(&setup.data_dir)];
-    // ProtectHome hides /home, and PrivateTmp hides /tmp. Switch them off if the node has folders there.
+    // ProtectHome hides /home, and PrivateTmp hides /tmp. Disable them if the node has directories
+    // there.
     let yes_unless_below = |roots: &[&str]| {
         let is_below = folders.iter().any(|it| roots.iter().any(|root| it.starts_with(root)));
         if is_below { "no" } else { "yes" }
@@ -272,7 +280,7 @@ pub(crate) fn unit(deploy_dir: &Path, account: &str, setup: &Setup, boot: Boot) 
         .replace("{{deploy_dir}}", &deploy_dir.display().to_string())
         .replace("{{data_dir}}", &setup.data_dir)
         .replace("{{final_exits}}", &FINAL_EXITS.map(|code| code.to_string()).join(" "))
-        // The watcher kills the node after `STOP_BOUND`, so systemd must wait longer.
+        // The agent kills the node after `STOP_BOUND`, so systemd must wait longer.
         .replace("{{stop_seconds}}", &(STOP_BOUND.as_secs() + 5).to_string())
         .replace("{{limits}}", &format!("{memory}LimitNOFILE={nofile}"))
         .replace("{{protect_home}}", yes_unless_below(&["/home", "/root", "/run/user"]))
@@ -327,7 +335,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("paxos-demo-n1.service");
         let setup = Setup { data_dir: "/var/lib/paxos".to_owned(), ..Setup::default() };
-        // `systemd-analyze verify` fails if the account or the program does not exist on this machine.
+        // `systemd-analyze verify` fails if the account or the binary does not exist on this
+        // machine.
         let text = unit(Path::new("/opt/paxos"), NODE_ACCOUNT, &setup, Boot::System)
             .replace("User=paxos", "User=root")
             .replace("ExecStart=/opt/paxos/paxos-host", "ExecStart=/bin/true");

@@ -1,5 +1,5 @@
-//! The items of `paxosctl debug bundle`. A bundle can be sent to other people, so no item has data of
-//! clients. `paxosctl` removes the secrets from the settings.
+//! Collects the items of `paxosctl debug bundle`. Bundles are meant to be shared, so no item
+//! contains client data. `paxosctl` removes secrets from the settings.
 
 use std::time::Duration;
 
@@ -14,23 +14,23 @@ use crate::state::State;
 use crate::{logs, node, process};
 use Source::{Data, Deploy, Node, Process, Settings, System, Tool, Trace};
 
-/// Time limit for each program, so that a bad disk does not delay the other items for long.
+/// Timeout for each command, so that a failing disk does not hold up the other items for long.
 const WITHIN: Duration = Duration::from_secs(5);
 const ITEM_BYTES_MAX: u64 = 4 << 20;
 
 /// Where a part of an item comes from.
 #[derive(Clone, Copy, Debug)]
 pub enum Source {
-    /// The node's program with these arguments.
+    /// The node binary, run with these arguments.
     Node(&'static str),
     /// The node's response to this admin request.
     Admin(&'static Request),
-    /// A program of the system with its arguments. The words `DEPLOY`, `DATA` and `UNIT` stand for
-    /// the two folders and the systemd unit.
+    /// A system command with its arguments. The placeholders `DEPLOY`, `DATA` and `UNIT` stand for
+    /// the two directories and the systemd unit.
     Tool(&'static str),
     Deploy(&'static str),
     Data(&'static str),
-    /// A file of the node's process in `/proc`.
+    /// A file in the node process's `/proc` directory.
     Process(&'static str),
     System(&'static str),
     Settings,
@@ -90,11 +90,11 @@ pub const ITEMS: [(&str, &[Source]); 21] = [
     ),
 ];
 
-/// Joins the parts of the bundle item `name`. Keeps only the end of a long item.
-/// An item fails only if all its parts fail, because hosts have different tools.
+/// Concatenates the parts of the bundle item `name`, keeping only the end of a long item. The item
+/// fails only if all its parts fail, because the installed tools vary between hosts.
 pub(crate) fn read(site: &Site, name: &str) -> Result<Output> {
     let Some((_, sources)) = ITEMS.iter().find(|(known, _)| *known == name) else {
-        return fail(format!("there is no item {name}"));
+        return fail(format!("unknown bundle item {name}"));
     };
     let mut item = Output { status: 1, ..Output::default() };
     for source in *sources {
@@ -113,7 +113,7 @@ pub(crate) fn read(site: &Site, name: &str) -> Result<Output> {
     Ok(item)
 }
 
-/// Returns the output of the program, or the text of the file, that `source` names.
+/// Returns the command output or file contents that `source` refers to.
 fn read_part(site: &Site, source: Source) -> Result<Output> {
     let (deploy, data) = (&site.deploy, &site.data);
     let read_deploy =
@@ -131,7 +131,7 @@ fn read_part(site: &Site, source: Source) -> Result<Output> {
         Data(name) => site.as_node(|| read_data(name))?,
         Process(name) => match node::running(site)? {
             Some(node) => site.as_node(|| Ok(system_text(format!("/proc/{}/{name}", node.pid))))?,
-            None => return fail("paxos-node does not run on this host"),
+            None => return fail("paxos-node is not running on this host"),
         },
         System(path) => system_text(path),
         Settings => match node::running(site)? {
@@ -147,7 +147,8 @@ fn read_part(site: &Site, source: Source) -> Result<Output> {
     Ok(Output { stdout, ..Output::default() })
 }
 
-/// Runs the command line of a [`Source::Tool`]. Only the node's account looks into the data folder.
+/// Runs the command line of a [`Source::Tool`]. Commands that read the data directory run as the
+/// node's account.
 fn run_tool(site: &Site, words: &str) -> Result<Output> {
     let unit = State::read(&site.deploy)?.installation.map(|it| it.setup.unit).unwrap_or_default();
     let account = if words.contains("DATA") { site.account()? } else { &site.owner };

@@ -1,5 +1,5 @@
-//! Examines, creates, replaces and removes the data of a node. All work inside the data folder is
-//! done with the rights of the node's account.
+//! Inspects, creates, replaces and removes a node's data. Everything inside the data directory is
+//! accessed as the node's account.
 
 use std::fs;
 use std::io::Read;
@@ -16,21 +16,22 @@ use crate::{diagnosis, install, node, process, supervisor, volume};
 
 const IDENTITY_WITHIN: Duration = Duration::from_secs(5);
 const CHANGE_WITHIN: Duration = Duration::from_secs(25);
-/// Exit code of `paxos-node identity` for a data folder that was never formatted.
+/// Exit code of `paxos-node identity` for a data directory that was never formatted.
 const UNFORMATTED: i32 = 4;
-/// From this exit status on, a signal has ended the program.
+/// Exit statuses from this value up mean that a signal killed the process.
 const KILLED_MIN: i32 = 128;
 
-/// What can read the identity of a data folder.
+/// The binaries and settings available for reading a data directory's identity.
 #[derive(Debug, Default)]
 pub(crate) struct Readable<'a> {
-    /// The intact releases, the best one first.
+    /// The intact releases, in order of preference.
     pub(crate) releases: Vec<&'a str>,
-    /// All settings of the node. `None` if a file is lost.
+    /// The node's complete settings. `None` if one of the files is missing.
     pub(crate) settings: Option<String>,
 }
 
-/// Finds out what the data folder holds, and whether data was left in a former data folder.
+/// Determines what the data directory contains, and whether data was left behind in a previous data
+/// directory.
 pub(crate) fn examine(site: &Site, readable: &Readable<'_>) -> Result<DataFolder> {
     let is_blank = site.data.path.symlink_metadata().is_err() || diagnosis::is_new_disk(site);
     let mut folder = DataFolder { is_missing: !site.data.path.exists(), ..DataFolder::default() };
@@ -48,10 +49,14 @@ pub(crate) fn examine(site: &Site, readable: &Readable<'_>) -> Result<DataFolder
             data_dir_of_settings.filter(|path| Path::new(path) != site.data.path).filter(has_data);
         match site.data.list("") {
             Ok(names) => describe(site, readable, &names, &mut folder),
-            // A folder above the data folder may be closed. Then only root can tell that it is blank.
+            // A parent of the data directory may be inaccessible, in which case only root can tell
+            // that it is blank.
             Err(_) if is_blank && site.is_root() => {}
             Err(_) => {
-                let why = format!("the user {} may not read the data folder", site.account()?.name);
+                let why = format!(
+                    "the user {} is not allowed to read the data directory",
+                    site.account()?.name
+                );
                 folder.content = Data::NotNow { why };
             }
         }
@@ -59,11 +64,12 @@ pub(crate) fn examine(site: &Site, readable: &Readable<'_>) -> Result<DataFolder
     })
 }
 
-/// Fills in `folder` from the `names` in the data folder: backups, old data and the identity.
+/// Fills in `folder` from the data directory's entries (`names`): backups, old data and the
+/// identity.
 fn describe(site: &Site, readable: &Readable<'_>, names: &[String], folder: &mut DataFolder) {
     let data = &site.data;
     let first_line = |name: &str| Some(data.read(name).ok()??.lines().next()?.to_owned());
-    // Prefer the files of `restore` to those of the operator. `UNFINISHED_BACKUP` is sorted last.
+    // Prefer files written by `restore` over the operator's. `UNFINISHED_BACKUP` sorts last.
     let backups = names.iter().filter(|name| name.starts_with(layout::BACKUP_PREFIX));
     folder.backup = backups.max_by_key(|name| layout::is_of_restore(name)).cloned();
     folder.missing_backup = first_line(UNFINISHED_BACKUP);
@@ -88,16 +94,17 @@ fn describe(site: &Site, readable: &Readable<'_>, names: &[String], folder: &mut
             None if !data.has(IDENTITY) => Data::Unread { files },
             None => Data::NotNow {
                 why:
-                    "the data folder holds the data of a node, but the program or the settings of \
-                      this node are missing"
+                    "the data directory contains a node's data, but the node's binary or settings \
+                      are missing"
                         .to_owned(),
             },
         }
     });
 }
 
-/// Returns the folders with data of former nodes. A hint of `up` lets the operator move any files into
-/// a folder `replaced-XXXXXX`. Such a folder counts only if it has the identity of a node.
+/// Returns the directories that hold data of previous nodes. A hint from `up` tells the operator to
+/// move arbitrary files into a `replaced-XXXXXX` directory, so such a directory counts only if it
+/// contains a node identity.
 fn old_data<'a>(data: &Dir, names: &'a [String]) -> Vec<&'a String> {
     let is_old = |name: &&String| {
         let Some(suffix) = name.strip_prefix(SET_ASIDE_PREFIX) else { return false };
@@ -111,10 +118,10 @@ fn old_data<'a>(data: &Dir, names: &'a [String]) -> Vec<&'a String> {
     names.iter().filter(is_old).collect()
 }
 
-/// Asks the releases which identity the data folder has, until one of them can read it. Returns
-/// `None` if no program can be asked.
+/// Runs each release until one can read the data directory's identity. Returns `None` if there is
+/// no binary to run.
 fn ask_program(site: &Site, readable: &Readable<'_>) -> Option<Data> {
-    // Use the data folder of the inventory, because the data may have been moved.
+    // Use the data directory from the inventory, because the data may have been moved.
     let data_dir_line = format!("data_dir = \"{}\"", site.data.path.display());
     let lines = readable.settings.as_ref()?.lines();
     let lines =
@@ -134,9 +141,9 @@ fn ask_program(site: &Site, readable: &Readable<'_>) -> Option<Data> {
             Ok(Output { status: ..KILLED_MIN, stdout, stderr }) => {
                 Data::Broken { said: format!("{stdout}{stderr}").trim().to_owned() }
             }
-            // This says nothing about the data.
+            // This failure says nothing about the state of the data.
             _ => Data::NotNow {
-                why: "the program that reads the data folder was killed or could not be started"
+                why: "the process that reads the data directory was killed or failed to start"
                     .to_owned(),
             },
         };
@@ -145,13 +152,13 @@ fn ask_program(site: &Site, readable: &Readable<'_>) -> Option<Data> {
     first_failure
 }
 
-/// Reads the public part of the identity file, without a program of the node.
+/// Reads the public part of the identity file directly, without running the node binary.
 fn read_identity(data: &Dir) -> Option<Identity> {
     serde_json::from_str(data.read(IDENTITY).ok()??.lines().next()?).ok()
 }
 
 pub(crate) fn format(site: &Site) -> Result<()> {
-    // A watcher that waits for the disk of a former node would start the new node too early.
+    // An agent that is waiting for a previous node's disk would start the new node too early.
     supervisor::keep_stopped(site)?;
     install::create_data_dir(site)?;
     node::demand(site, &["format"], CHANGE_WITHIN)?;
@@ -175,7 +182,8 @@ pub(crate) fn skip_request(site: &Site, position: &str) -> Result<()> {
     node::demand(site, &["skip", position], CHANGE_WITHIN).map(drop)
 }
 
-/// Writes a tombstone, and uninstalls the node. Returns false if the data is not that of node `id`.
+/// Writes a tombstone and uninstalls the node. Returns false if the data does not belong to node
+/// `id`.
 pub(crate) fn retire(site: &Site, &Retire { id, configuration }: &Retire) -> Result<bool> {
     supervisor::keep_stopped(site)?;
     let is_retired = site.as_node(|| {
@@ -194,9 +202,10 @@ pub(crate) fn retire(site: &Site, &Retire { id, configuration }: &Retire) -> Res
     Ok(is_retired)
 }
 
-/// Moves the data into a new folder `replaced-TIME`, and returns its path.
-/// Until the backup is copied, a file in the data folder names it. While this file exists, `up`
-/// refuses to start the node, because the new cluster would be empty.
+/// Moves the data into a new `replaced-TIME` directory and returns its path.
+///
+/// A marker file in the data directory names the backup until it has been copied. While that file
+/// exists, `up` refuses to start the node, because the new cluster would be empty.
 pub(crate) fn set_aside(site: &Site, backup: Option<&str>) -> Result<String> {
     supervisor::keep_stopped(site)?;
     install::create_data_dir(site)?;
@@ -227,7 +236,7 @@ pub(crate) fn set_aside(site: &Site, backup: Option<&str>) -> Result<String> {
                 move_away(name)?;
             }
         }
-        // The identity comes last, so that the next run can continue if this run is interrupted.
+        // Move the identity last, so that an interrupted run can be resumed.
         if data.has(IDENTITY) {
             move_away(IDENTITY)?;
         }
@@ -239,7 +248,7 @@ pub(crate) fn set_aside(site: &Site, backup: Option<&str>) -> Result<String> {
     Ok(data.path.join(aside_folder).display().to_string())
 }
 
-/// Stores the backup that a new node loads, and lets the node's program check it.
+/// Stores the backup that a new node will load, and verifies it with the node binary.
 pub(crate) fn put_backup(
     site: &Site,
     source: &mut (dyn Read + Send),
@@ -257,7 +266,7 @@ pub(crate) fn put_backup(
             if !layout::is_of_restore(&other) {
                 let path = data.path.join(other).display().to_string();
                 return fail(format!(
-                    "move {path} to another folder: the node would load it as its backup"
+                    "move {path} to another directory: the node would load it as its backup"
                 ));
             }
             data.remove(&other)?;
@@ -273,7 +282,7 @@ pub(crate) fn put_backup(
     site.as_node(|| data.remove(UNFINISHED_BACKUP).and_then(|()| data.sync("")))
 }
 
-/// Stores the log of node `id` in the folder of `recover`.
+/// Stores the log of node `id` in the working directory of `recover`.
 pub(crate) fn put_log(
     site: &Site,
     id: u32,
@@ -299,11 +308,11 @@ pub(crate) fn wipe(site: &Site, Wipe { incarnation: expected }: &Wipe) -> Result
     if site.node.is_some() && !diagnosis::is_new_disk(site) {
         site.as_node(|| remove_data(data, expected.as_deref()))?;
     }
-    // The folder stays if it is a mount point, or if only root could create it again.
+    // The directory remains if it is a mount point, or if only root could recreate it.
     let _ = fs::remove_dir(&data.path);
     install::uninstall(site)?;
     install::forget_node(site)?;
-    // A gateway or a monitor also loses its programs.
+    // For a gateway or monitor, remove the binaries too.
     if site.deploy.has(layout::COMPANION) {
         site.deploy.remove(layout::RELEASES)?;
     }
@@ -319,8 +328,8 @@ pub(crate) fn wipe(site: &Site, Wipe { incarnation: expected }: &Wipe) -> Result
 fn remove_data(data: &Dir, expected: Option<&str>) -> Result<()> {
     if let Some(found) = read_identity(data).filter(|it| Some(&*it.incarnation) != expected) {
         return fail(format!(
-            "{} holds other data than the plan expects: incarnation {} instead of {}. Nothing was \
-             removed here; run the command again",
+            "{} does not contain the data that the plan expects: found incarnation {} instead of \
+             {}. Nothing was removed on this host; run the command again",
             data.path.display(),
             found.incarnation,
             expected.unwrap_or("none")
@@ -331,7 +340,8 @@ fn remove_data(data: &Dir, expected: Option<&str>) -> Result<()> {
         |name: &&String| layout::is_data(name) || name.starts_with(layout::BACKUP_PREFIX);
     let mut to_remove: Vec<&String> =
         names.iter().filter(is_data_or_backup).chain(old_data(data, &names)).collect();
-    // The identity comes last, so that the next run still knows whose data is left.
+    // Remove the identity last, so that the next run can still tell which node the remaining data
+    // belongs to.
     to_remove.sort_by_key(|name| *name == IDENTITY);
     to_remove.into_iter().try_for_each(|name| data.remove(name))
 }

@@ -1,4 +1,5 @@
-//! Finds out what is wrong with the two folders. All commands of `paxosctl` use this one diagnosis.
+//! Diagnoses problems with the deploy and data directories. All `paxosctl` commands share this
+//! diagnosis.
 
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::MetadataExt;
@@ -13,7 +14,7 @@ use crate::protocol::{Cause, Disk, Failure, Folder, Trouble};
 use crate::site::Site;
 use crate::storage::{self, Mount};
 
-/// Returns the first trouble of each folder. Writes nothing.
+/// Returns the first problem found for each directory. Writes nothing.
 pub(crate) fn troubles(site: &Site) -> Vec<Trouble> {
     let first = |folder| mount_trouble(site, folder).or_else(|| owner_trouble(site, folder));
     [Folder::Deploy, Folder::Data].into_iter().filter_map(first).collect()
@@ -34,8 +35,8 @@ fn mount_trouble(site: &Site, folder: Folder) -> Option<Trouble> {
     judge_mounts(folder, &real_path(site.path_of(folder)), &mounts, &fstab)
 }
 
-/// Returns a trouble if the disk of `path` is not mounted, is read-only, or forbids programs. `mounts`
-/// and `fstab` are the texts of the two mount tables.
+/// Returns a problem if the file system of `path` is not mounted, is read-only, or is mounted
+/// `noexec` (deploy directory only). `mounts` and `fstab` are the contents of the two mount tables.
 fn judge_mounts(folder: Folder, path: &Path, mounts: &str, fstab: &str) -> Option<Trouble> {
     let mounted = storage::mounts(mounts);
     for Mount { place, options, .. } in storage::mounts(fstab) {
@@ -45,7 +46,7 @@ fn judge_mounts(folder: Folder, path: &Path, mounts: &str, fstab: &str) -> Optio
         }
     }
     let Mount { place, options, .. } = storage::holder(path, &mounted)?;
-    // After a disk error, the ext4 of newer kernels keeps `rw`, and adds `emergency_ro`.
+    // After a disk error, ext4 on newer kernels keeps `rw` and adds `emergency_ro`.
     if options.contains(&"ro") || options.contains(&"emergency_ro") {
         return trouble_at(folder, place, Cause::ReadOnly);
     }
@@ -55,7 +56,8 @@ fn judge_mounts(folder: Folder, path: &Path, mounts: &str, fstab: &str) -> Optio
     None
 }
 
-/// Returns a trouble if owners or permissions keep this account from using or creating the folder.
+/// Returns a problem if ownership or permissions prevent this account from using or creating the
+/// directory.
 fn owner_trouble(site: &Site, folder: Folder) -> Option<Trouble> {
     let path = site.path_of(folder);
     let place = nearest(path);
@@ -69,10 +71,11 @@ fn owner_trouble(site: &Site, folder: Folder) -> Option<Trouble> {
     if is_writable { None } else { trouble_at(folder, place, Cause::Unwritable) }
 }
 
-/// Returns a trouble if another account could replace the folder, or if the node could not use it.
+/// Returns a problem if another account could replace the directory, or if the node could not use
+/// it.
 fn owner_trouble_for_root(site: &Site, folder: Folder) -> Option<Trouble> {
     let path = site.path_of(folder);
-    // The owner of a link could let it point to the data of another node.
+    // The owner of a symlink could point it at another node's data.
     let is_data_dir = |place: &Path| {
         folder == Folder::Data && !place.is_symlink() && real_path(place) == real_path(path)
     };
@@ -97,11 +100,11 @@ fn owner_trouble_for_root(site: &Site, folder: Folder) -> Option<Trouble> {
     }
 }
 
-/// Returns the first folder on the way that the account of the node may not enter. The data folder
-/// itself does not count, because the account gets it.
+/// Returns the first directory on the path that the node's account cannot enter. The data directory
+/// itself is excluded, because the account will own it.
 fn closed_to_node(site: &Site, folder: Folder) -> Option<PathBuf> {
     let path = site.path_of(folder);
-    // A link may lead through other folders.
+    // A symlink may resolve through other directories.
     let mut on_path = Vec::new();
     for path in [path, &real_path(path)] {
         let above = path.ancestors().skip(usize::from(folder == Folder::Data));
@@ -109,22 +112,22 @@ fn closed_to_node(site: &Site, folder: Folder) -> Option<PathBuf> {
     }
     let mut on_path = on_path.into_iter().rev();
     if site.node.is_none() {
-        // A new account has no group and no entry in an ACL that could let it in.
+        // A new account has no group membership or ACL entry that could grant access.
         return on_path
             .find(|place| place.metadata().is_ok_and(|found| found.mode() & libc::S_IXOTH == 0));
     }
     site.as_node(|| Ok(on_path.find(|place| access(place, Access::EXEC_OK).is_err()))).ok()?
 }
 
-/// Returns whether the data folder is empty and belongs to root, as on a new disk.
+/// Returns whether the data directory is empty and owned by root, as on a new disk.
 pub(crate) fn is_new_disk(site: &Site) -> bool {
     let is_empty = |names: Vec<String>| names.iter().all(|name| config::is_name_of_disk(name));
     site.data.path.metadata().is_ok_and(|found| found.uid() == 0)
         && site.data.list("").is_ok_and(is_empty)
 }
 
-/// Writes a file without a name to the disk of `folder`, and passes it to `work`. Only a write
-/// shows a quota, a full disk, and the rules of a security module.
+/// Writes an anonymous temporary file to the file system of `folder` and passes it to `work`. Only
+/// an actual write reveals quotas, a full disk, or restrictions imposed by a security module.
 pub(crate) fn try_to_write<T: Send>(
     site: &Site,
     folder: Folder,
@@ -157,7 +160,7 @@ pub(crate) fn try_to_write<T: Send>(
 
 pub(crate) fn disk(path: &Path) -> Option<Disk> {
     let found = statvfs(nearest(path)).ok()?;
-    // A file system that creates inodes on demand reports none.
+    // File systems that allocate inodes on demand report a total of 0.
     let free_inodes = if found.f_files == 0 { u64::MAX } else { found.f_favail };
     Some(Disk { free_bytes: found.f_bavail.saturating_mul(found.f_frsize), free_inodes })
 }

@@ -1,4 +1,4 @@
-//! SHA-256 digests and random ids, both in lower-case hex.
+//! SHA-256 digests and random ids, both in lowercase hex.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -10,9 +10,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use ring::digest::{Context, SHA256, digest};
 
 const NAME_DIGITS: usize = 12;
-/// A program is read again after this time, because a failing disk changes a file without a trace.
+/// Cached digests expire after this time, because a failing disk can change a file without updating
+/// its metadata.
 const KEPT_FOR: Duration = Duration::from_secs(30);
-/// Two changes of a file within this time may get the same timestamp.
+/// Two changes to a file within this interval may get the same timestamp.
 const FILE_CLOCK_STEP: Duration = Duration::from_millis(1_100);
 
 pub fn of_bytes(bytes: &[u8]) -> String {
@@ -23,28 +24,30 @@ pub fn of_file(path: &Path) -> std::io::Result<String> {
     copy(&mut File::open(path)?, &mut std::io::sink())
 }
 
-/// Returns the digest of a program on a host with the architecture `arch`. It is the same for all
-/// builds of a release ([`config::label`]).
+/// Returns the digest of a binary for a host with architecture `arch`. All builds of a release have
+/// the same digest (see [`config::label`]).
 pub fn of_program_for(arch: &str, file: &File) -> std::io::Result<String> {
     config::label::program_digest(file, arch, |bytes| copy(bytes, &mut std::io::sink()))
 }
 
-/// Returns the digest of a program on this host. A command asks for it several times, and reading a node
-/// takes 60 ms on processors without SHA instructions. So the digest of an unchanged file is kept for a while.
+/// Returns the digest of a binary on this host. Digests of unchanged files are cached briefly,
+/// because one command needs them several times and hashing the node binary takes 60 ms on CPUs
+/// without SHA instructions.
 pub(crate) fn of_program(file: &File) -> std::io::Result<String> {
     static KNOWN: Mutex<Vec<Known>> = Mutex::new(Vec::new());
     let (now, metadata) = (SystemTime::now(), file.metadata()?);
-    // Unlike the time of the last write, no account can set this time.
+    // Use ctime, because unlike mtime it cannot be set by any account.
     let changed_at =
         UNIX_EPOCH + Duration::new(metadata.ctime().max(0) as u64, metadata.ctime_nsec() as u32);
     let version = (metadata.dev(), metadata.ino(), changed_at);
-    let mut cache = KNOWN.lock().expect("a panic ends the process");
+    let mut cache = KNOWN.lock().expect("a panic aborts the process");
     cache.retain(|it| now.duration_since(it.read_at).is_ok_and(|age| age < KEPT_FOR));
     if let Some(found) = cache.iter().find(|it| it.version == version) {
         return Ok(found.digest.clone());
     }
     let digest = of_program_for(std::env::consts::ARCH, file)?;
-    // A file that has just changed could change again and keep its timestamp.
+    // Do not cache a file that has just changed: it could change again without getting a new
+    // timestamp.
     if now > changed_at + FILE_CLOCK_STEP {
         cache.push(Known { version, read_at: now, digest: digest.clone() });
     }
@@ -52,13 +55,13 @@ pub(crate) fn of_program(file: &File) -> std::io::Result<String> {
 }
 
 struct Known {
-    /// The device and the inode of the file, and the time of its last change.
+    /// The file's device, inode and ctime.
     version: (u64, u64, SystemTime),
     read_at: SystemTime,
     digest: String,
 }
 
-/// Copies all bytes, and returns their digest.
+/// Copies all bytes and returns their digest.
 pub fn copy(from: &mut dyn Read, to: &mut dyn Write) -> std::io::Result<String> {
     let mut context = Context::new(&SHA256);
     let mut buffer = vec![0; 256 << 10];
@@ -76,12 +79,13 @@ pub fn finish(context: Context) -> String {
     hex(context.finish().as_ref())
 }
 
-/// Returns the name of a release, a settings file or a backup: the beginning of its digest.
+/// Returns the name of a release, settings file or backup: a prefix of its digest.
 pub fn name(digest: &str) -> &str {
     &digest[..digest.len().min(NAME_DIGITS)]
 }
 
-/// Returns whether `text` can be a [`name`]. Such a text is safe in paths and in suggested commands.
+/// Returns whether `text` is a valid [`name`], which makes it safe to use in paths and suggested
+/// commands.
 pub fn is_name(text: &str) -> bool {
     text.len() == NAME_DIGITS && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
 }

@@ -1,4 +1,4 @@
-//! Turns errors of the system into the [`Failure`] that `paxosctl` gets.
+//! Converts OS errors into the [`Failure`] that is sent to `paxosctl`.
 
 use std::fmt::Display;
 use std::io::{self, ErrorKind};

@@ -1,5 +1,5 @@
-//! Reads and writes the files of one folder. A file is replaced by a rename, so after a power cut it
-//! has either its old or its new content.
+//! Reads and writes the files in one directory. Files are replaced atomically by rename, so after a
+//! power failure each has either its old or its new contents.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
@@ -13,25 +13,25 @@ use rustix::process::geteuid;
 use crate::digest;
 use crate::failure::{Context, Result, fail};
 
-/// No file of settings is longer, and `paxosctl` would not accept it.
+/// Size limit for text files. No settings file is larger, and `paxosctl` would not accept one.
 const TEXT_BYTES_MAX: u64 = 1 << 20;
-/// The name of a file begins with this text until the file is complete. A node ignores such names.
+/// File name prefix for files that are still being written. The node ignores such files.
 const PARTIAL_PREFIX: &str = "replaced-part.";
 
-/// Who may use a new file, besides its owner.
+/// Who may access a new file, in addition to its owner.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Readers {
     All,
-    /// All accounts may also run the file.
+    /// Readable and executable by all accounts.
     AllAsProgram,
     Group(u32),
     OwnerOnly,
 }
 
-/// A folder, which may be missing.
+/// A directory, which may not exist.
 #[derive(Debug)]
 pub(crate) struct Dir {
-    /// The path for messages.
+    /// The path to show in messages.
     pub(crate) path: PathBuf,
     base: Base,
 }
@@ -39,8 +39,9 @@ pub(crate) struct Dir {
 #[derive(Debug)]
 enum Base {
     ByPath,
-    /// All files are reached through this descriptor. So it does not matter if another account
-    /// replaces the folder after its owner was checked. Only files of root and of this process count.
+    /// All files are accessed through this descriptor, so it does not matter if another account
+    /// replaces the directory after its owner was checked. Only files owned by root or by this
+    /// process's account can be opened.
     Pinned(File),
     Missing,
 }
@@ -50,7 +51,8 @@ impl Dir {
         Dir { path: path.to_owned(), base: Base::ByPath }
     }
 
-    /// Opens the folder, and returns it with its metadata. These are `None` if the folder is missing.
+    /// Opens the directory and returns it with its metadata, which is `None` if the directory does
+    /// not exist.
     pub(crate) fn pin(path: &Path) -> Result<(Dir, Option<fs::Metadata>)> {
         let dir = |base| Dir { path: path.to_owned(), base };
         let flags = libc::O_DIRECTORY | libc::O_PATH;
@@ -58,8 +60,7 @@ impl Dir {
             Err(error) if is_missing(&error) => Ok((dir(Base::Missing), None)),
             opened => {
                 let file = opened.cannot(format_args!("open {}", path.display()))?;
-                let metadata =
-                    file.metadata().cannot(format_args!("examine {}", path.display()))?;
+                let metadata = file.metadata().cannot(format_args!("stat {}", path.display()))?;
                 Ok((dir(Base::Pinned(file)), Some(metadata)))
             }
         }
@@ -69,23 +70,23 @@ impl Dir {
         matches!(self.base, Base::Missing)
     }
 
-    /// Returns the path without links that a pinned folder has now.
+    /// Returns the current canonical path of a pinned directory.
     pub(crate) fn opened_path(&self) -> Option<PathBuf> {
         let Base::Pinned(file) = &self.base else { return None };
         Some(fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).unwrap_or_default())
     }
 
-    /// Returns the path for system calls of this process.
+    /// Returns the path that this process should pass to system calls.
     pub(crate) fn join(&self, name: &str) -> PathBuf {
         match &self.base {
             Base::ByPath => self.path.join(name),
             Base::Pinned(file) => format!("/proc/self/fd/{}/{name}", file.as_raw_fd()).into(),
-            // No file is there, and none can be created.
+            // A path at which no file exists and none can be created.
             Base::Missing => format!("/proc/self/missing/{name}").into(),
         }
     }
 
-    /// Returns the text for [`Context::cannot`].
+    /// Describes an operation on a file, for [`Context::cannot`].
     pub(crate) fn doing(&self, verb: &str, name: &str) -> String {
         format!("{verb} {}", self.path.join(name).display())
     }
@@ -94,7 +95,8 @@ impl Dir {
         self.join(name).symlink_metadata().is_ok()
     }
 
-    /// Opens a regular file. A link is an error, and so is a pipe or a device, which may never end.
+    /// Opens a regular file. Rejects symlinks, as well as pipes and devices, where a read might
+    /// never finish.
     pub(crate) fn open_with(&self, name: &str, options: &mut OpenOptions) -> io::Result<File> {
         let file =
             options.custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(self.join(name))?;
@@ -138,7 +140,7 @@ impl Dir {
         digest::copy(&mut self.open(name).ok()?, &mut io::sink()).ok()
     }
 
-    /// Returns `None` if the program cannot be read.
+    /// Returns `None` if the binary cannot be read.
     pub(crate) fn program_digest(&self, name: &str) -> Option<String> {
         digest::of_program(&self.open(name).ok()?).ok()
     }
@@ -147,7 +149,8 @@ impl Dir {
         self.join(name).metadata().ok()?.modified().ok()
     }
 
-    /// Returns the sorted names in a subfolder, or in `""`. A missing folder has no names.
+    /// Returns the sorted entries of a subdirectory, or of this directory for `""`. A missing
+    /// directory counts as empty.
     pub(crate) fn list(&self, folder: &str) -> Result<Vec<String>> {
         let entries = match fs::read_dir(self.join(folder)) {
             Err(error) if is_missing(&error) => return Ok(Vec::new()),
@@ -166,7 +169,8 @@ impl Dir {
         self.receive(name, readers, &mut text.as_bytes(), &digest::of_bytes(text.as_bytes()))
     }
 
-    /// Replaces a file by the bytes of `source`, if they have the `expected` digest.
+    /// Atomically replaces a file with the contents of `source`, provided they have the `expected`
+    /// digest.
     pub(crate) fn receive(
         &self,
         name: &str,
@@ -185,7 +189,7 @@ impl Dir {
                 move_into_place(file, readers, &partial, &self.join(name)).cannot(&doing)
             }
             Ok(found) => {
-                fail(format!("cannot {doing}: its digest is {found}, but must be {expected}"))
+                fail(format!("cannot {doing}: its digest is {found}, expected {expected}"))
             }
             Err(failure) => Err(failure),
         };
@@ -196,7 +200,8 @@ impl Dir {
         self.sync(folder)
     }
 
-    /// Only the holder of the operator lock writes, so partial files are left from a power cut.
+    /// Only the holder of the operator lock writes files, so any partial file is left over from a
+    /// power failure.
     fn remove_partial_files(&self, folder: &str) -> Result<()> {
         for partial in self.list(folder)?.iter().filter(|it| it.starts_with(PARTIAL_PREFIX)) {
             let _ = fs::remove_file(self.join(folder).join(partial));
@@ -204,7 +209,7 @@ impl Dir {
         Ok(())
     }
 
-    /// Removes a file, or a folder with all its files. It is no error if there is none.
+    /// Removes a file, or a directory recursively. Succeeds if it does not exist.
     pub(crate) fn remove(&self, name: &str) -> Result<()> {
         let path = self.join(name);
         let removed = path.symlink_metadata().and_then(|found| match found.is_dir() {
@@ -217,7 +222,7 @@ impl Dir {
         }
     }
 
-    /// Creates a subfolder and the folders above it, unless they exist.
+    /// Creates a subdirectory and any missing parents.
     pub(crate) fn create(&self, folder: &str, mode: u32) -> Result<()> {
         let created = fs::DirBuilder::new().recursive(true).mode(mode).create(self.join(folder));
         created.cannot(self.doing("create", folder))
@@ -233,7 +238,7 @@ fn create_private(path: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(path)
 }
 
-/// Copies `source` into `file`, and returns its digest. Programs have their own kind of digest.
+/// Copies `source` into `file` and returns its digest. Binaries use the label-aware digest.
 fn copy_and_digest(source: &mut dyn Read, file: &mut File, readers: Readers) -> io::Result<String> {
     if matches!(readers, Readers::AllAsProgram) {
         io::copy(source, file)?;
@@ -242,7 +247,8 @@ fn copy_and_digest(source: &mut dyn Read, file: &mut File, readers: Readers) -> 
     digest::copy(source, file)
 }
 
-/// Gives a complete file its permissions and its name. Closes it, so that it can be run.
+/// Sets the permissions of a complete file, fsyncs it and renames it. Closes the file so that it
+/// can be executed.
 fn move_into_place(file: File, readers: Readers, partial: &Path, path: &Path) -> io::Result<()> {
     let mode = match readers {
         Readers::All => 0o644,
@@ -262,18 +268,18 @@ pub(crate) fn is_missing(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
 }
 
-/// Returns false if one of the files is missing.
+/// Returns false if either file is missing.
 pub(crate) fn is_same_file(one: &Path, other: &Path) -> bool {
     let id = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
     id(one).is_some_and(|one| Some(one) == id(other))
 }
 
-/// Returns `path`, or the nearest folder above it that exists. A broken link exists.
+/// Returns `path` or its nearest existing ancestor. A dangling symlink counts as existing.
 pub(crate) fn nearest(path: &Path) -> &Path {
     path.ancestors().find(|above| above.symlink_metadata().is_ok()).unwrap_or(Path::new("/"))
 }
 
-/// Returns the path without links, even if its last parts are missing.
+/// Resolves the symlinks in `path`, even if its last components do not exist.
 pub(crate) fn real_path(path: &Path) -> PathBuf {
     let above = nearest(path);
     let real = above.canonicalize().unwrap_or_else(|_| above.to_owned());
@@ -281,7 +287,7 @@ pub(crate) fn real_path(path: &Path) -> PathBuf {
     real.components().chain(rest.components()).collect()
 }
 
-/// Returns the text of a file of the system, such as one in `/proc`. It is empty after any error.
+/// Reads a system file, such as one in `/proc`. Returns an empty string on any error.
 pub(crate) fn system_text(path: impl AsRef<Path>) -> String {
     String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
 }

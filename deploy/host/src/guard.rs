@@ -1,11 +1,12 @@
-//! The trial of a deployment that needs a new watcher. This watcher cannot end its own trial, because
-//! it may crash or hang, and its unit may keep it from starting.
+//! Supervises an unconfirmed deployment that includes a new agent. The new agent cannot be trusted
+//! to roll itself back: it may crash or hang, or its unit may prevent it from starting.
 //!
-//! So the process `paxos-host guard` runs beside it, outside the unit and with the rights of `serve`.
-//! If the trial fails, it starts the confirmed watcher again. So does a boot, because only a
-//! confirmation changes the files for the boot.
+//! A separate `paxos-host guard` process therefore runs alongside it, outside the unit and with the
+//! privileges of `serve`. If the deployment fails, the guard restarts the confirmed agent. A reboot
+//! has the same effect, because only a confirmation changes the files used at boot.
 //!
-//! The guard and the requests of `paxosctl` take turns: both lock the file that records the trial.
+//! The guard and `paxosctl` requests are serialized by a lock on the file that records the
+//! deployment.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write;
@@ -32,7 +33,7 @@ use crate::{boot, digest, layout, process};
 
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 const LOOK_AT_START_EVERY: Duration = Duration::from_millis(20);
-const HAS_ENDED: &str = "the new watcher (paxos-host) has ended during its trial";
+const HAS_ENDED: &str = "the new agent (paxos-host) exited before the deployment was confirmed";
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 enum Record {
@@ -44,22 +45,25 @@ enum Record {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct OpenTrial {
-    /// A random text. It is the last argument of the new watcher, so that a hung one can be found.
+    /// A random id. It is passed as the new agent's last argument, so that a hung agent can be
+    /// found.
     id: String,
     timed: TimedTrial,
-    /// The file name of the unit.
+    /// The unit's file name.
     unit: String,
 }
 
-/// While this value exists, no other process begins or ends the trial of a watcher.
+/// An exclusive lock on the record. While it is held, no other process can start, confirm or roll
+/// back an agent deployment.
 pub(crate) struct Turn<'a> {
     site: &'a Site,
-    /// An error counts only when a trial begins, because a node must also stop on a full disk.
+    /// An error here matters only when a deployment starts, because it must be possible to stop a
+    /// node on a full disk.
     file: Result<File>,
     record: Record,
 }
 
-/// `paxos-host guard`: returns when the trial with this id is over.
+/// Runs `paxos-host guard`. Returns once the deployment with this id is confirmed or rolled back.
 pub fn run(deploy_dir: PathBuf, data_dir: PathBuf, id: &str) -> std::result::Result<u8, Failure> {
     process::leave_login_behind();
     let mut site = Site::enter(Rights::Owner, deploy_dir, data_dir)?;
@@ -79,7 +83,7 @@ pub fn run(deploy_dir: PathBuf, data_dir: PathBuf, id: &str) -> std::result::Res
 }
 
 impl Turn<'_> {
-    /// Waits for the lock on the file of the trial, and reads its record.
+    /// Blocks until the record file is locked, then reads the record.
     pub(crate) fn take(site: &Site) -> Turn<'_> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).mode(0o600);
@@ -111,7 +115,8 @@ impl Turn<'_> {
         }
     }
 
-    /// On a full disk, the file is empty afterwards. This also ends the guard.
+    /// Overwrites the record. On a full disk the file ends up empty, which also makes the guard
+    /// exit.
     fn write(&mut self, record: Record) -> Result<()> {
         let json = serde_json::to_vec(&record).expect("all keys are strings");
         self.record = record;
@@ -120,10 +125,10 @@ impl Turn<'_> {
         written.cannot(self.site.deploy.doing("write", layout::WATCHER_TRIAL))
     }
 
-    /// Replaces the running watcher by `tried`, which then waits for the order to start its node.
-    /// Call [`Turn::go_back`] after an error.
+    /// Replaces the running agent with `tried`, which then waits for a request to start its node.
+    /// Call [`Turn::go_back`] if this fails.
     pub(crate) fn begin(&mut self, timed: &TimedTrial, tried: &Installation) -> Result<()> {
-        let (site, id) = (self.site, digest::random(8).cannot("name the trial")?);
+        let (site, id) = (self.site, digest::random(8).cannot("generate a deployment id")?);
         let unit = tried.setup.unit.clone();
         self.write(Record::Open(OpenTrial { id: id.clone(), timed: timed.clone(), unit }))?;
         let mut guard = site.owner.command(OWN_PROGRAM);
@@ -134,7 +139,7 @@ impl Turn<'_> {
             .arg(&id);
         guard.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         process::detach(&mut guard);
-        guard.spawn().cannot("start the guard of the trial")?;
+        guard.spawn().cannot("start the deployment's guard process")?;
 
         installation::end_watcher(site)?;
         if let State { installation: Some(installed), boot, .. } = State::read(&site.deploy)? {
@@ -148,13 +153,14 @@ impl Turn<'_> {
                 return fail(HAS_ENDED);
             }
             if !poll.next_try_blocking() {
-                return fail("the new watcher (paxos-host) does not answer");
+                return fail("the new agent (paxos-host) is not responding");
             }
         }
         Ok(())
     }
 
-    /// Returns to the confirmed watcher, unless the node of the open trial still runs.
+    /// Rolls back to the confirmed agent, unless the node of the pending deployment is still
+    /// running.
     pub(crate) fn go_back_if_failed(&mut self) -> Result<()> {
         let Some(open) = self.open() else { return Ok(()) };
         let report = match node::order(self.site, &Order::Report) {
@@ -168,12 +174,12 @@ impl Turn<'_> {
         self.go_back(report.failed.as_ref().map_or(HAS_ENDED, |failed| &failed.why))
     }
 
-    /// If a trial is open, ends it, and starts the confirmed watcher.
+    /// Rolls back the pending deployment, if any, and starts the confirmed agent.
     pub(crate) fn go_back(&mut self, why: &str) -> Result<()> {
         let Some(open) = self.open() else { return Ok(()) };
         let site = self.site;
         let end_result = end_trial_watcher(site, &open);
-        log(site, &format!("returning to the confirmed watcher: {why}"));
+        log(site, &format!("rolling back to the confirmed agent: {why}"));
         let launch_result = installation::launch(site);
         let returned_to = State::read(&site.deploy)?.deployment()?.clone();
         let failed = FailedTrial { trial: open.timed.trial, why: why.to_owned(), returned_to };
@@ -181,7 +187,8 @@ impl Turn<'_> {
         end_result.and(launch_result)
     }
 
-    /// Forgets the last trial. If it is open, ends its watcher, and returns whether its node was running.
+    /// Clears the record. If a deployment is pending, stops its agent and returns whether its node
+    /// was running.
     pub(crate) fn abandon(&mut self) -> Result<bool> {
         let was_running =
             self.open().map_or(Ok(false), |open| end_trial_watcher(self.site, &open))?;
@@ -189,7 +196,8 @@ impl Turn<'_> {
         Ok(was_running)
     }
 
-    /// If a trial is open, installs its watcher for the next boot. The watcher continues.
+    /// Installs the agent of the pending deployment, if any, for the next boot. The agent keeps
+    /// running.
     pub(crate) fn keep(&mut self) -> Result<()> {
         let Some(open) = self.open() else { return Ok(()) };
         let tried = installation::stored(self.site, &open.timed.trial.deployment)?;
@@ -201,11 +209,11 @@ impl Turn<'_> {
     }
 }
 
-/// Ends the watcher of a trial, by force if it does not obey. Returns whether its node was running.
+/// Stops the unconfirmed agent, killing it if necessary. Returns whether its node was running.
 fn end_trial_watcher(site: &Site, open: &OpenTrial) -> Result<bool> {
-    // If the watcher does not obey, assume that its node was running.
+    // If the agent does not stop on request, assume that its node was running.
     let was_running = installation::end_watcher(site).unwrap_or(true);
-    // Every process can have these arguments, so do not use the rights of root.
+    // Any process could have these arguments, so do not send the signal as root.
     site.as_node(|| {
         for pid in processes_of(site, &open.id) {
             let _ = kill_process(pid, Signal::KILL);
@@ -216,7 +224,7 @@ fn end_trial_watcher(site: &Site, open: &OpenTrial) -> Result<bool> {
     Ok(was_running)
 }
 
-/// Finds the watcher of a trial by its command line.
+/// Finds the unconfirmed agent by its command line.
 fn processes_of(site: &Site, trial_id: &str) -> Vec<Pid> {
     let arguments = format!("\0watch\0{}\0{trial_id}\0", site.deploy.path.display());
     let has_arguments =

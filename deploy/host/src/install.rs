@@ -1,4 +1,4 @@
-//! Creates the account and the folders of a node, and writes the files of the deploy folder.
+//! Creates a node's account and directories, and writes the files in the deploy directory.
 
 use std::fs::{self, OpenOptions, Permissions};
 use std::io::{Read, Write};
@@ -19,12 +19,12 @@ use crate::state::State;
 use crate::watcher::link::Order;
 use crate::{boot, diagnosis, digest, installation, layout, node, process, supervisor, volume};
 
-/// Besides those in use, this many old releases, watchers and settings files stay on the host.
+/// How many old releases, agents and settings files to keep, in addition to those in use.
 const OLD_FILES_KEPT: usize = 2;
 const NODE_ANSWERS_WITHIN: Duration = Duration::from_secs(15);
 
-/// Creates a folder of the node, unless it exists. In a folder like /tmp, another account may come
-/// first. So the owners are checked before and after.
+/// Creates one of the node's directories if it does not exist. In a shared directory such as /tmp,
+/// another account could create it first, so ownership is checked both before and after.
 fn create(site: &Site, folder: Folder) -> Result<()> {
     diagnosis::refuse(site, folder)?;
     Dir::at(site.path_of(folder)).create("", 0o755)?;
@@ -38,7 +38,7 @@ pub(crate) fn create_deploy_dir(site: &mut Site) -> Result<()> {
     site.pin()
 }
 
-/// Makes sure that the data folder exists, and that only the account of the node can enter it.
+/// Ensures that the data directory exists and that only the node's account can enter it.
 pub(crate) fn create_data_dir(site: &Site) -> Result<()> {
     create(site, Folder::Data)?;
     let path = &site.data.path;
@@ -46,20 +46,22 @@ pub(crate) fn create_data_dir(site: &Site) -> Result<()> {
         give(Folder::Data, path, site.account()?)?;
     }
     let private = Permissions::from_mode(0o700);
-    site.as_node(|| fs::set_permissions(path, private).cannot(site.data.doing("close", "")))
+    site.as_node(|| {
+        fs::set_permissions(path, private).cannot(site.data.doing("restrict access to", ""))
+    })
 }
 
-/// Gives a folder of root and its files to `account`. A data folder must be empty. Only root can
-/// replace the folders above it.
+/// Changes the owner of a root-owned directory and its files to `account`. A data directory must be
+/// empty. Only root can replace its parent directories.
 fn give(folder: Folder, path: &Path, account: &Account) -> Result<()> {
-    let doing = format!("give {} to {}", path.display(), account.name);
+    let doing = format!("change the owner of {} to {}", path.display(), account.name);
     if !is_of_root(path) {
-        // Usually it belongs to the account already. Otherwise, the next work of this account fails.
+        // Usually the account already owns it. If not, the account's next operation on it fails.
         return Ok(());
     }
     let opened = OpenOptions::new().read(true).custom_flags(libc::O_DIRECTORY).open(path);
     let opened = opened.cannot(&doing)?;
-    // Close the folder first, because every account can create files in a new tmpfs.
+    // Restrict the permissions first, because any account can create files in a new tmpfs.
     opened.set_permissions(Permissions::from_mode(0o755)).cannot(&doing)?;
     let dir = Dir::at(path);
     for name in dir.list("")?.iter().filter(|name| !config::is_name_of_disk(name)) {
@@ -71,11 +73,11 @@ fn give(folder: Folder, path: &Path, account: &Account) -> Result<()> {
     fchown(opened, Some(account.uid), Some(account.gid)).cannot(&doing)
 }
 
-/// Creates an account for ssh logins, and gives it both folders.
-/// Checks both folders before it changes anything.
+/// Creates an account for ssh logins and makes it the owner of both directories. Checks both
+/// directories before changing anything.
 pub(crate) fn bootstrap(site: &Site, Bootstrap { account: name, keys }: &Bootstrap) -> Result<()> {
     if !site.is_root() {
-        return fail(format!("{} is not root, and cannot prepare the host", site.owner.name));
+        return fail(format!("{} is not root and cannot prepare the host", site.owner.name));
     }
     let folders = [(Folder::Deploy, 0o755), (Folder::Data, 0o700)];
     let check_folders =
@@ -93,26 +95,28 @@ pub(crate) fn bootstrap(site: &Site, Bootstrap { account: name, keys }: &Bootstr
         account.run(|| {
             let dir = Dir::at(path);
             dir.create("", mode)?;
-            // Other accounts must still reach the socket of a running gateway.
+            // Other accounts must still be able to reach a running gateway's socket.
             let mode = if dir.has(config::GATEWAY_SOCKET) { mode | 0o011 } else { mode };
             fs::set_permissions(path, Permissions::from_mode(mode)).cannot(dir.doing("use", ""))
         })?;
     }
     account.run(|| add_ssh_keys(&account, keys))?;
     if process::has_systemd() {
-        // Without logind this fails. Then cron starts the node, and `paxosctl check` says so.
+        // This fails without logind. In that case cron starts the node, and `paxosctl check`
+        // reports it.
         let _ = site.owner.tool(&["loginctl", "enable-linger", name], "");
     }
     Ok(())
 }
 
-/// Fails unless the folder belongs to the account `uid`, or is unused and only root can replace it.
+/// Fails unless the directory is already owned by `uid`, or is unused and can be replaced only by
+/// root.
 fn may_give(site: &Site, folder: Folder, name: &str, uid: Option<u32>) -> Result<()> {
     let path = site.path_of(folder);
     let refuse_foreign = |place: &Path| {
         fail(format!(
-            "{} belongs to another account than {name}: correct ssh.user in the inventory, or choose \
-             another folder",
+            "{} belongs to an account other than {name}: correct ssh.user in the inventory, or \
+             choose another directory",
             place.display()
         ))
     };
@@ -124,7 +128,7 @@ fn may_give(site: &Site, folder: Folder, name: &str, uid: Option<u32>) -> Result
         Some((place, _)) => return refuse_foreign(&place),
         None => {}
     }
-    // A command with a root login leaves these two files on every host of its inventory.
+    // Any command run with a root login leaves these two files on every host in its inventory.
     let is_closed = path.metadata().is_ok_and(|found| !is_open(&found));
     let is_unused = |name: &String| {
         config::is_name_of_disk(name)
@@ -146,7 +150,7 @@ fn add_ssh_keys(account: &Account, keys: &[String]) -> Result<()> {
     for key in keys.iter().filter(|key| !old_text.lines().any(|line| line == key.trim())) {
         home.create(".ssh", 0o700)?;
         let file = OpenOptions::new().append(true).create(true).mode(0o600).open(home.join(FILE));
-        // The last line may have no line break.
+        // The file may not end with a newline.
         let line_break = if old_text.is_empty() || old_text.ends_with('\n') { "" } else { "\n" };
         file.and_then(|mut file| writeln!(file, "{line_break}{}", key.trim()))
             .cannot(home.doing("write", FILE))?;
@@ -154,7 +158,8 @@ fn add_ssh_keys(account: &Account, keys: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// Creates the account of the node before its program first runs. Refuses unsafe folders.
+/// Creates the node's account before its binary first runs. Fails if the deploy directory is
+/// unsafe.
 fn prepare(site: &mut Site) -> Result<()> {
     diagnosis::refuse(site, Folder::Deploy)?;
     if site.node.is_none() {
@@ -164,11 +169,12 @@ fn prepare(site: &mut Site) -> Result<()> {
     Ok(())
 }
 
-/// Stores this program as a watcher, and lets a watcher start at boot. Returns what starts it.
+/// Stores this binary as an agent, and arranges for an agent to start at boot. Returns the boot
+/// mechanism.
 pub(crate) fn set_up(site: &mut Site, setup: Setup) -> Result<Boot> {
     prepare(site)?;
     if !site.is_root() && setup.allows_systemd && process::has_systemd() && !boot::lingers(site) {
-        // polkit may allow this. Then `systemd --user` needs a moment to start.
+        // polkit may allow this. If it does, `systemd --user` needs a moment to start.
         if site.owner.tool(&["loginctl", "enable-linger"], "").is_ok() {
             std::thread::sleep(Duration::from_secs(1));
         }
@@ -178,8 +184,8 @@ pub(crate) fn set_up(site: &mut Site, setup: Setup) -> Result<Boot> {
     if let Some(nofile) = setup.nofile.filter(|nofile| boot != Boot::System && *nofile > nofile_max)
     {
         return fail(format!(
-            "{} may open {nofile_max} files at most, but the inventory says nofile = {nofile}: raise the \
-             limit in /etc/security/limits.conf, or remove nofile",
+            "{} may open at most {nofile_max} files, but the inventory sets nofile = {nofile}: \
+             raise the limit in /etc/security/limits.conf, or remove nofile",
             site.account()?.name
         ));
     }
@@ -187,7 +193,8 @@ pub(crate) fn set_up(site: &mut Site, setup: Setup) -> Result<Boot> {
     let folder = |name: &str| format!("{}/{name}", layout::WATCHERS);
     remove_old(site, names.collect(), folder, |deployment| &deployment.watcher)?;
     let own_watcher = installation::store_own(site, setup)?;
-    // This program needs a trial, unless the host has no watcher to which it could return.
+    // This binary must go through an unconfirmed deployment first, unless the host has no agent to
+    // roll back to.
     let current = State::read(&site.deploy)?.current;
     let confirmed = current.and_then(|current| installation::stored(site, &current).ok());
     installation::install(site, &confirmed.unwrap_or(own_watcher))?;
@@ -200,7 +207,7 @@ pub(crate) fn set_up(site: &mut Site, setup: Setup) -> Result<Boot> {
     Ok(boot)
 }
 
-/// Removes the settings of a stopped node, and everything that would start it.
+/// Removes everything that would start a stopped node, along with its backup and alert settings.
 pub(crate) fn uninstall(site: &Site) -> Result<()> {
     supervisor::keep_stopped(site)?;
     boot::disable(site, None)?;
@@ -215,7 +222,7 @@ pub(crate) fn uninstall(site: &Site) -> Result<()> {
     site.deploy.remove(layout::PROGRAM)
 }
 
-/// Removes the settings of the node, so that the host is blank for the next one.
+/// Removes the node's settings, so that the host is blank for the next node.
 pub(crate) fn forget_node(site: &Site) -> Result<()> {
     State::change(&site.deploy, |state| {
         state.current = None;
@@ -229,7 +236,7 @@ pub(crate) fn forget_node(site: &Site) -> Result<()> {
     site.deploy.remove(layout::MEMBERS)
 }
 
-/// Stores the program of a release, and tests that it runs on this host. Removes old releases first.
+/// Stores a release binary and checks that it runs on this host. Removes old releases first.
 pub(crate) fn put_release(site: &mut Site, source: &mut dyn Read, digest: &str) -> Result<()> {
     prepare(site)?;
     let name = digest::name(digest);
@@ -242,7 +249,7 @@ pub(crate) fn put_release(site: &mut Site, source: &mut dyn Read, digest: &str) 
     let mut test = site.account()?.command(site.deploy.path.join(layout::release(name)));
     let tested = site.as_node(|| process::tool(test.arg("--version"), ""));
     if tested.is_err() {
-        // Otherwise, the next `up` would skip this test, and would stop a node for this release.
+        // Otherwise the next `up` would skip this check and stop a node to deploy this release.
         site.deploy.remove(&folder(name))?;
     }
     tested.map(drop)
@@ -260,7 +267,7 @@ fn settings_names(site: &Site) -> Result<Vec<String>> {
     Ok(files.iter().filter_map(|file| layout::name_of_settings(file)).map(str::to_owned).collect())
 }
 
-/// Removes the oldest of the files or folders `names`, unless a deployment uses them.
+/// Removes the oldest of the files or directories in `names`, except those that a deployment uses.
 fn remove_old(
     site: &Site,
     mut names: Vec<String>,
@@ -280,11 +287,11 @@ fn remove_old(
     Ok(())
 }
 
-/// Replaces `access.toml`. Restores the old file if the running node refuses to reload it.
-/// Writes the file first, so that a node that crashes now starts with the new settings.
+/// Replaces `access.toml`, and restores the old file if the running node rejects the reload. The
+/// file is written first, so that a node that crashes at this point restarts with the new settings.
 pub(crate) fn write_access(site: &mut Site, text: &str, reloads: bool) -> Result<()> {
     prepare(site)?;
-    // The file may have a private key.
+    // The file may contain a private key.
     let readers = only_the_node(site)?;
     let before = site.deploy.read(layout::ACCESS)?;
     site.deploy.write(layout::ACCESS, readers, text)?;
@@ -292,11 +299,11 @@ pub(crate) fn write_access(site: &mut Site, text: &str, reloads: bool) -> Result
     let reload = api::admin::Request::Reload { file: None }.arguments();
     let reload = Vec::from_iter(reload.iter().map(String::as_str));
     let reloaded = node::demand(site, &reload, NODE_ANSWERS_WITHIN);
-    // A node that has ended meanwhile reads the new file at its start.
+    // If the node has exited in the meantime, it reads the new file at startup.
     if reloaded.is_ok() || node::running(site)?.is_none_or(|now| now.pid != running.pid) {
         return Ok(());
     }
-    // The file must show what the node uses. Otherwise, the next `up` would find no changes.
+    // The file must match what the node is using. Otherwise the next `up` would see no changes.
     match before {
         Some(before) => site.deploy.write(layout::ACCESS, readers, &before)?,
         None => site.deploy.remove(layout::ACCESS)?,
@@ -308,8 +315,8 @@ fn only_the_node(site: &Site) -> Result<Readers> {
     Ok(if site.is_root() { Readers::Group(site.account()?.gid) } else { Readers::OwnerOnly })
 }
 
-/// Replaces or removes the settings and the secret variables of the backup job.
-/// Writes the variables first, because new settings start a job.
+/// Replaces or removes the backup job's settings and secret variables. Writes the variables first,
+/// because new settings trigger a job.
 pub(crate) fn write_backup_job(site: &Site, request: WriteBackupJob) -> Result<()> {
     let (deploy, readers) = (&site.deploy, only_the_node(site)?);
     match request.environment {

@@ -1,5 +1,5 @@
-//! Stores the watchers of deployments, and installs the confirmed one for the next boot. Also starts
-//! and ends this watcher.
+//! Stores the agent of each deployment, and installs the confirmed one for the next boot. Also
+//! starts and stops that agent.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -17,25 +17,28 @@ use crate::watcher::link::Order;
 use crate::{boot, digest, layout};
 
 pub(crate) const OWN_PROGRAM: &str = "/proc/self/exe";
-/// Time for a watcher to answer after its launch, and to start the node.
+/// Timeout for an agent to respond after it is launched, and for it to start the node.
 pub(crate) const STARTS_WITHIN: Duration = Duration::from_secs(10);
-/// systemd ignores a start while the former watcher is still ending. So the launch is repeated.
+/// The launch is retried at this interval, because systemd ignores a start request while the
+/// previous agent is still stopping.
 const LAUNCH_EVERY: Duration = Duration::from_millis(500);
 const READ_BITS: u32 = 0o444;
 const EXECUTE_BITS: u32 = 0o111;
 
 pub(crate) fn own_digest() -> Result<String> {
-    File::open(OWN_PROGRAM).and_then(|file| digest::of_program(&file)).cannot("read this program")
+    File::open(OWN_PROGRAM)
+        .and_then(|file| digest::of_program(&file))
+        .cannot("read the paxos-host binary")
 }
 
-/// Stores this program with its unit for `setup`. Nothing uses them yet.
+/// Stores this binary and its unit for `setup`, without activating them.
 pub(crate) fn store_own(site: &Site, setup: Setup) -> Result<Installation> {
     let unit = boot::unit(&site.deploy.path, site.account_name, &setup, boot::systemd_of(site));
     let own = Installation { program: own_digest()?, setup, unit };
     let (name, file) = (digest::name(&own.program), own.program_file());
     if !has_program(site, &file, &own) {
         site.deploy.create(&format!("{}/{name}", layout::WATCHERS), 0o755)?;
-        let mut source = File::open(OWN_PROGRAM).cannot("read this program")?;
+        let mut source = File::open(OWN_PROGRAM).cannot("read the paxos-host binary")?;
         site.deploy.receive(&file, Readers::AllAsProgram, &mut source, &own.program)?;
         site.deploy.sync(layout::WATCHERS)?;
     }
@@ -44,7 +47,7 @@ pub(crate) fn store_own(site: &Site, setup: Setup) -> Result<Installation> {
     Ok(own)
 }
 
-/// Returns the stored watcher of a deployment, unless it is damaged.
+/// Returns the stored agent of a deployment. Fails if it is missing or corrupt.
 pub(crate) fn stored(site: &Site, deployment: &Deployment) -> Result<Installation> {
     let file = layout::watcher(&deployment.watcher);
     match Installation::read(&site.deploy, deployment) {
@@ -56,7 +59,7 @@ pub(crate) fn stored(site: &Site, deployment: &Deployment) -> Result<Installatio
     }
 }
 
-/// Returns whether the account of the node can run the installed watcher, and read its state.
+/// Returns whether the node's account can run the installed agent and read its state file.
 pub(crate) fn can_run(site: &Site, installed: &Installation) -> bool {
     has_program(site, layout::PROGRAM, installed) && allows_node(site, layout::STATE, READ_BITS)
 }
@@ -66,14 +69,15 @@ fn has_program(site: &Site, file: &str, installation: &Installation) -> bool {
         && site.deploy.program_digest(file).as_ref() == Some(&installation.program)
 }
 
-/// `right` has the bit of one permission for the owner, the group and the others.
+/// `right` is one permission, with its bit set for owner, group and others.
 fn allows_node(site: &Site, file: &str, right: u32) -> bool {
-    // The node counts as "others" for the files of root. Otherwise, it is their owner.
+    // If root owns the files, the "others" bits apply to the node. Otherwise the node's account is
+    // the owner.
     let of_node = if site.is_root() { 0o007 } else { 0o700 };
     site.deploy.join(file).metadata().is_ok_and(|found| found.mode() & right & of_node != 0)
 }
 
-/// Lets this watcher start at boot. A running watcher continues.
+/// Makes `wanted` the agent that starts at boot. A running agent is not affected.
 pub(crate) fn install(site: &Site, wanted: &Installation) -> Result<()> {
     let mut state = State::read(&site.deploy)?;
     let boot = boot::offered(site, wanted.setup.allows_systemd, wanted.setup.forbids_cron);
@@ -97,10 +101,10 @@ pub(crate) fn install(site: &Site, wanted: &Installation) -> Result<()> {
     state.write(&site.deploy)
 }
 
-/// Starts the installed watcher, and waits until it answers.
+/// Starts the installed agent and waits until it responds.
 pub(crate) fn launch(site: &Site) -> Result<()> {
     let State { installation: Some(installed), boot, .. } = State::read(&site.deploy)? else {
-        return fail("the watcher is not installed: run `paxosctl up`");
+        return fail("the host agent is not installed: run `paxosctl up`");
     };
     let began = Instant::now();
     while began.elapsed() < STARTS_WITHIN {
@@ -115,25 +119,26 @@ pub(crate) fn launch(site: &Site) -> Result<()> {
     ends_at_once(site)
 }
 
-/// Ends the node and its watcher until the next launch or boot. Returns whether the node was running.
+/// Stops the node and its agent until the next launch or boot. Returns whether the node was
+/// running.
 pub(crate) fn end_watcher(site: &Site) -> Result<bool> {
     let poll = Poll::within(STOP_BOUND + STARTS_WITHIN, ASK_EVERY);
     let mut was_running = false;
     while let Some(report) = report(site, &Order::Stop)? {
         was_running |= report.node.is_some();
         if !poll.next_try_blocking() {
-            return fail("the process does not end, even by SIGKILL: its disk may hang");
+            return fail("the process did not exit, even after SIGKILL: its disk may be hung");
         }
     }
     Ok(was_running)
 }
 
-/// Returns the error for a node that does not stay up, with its last output.
+/// Returns the error for a node that exits right after startup, including its last output.
 pub(crate) fn ends_at_once<T>(site: &Site) -> Result<T> {
     let output =
         site.as_node(|| Ok(site.data.read_end(layout::OUTPUT, 4096).unwrap_or_default()))?;
     fail(format!(
-        "the process ends right after its start; its last output:\n{}",
+        "the process exits right after startup; its last output:\n{}",
         last_lines(&output, 6)
     ))
 }

@@ -1,23 +1,24 @@
-//! The names of the files on a host.
+//! The file layout on a host. NAME is always a prefix of a digest, so a file named this way never
+//! changes.
 //!
 //! ```text
 //! deploy_dir/
-//!   paxos-host                  a copy of the confirmed watcher, for the boot and for operators
-//!   releases/NAME/paxos-node    NAME is the beginning of the digest, so the file never changes
-//!   node-NAME.toml              the settings that a node reads only at its start; named in the same way
-//!   watchers/NAME/paxos-host    this program; named in the same way
-//!   watchers/NAME/NAME.json     a setup of the inventory, and the unit that this program has made of it
-//!   watchers/trial              the last trial of a watcher
-//!   access.toml                 the settings that a node reloads; a rollback never takes them back
+//!   paxos-host                  a copy of the confirmed agent, used at boot and by operators
+//!   releases/NAME/paxos-node    a node binary
+//!   node-NAME.toml              the settings that a node reads only at startup
+//!   watchers/NAME/paxos-host    an agent binary
+//!   watchers/NAME/NAME.json     a setup from the inventory, and the unit that agent generated for it
+//!   watchers/trial              the record of the last unconfirmed agent deployment
+//!   access.toml                 the reloadable settings; a rollback never reverts them
 //!   backup.json                 when and how the host sends backups
-//!   backup-environment.json     the secret variables of the command for backups
+//!   backup-environment.json     the secret variables of the backup command
 //!   alert-secrets.json          the secret variables of a monitor's receivers
-//!   state.json                  the confirmed deployment, and the one before it
+//!   state.json                  the confirmed deployment and the previous one
 //!   members.toml  inventory.toml  preset.toml  history.json  audit.ndjson  lock
 //! data_dir/
-//!   trace/node.out              what the node and its watcher have printed
-//!   process-PID                 the socket of each process of a gateway
-//!   redis.sock                  the socket for the clients of a gateway, if the inventory asks for it
+//!   trace/node.out              stdout and stderr of the node, and messages from its agent
+//!   process-PID                 one socket for each gateway process
+//!   redis.sock                  a gateway's client socket, if the inventory enables it
 //! ```
 
 use crate::digest;
@@ -37,33 +38,35 @@ pub const PRESET: &str = "preset.toml";
 pub const HISTORY: &str = "history.json";
 pub const AUDIT: &str = "audit.ndjson";
 pub const LOCK: &str = "lock";
-/// Says that the folder belongs to a gateway or monitor: `gateway CLUSTER` or `monitor CLUSTER`.
+/// Marks the directory as belonging to a gateway or monitor. Contains `gateway CLUSTER` or
+/// `monitor CLUSTER`.
 pub const COMPANION: &str = "companion";
-/// Exists on all hosts while `destroy` removes their data. `up` refuses to run then.
+/// Exists on all hosts while `destroy` removes their data. `up` refuses to run while it exists.
 pub const WIPING: &str = "wiping";
 
-// The following files are in the data folder.
+// The following files are in the data directory.
 
 pub const IDENTITY: &str = "identity";
-/// Each start of the node changes this file.
+/// Changes every time the node starts.
 pub const STARTS: &str = "starts";
-/// Marks the data folder of a removed node. A node with this file never starts again.
+/// Marks the data directory of a removed node. A node with this file never starts again.
 pub const TOMBSTONE: &str = "tombstone";
-/// A running node keeps this file open, and has written its process id into it.
+/// A running node keeps this file open. It contains the node's pid.
 pub const JOURNAL_LOCK: &str = "journal/lock";
 pub const TRACE: &str = "trace";
 pub const OUTPUT: &str = "trace/node.out";
-/// The [`OUTPUT`] before the last start. After a crash, it has the reason.
+/// The [`OUTPUT`] of the previous run. After a crash, it shows the reason.
 pub const FORMER_OUTPUT: &str = "trace/node.out.1";
-/// A new node loads a file whose name begins with this text, and then removes it.
+/// A new node loads the file whose name has this prefix, then removes it.
 pub const BACKUP_PREFIX: &str = "backup-";
-/// Exists until `restore` has copied the whole backup. It contains the name of the complete copy.
+/// Exists until `restore` has copied the entire backup. Contains the name that the complete copy
+/// will have.
 pub const UNFINISHED_BACKUP: &str = "backup-unfinished";
-/// A node ignores folders whose names begin with this text.
+/// The node ignores directories whose names have this prefix.
 pub const SET_ASIDE_PREFIX: &str = "replaced-";
-/// A file in a folder `replaced-TIME`. It contains the name of the backup that has replaced the data.
+/// A file in a `replaced-TIME` directory. Contains the name of the backup that replaced the data.
 pub const REPLACED_BY: &str = "replaced-by";
-/// The folder for the temporary files of `recover`.
+/// The directory for the temporary files of `recover`.
 pub const RECOVERY: &str = "replaced-recovery";
 
 pub fn release(name: &str) -> String {
@@ -87,7 +90,7 @@ pub fn setup(watcher: &str, name: &str) -> String {
     format!("{WATCHERS}/{watcher}/{name}.json")
 }
 
-/// Returns the name that a backup with this digest gets in the data folder.
+/// Returns the file name in the data directory for a backup with this digest.
 pub fn backup(digest: &str) -> String {
     format!("{BACKUP_PREFIX}{}", digest::name(digest))
 }
@@ -97,13 +100,13 @@ pub fn recovered_log(id: u32) -> String {
     format!("{RECOVERY}/{id}.log")
 }
 
-/// Returns whether `restore` has created this file in the data folder. While such a file exists, no
-/// node has started there.
+/// Returns whether `name` is a file that `restore` creates in the data directory. While such a file
+/// exists, no node has started there.
 pub fn is_of_restore(name: &str) -> bool {
     name == UNFINISHED_BACKUP || name.strip_prefix(BACKUP_PREFIX).is_some_and(digest::is_name)
 }
 
-/// Returns whether a name in the data folder belongs to the present node.
+/// Returns whether an entry of the data directory belongs to the current node.
 pub fn is_data(name: &str) -> bool {
     !config::is_name_of_disk(name)
         && !name.starts_with(BACKUP_PREFIX)

@@ -1,13 +1,14 @@
-//! `paxos-host`: the program that does the work of `paxosctl` on a host.
+//! `paxos-host`: the helper binary that carries out the work of `paxosctl` on each host.
 //!
-//! - `paxos-host serve` answers the requests of one command of `paxosctl` ([`protocol`]). It decides
-//!   nothing: the planner of `paxosctl` does.
-//! - `paxos-host watch` runs the node as its child, and undoes a change that nobody confirms
-//!   ([`watcher`]).
-//! - `paxos-host guard` runs while the watcher itself is on trial ([`guard`]).
+//! - `paxos-host serve` handles the requests of one `paxosctl` command ([`protocol`]). It makes no
+//!   decisions; those are up to the planner in `paxosctl`.
+//! - `paxos-host watch` is the host agent. It runs the node as a child process, and rolls back any
+//!   deployment that is not confirmed ([`watcher`]).
+//! - `paxos-host guard` runs while a new agent is itself unconfirmed ([`guard`]).
 //!
-//! The program is not part of `paxos-node`, because a broken release must not run its own rollback.
-//! [`layout`] lists the files on a host. [`site`] explains which account does the work.
+//! This binary is separate from `paxos-node`, so that a broken release is not in charge of its own
+//! rollback. [`layout`] lists the files on a host, and [`site`] explains which account does the
+//! work.
 
 mod account;
 mod boot;

@@ -1,8 +1,8 @@
-//! The operator lock on one host: a `flock` that the process of `serve` holds.
+//! The operator lock of one host: an `flock` held by the `serve` process.
 //!
-//! The kernel frees the lock when the process ends. The process ends when `paxosctl` closes the
-//! connection or stays silent, but it finishes its request first. So the requests of two commands
-//! never overlap. The file only says who holds the lock.
+//! The kernel releases the lock when the process exits. The process exits when `paxosctl` closes
+//! the connection or goes silent, but only after finishing the current request, so requests from
+//! two commands never overlap. The file's contents only record who holds the lock.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
@@ -13,7 +13,7 @@ use crate::files::{Dir, is_missing};
 use crate::layout::LOCK;
 use crate::protocol::{Failure, Held, Holder};
 
-/// A command that only shows the lock holds it for a moment. So the lock is tried several times.
+/// Acquiring the lock is retried, because a command that merely inspects it also holds it briefly.
 const ATTEMPTS: usize = 10;
 const ATTEMPT_EVERY: Duration = Duration::from_millis(10);
 
@@ -23,13 +23,15 @@ pub(crate) struct Lock {
     holder: Holder,
 }
 
-/// Other accounts must not read the file, because they could then hold the lock for ever.
+/// Opens the lock file. Other accounts must not be able to read it, because they could then hold
+/// the lock forever.
 pub(crate) fn open(deploy: &Dir, creates: bool) -> std::io::Result<File> {
     deploy.open_with(LOCK, OpenOptions::new().read(true).write(true).create(creates).mode(0o600))
 }
 
 impl Lock {
-    /// Takes the operator lock for `holder`. If another command has it, the error names that command.
+    /// Acquires the operator lock for `holder`. If another command holds it, the error identifies
+    /// that command.
     pub(crate) fn take(deploy: &Dir, holder: Holder) -> Result<Lock> {
         let creates = true;
         let file = open(deploy, creates).cannot(deploy.doing("write", LOCK))?;
@@ -50,7 +52,8 @@ impl Lock {
         Err(Failure::Locked(read_holder(deploy)))
     }
 
-    /// Writes who holds the lock. The lock also works if this fails, for example on a full disk.
+    /// Records who holds the lock. The lock still works if this write fails, for example on a full
+    /// disk.
     pub(crate) fn write_holder(&self, is_ending: bool) {
         let held = Held { holder: self.holder.clone(), is_ending };
         let line = serde_json::to_string(&held).expect("all keys are strings") + "\n";
@@ -58,7 +61,7 @@ impl Lock {
         let _ = self.file.set_len(line.len() as u64);
     }
 
-    /// Returns false if another operator has broken the lock, or has removed its folder.
+    /// Returns false if another operator has broken the lock or removed its directory.
     pub(crate) fn is_valid(&self, deploy: &Dir) -> bool {
         let id = |file: std::fs::Metadata| (file.dev(), file.ino());
         let own = self.file.metadata().map(id).ok();

@@ -1,4 +1,4 @@
-//! Reads the output and the log file of the node, for `paxosctl logs`.
+//! Reads the node's output and log files for `paxosctl logs`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::os::unix::fs::MetadataExt;
@@ -12,18 +12,19 @@ use crate::protocol::{LogGap, PIECE_BYTES, ReadLogs};
 use crate::tail::{self, Selection, Tail};
 
 const READ_EVERY: Duration = Duration::from_millis(200);
-/// `follows` drops the older lines of a flood, because the node could fill the memory of this process.
+/// With `follows`, the maximum number of new lines per poll. Older lines are dropped, because a
+/// node that floods its log could otherwise exhaust this process's memory.
 const NEW_LINES_MAX: usize = 2_000;
 
-/// Reads files that grow and are renamed.
+/// Follows files that grow and get rotated.
 struct Reader<'a> {
     data: &'a Dir,
-    /// The files by their inodes. An open file keeps its inode from being used again.
+    /// The open files, by inode. Keeping a file open prevents its inode from being reused.
     tails: BTreeMap<u64, Tail>,
 }
 
-/// Sends the last lines of the output, such as a panic, then those of the log file. With `follows`,
-/// also sends new lines until `has_ended` is true.
+/// Sends the last lines of the node's output (a panic, for example), then those of its log. With
+/// `follows`, keeps sending new lines until `has_ended` returns true.
 pub(crate) fn send(
     data: &Dir,
     request: &ReadLogs,
@@ -33,7 +34,7 @@ pub(crate) fn send(
     let grep = request.grep.as_deref().unwrap_or_default();
     let mut reader = Reader { data, tails: BTreeMap::new() };
     let mut selection = Selection { count: request.lines, grep, since: request.since };
-    // Without `since`, the user has asked only for the last lines.
+    // Without `since`, the user asked only for the last lines, so truncation is not a gap.
     let mut gap_if_cut = request.since.map(|_| LogGap::OverLimit);
     if let Some(gap) = late_beginning(data, request) {
         send_lines([line_of(gap)].into(), send)?;
@@ -65,7 +66,8 @@ fn send_lines(lines: VecDeque<String>, send: SendData<'_>) -> Result<()> {
 }
 
 fn line_of(gap: LogGap) -> String {
-    serde_json::to_string(&gap).expect("the time of a gap is after 1970, as that of its request")
+    serde_json::to_string(&gap)
+        .expect("the gap is later than the requested time, which is after 1970")
 }
 
 /// Returns a gap if the oldest line of the log is newer than the requested time.
@@ -75,17 +77,17 @@ fn late_beginning(data: &Dir, request: &ReadLogs) -> Option<LogGap> {
     (time > since).then_some(LogGap::BeginsLater { time })
 }
 
-/// Returns the paths of the log files in the data folder, oldest first.
+/// Returns the paths of the log files in the data directory, oldest first.
 pub(crate) fn log_files(data: &Dir) -> Vec<String> {
     let names = data.list(TRACE).unwrap_or_default().into_iter();
     names.filter(|name| name.ends_with(".log")).map(|name| format!("{TRACE}/{name}")).collect()
 }
 
 impl Reader<'_> {
-    /// Selects from the lines that are new in these files.
+    /// Applies `selection` to the lines added to these files since the last call.
     fn new_lines(&mut self, names: &[String], selection: Selection<'_>) -> VecDeque<String> {
         let mut lines = VecDeque::new();
-        // Begin with the newest file, so that older ones need not be read.
+        // Start with the newest file, so that older ones can often be skipped.
         for name in names.iter().rev() {
             let still_wanted = Selection { count: selection.count - lines.len(), ..selection };
             let older = self.read(name, still_wanted).unwrap_or_default();
@@ -142,7 +144,7 @@ mod tests {
         assert_eq!(newest(&folder, 50, ""), "a\nb\nc\nd\n");
     }
 
-    /// After a crash, the host starts the node again. `logs` must still show why it has crashed.
+    /// The host restarts the node after a crash, but `logs` must still show why it crashed.
     #[test]
     fn output_before_the_last_start_is_shown() {
         let folder = folder_with(&[("node.out", "started again\n"), ("node.out.1", "a panic\n")]);

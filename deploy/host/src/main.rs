@@ -1,5 +1,5 @@
-//! The command line of `paxos-host`. Only `paxosctl`, systemd and cron use `serve`, `watch` and
-//! `guard`.
+//! The `paxos-host` command line. `serve`, `watch` and `guard` are meant only for `paxosctl`,
+//! systemd and cron.
 
 use std::io::Write;
 use std::path::Path;
@@ -9,9 +9,9 @@ use paxos_host::site::Rights;
 use paxos_host::{guard, node, protocol, serve, watcher};
 
 const USAGE: &str = "usage:
-  paxos-host node ARGUMENTS…    run the node's program with its settings, such as: node admin members
-  paxos-host watch DEPLOY_DIR   run the node, and start it again after a crash
-  paxos-host serve owner|login DEPLOY_DIR DATA_DIR    answer the requests of paxosctl on stdin
+  paxos-host node ARGUMENTS…    run paxos-node with this node's settings, for example: node admin members
+  paxos-host watch DEPLOY_DIR   run the node and restart it after a crash
+  paxos-host serve owner|login DEPLOY_DIR DATA_DIR    handle paxosctl requests from stdin
   paxos-host --version";
 
 fn main() -> ExitCode {

@@ -1,5 +1,5 @@
-//! Tries connections, to find firewalls and former members. `paxosctl` uses the same code for the
-//! connections from the operator's machine.
+//! Probes TCP connections to detect firewalls and former members. `paxosctl` uses the same code to
+//! probe from the operator's machine.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
@@ -9,15 +9,15 @@ use crate::files::system_text;
 use crate::protocol::{Connection, Target};
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
-/// Only this many addresses of a name are tried.
+/// Maximum number of resolved addresses to try per host name.
 const ADDRESSES_MAX: usize = 2;
 const PAGE_BYTES_MAX: usize = 64 << 10;
-/// With HTTP/1.0, the server closes the connection after its answer.
+/// With HTTP/1.0, the server closes the connection after the response.
 const REQUEST: &[u8] = b"GET /status HTTP/1.0\r\n\r\n";
 /// The state of a listening socket in `/proc/net/tcp`.
 const LISTENING: &str = "0A";
 
-/// Tries all targets at the same time, because each blocked port takes seconds.
+/// Probes all targets concurrently, because each blocked port takes seconds.
 pub fn connect_all(targets: &[Target]) -> Vec<Connection> {
     std::thread::scope(|scope| {
         let threads = Vec::from_iter(targets.iter().map(|target| scope.spawn(|| connect(target))));
@@ -25,10 +25,11 @@ pub fn connect_all(targets: &[Target]) -> Vec<Connection> {
     })
 }
 
-/// Tries the addresses of the target, and returns the best outcome.
+/// Tries each of the target's addresses and returns the best outcome.
 fn connect(target: &Target) -> Connection {
     let mut best = Connection::Blocked;
-    // A name may have several addresses. One that accepts counts more than one that refuses.
+    // A name may resolve to several addresses. An accepted connection takes precedence over a
+    // refused one.
     for address in target.address.to_socket_addrs().into_iter().flatten().take(ADDRESSES_MAX) {
         match connect_to(address, target) {
             accepted @ Connection::Accepted { .. } => return accepted,
@@ -60,12 +61,13 @@ fn connect_to(address: SocketAddr, target: &Target) -> Connection {
     }
 }
 
-/// Requests `/status`, and returns what arrives in time. Even a part shows which program listens.
+/// Requests `/status` and returns whatever arrives before the timeout. Even a partial response
+/// shows which server is listening.
 fn read_page(mut stream: TcpStream) -> String {
     let deadline = Instant::now() + ANSWER_WITHIN;
     let (mut page, mut length) = (vec![0; PAGE_BYTES_MAX], 0);
     let _ = stream.write_all(REQUEST);
-    // A time limit of zero is an error.
+    // A zero timeout is an error, which ends the loop at the deadline.
     while stream.set_read_timeout(Some(deadline.saturating_duration_since(Instant::now()))).is_ok()
         && let Ok(count @ 1..) = stream.read(&mut page[length..])
     {
@@ -74,7 +76,7 @@ fn read_page(mut stream: TcpStream) -> String {
     String::from_utf8_lossy(&page[..length]).into_owned()
 }
 
-/// Returns the address and the inode of each socket on which a program of this host listens.
+/// Returns the address and inode of every listening TCP socket on this host.
 pub(crate) fn listeners() -> Vec<(SocketAddr, String)> {
     let tables = system_text("/proc/net/tcp") + &system_text("/proc/net/tcp6");
     let listener = |line: &str| {
@@ -85,8 +87,8 @@ pub(crate) fn listeners() -> Vec<(SocketAddr, String)> {
     tables.lines().filter_map(listener).collect()
 }
 
-/// Parses `ADDRESS:PORT` in hex, from `/proc/net/tcp` or `tcp6`.
-/// The kernel prints an address as words of 32 bits, in the byte order of the processor.
+/// Parses a hex `ADDRESS:PORT` from `/proc/net/tcp` or `tcp6`. The kernel prints the address as
+/// 32-bit words in native byte order.
 fn parse_address(text: &str) -> Option<SocketAddr> {
     let (digits, port) = text.split_once(':')?;
     let mut octets = Vec::new();

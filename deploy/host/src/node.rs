@@ -1,5 +1,5 @@
-//! Asks the watcher about the node, and runs the node's program for short tasks. The program always
-//! runs under the account of the node.
+//! Queries the agent about the node, and runs short-lived `paxos-node` subcommands. These always
+//! run as the node's account.
 
 use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -19,15 +19,15 @@ use crate::state::State;
 use crate::watcher::link::{self, Answer, Order, Report, Running};
 
 pub(crate) const ASK_EVERY: Duration = Duration::from_millis(5);
-/// A process may need this time to appear after its start, or to disappear after its end.
+/// How long a process may take to appear after it is started, or to disappear after it exits.
 pub(crate) const ABSENT_MAX: Duration = Duration::from_secs(2);
 const PAGE_WITHIN: Duration = Duration::from_secs(2);
 const LINE_BYTES_MAX: u64 = 64 << 10;
 
-/// Sends a part of a file to `paxosctl`. The number is the length of the whole file, or 0.
+/// Sends a piece of a file to `paxosctl`. The second argument is the total file length, or 0.
 pub(crate) type SendData<'a> = &'a mut (dyn FnMut(&[u8], u64) -> Result<()> + Send);
 
-/// Returns `None` if no watcher runs.
+/// Sends a request to the agent. Returns `None` if no agent is running.
 pub(crate) fn order(site: &Site, order: &Order) -> Result<Option<Answer>> {
     match &site.node {
         Some(account) => link::send(&site.deploy.path, account.uid, order),
@@ -35,8 +35,9 @@ pub(crate) fn order(site: &Site, order: &Order) -> Result<Option<Answer>> {
     }
 }
 
-/// Sends an order to the watcher, and returns its report. `None` if neither a watcher nor a node runs.
-/// Fails if a process uses the data without a watcher, for example after `deploy_dir` has changed.
+/// Sends a request to the agent and returns its report, or `None` if neither an agent nor a node is
+/// running. Fails if a process is using the data without an agent, for example after `deploy_dir`
+/// was changed.
 pub(crate) fn report(site: &Site, sent: &Order) -> Result<Option<Report>> {
     let poll = Poll::within(ABSENT_MAX, ASK_EVERY);
     loop {
@@ -46,8 +47,8 @@ pub(crate) fn report(site: &Site, sent: &Order) -> Result<Option<Report>> {
         let Some(pid) = user_of_data(site) else { return Ok(None) };
         if !poll.next_try_blocking() {
             return fail(format!(
-                "process {pid} uses the data in {}, but it was not started from {}. If you have \
-                 changed or moved deploy_dir, undo this until the node is stopped. Otherwise, end the \
+                "process {pid} uses the data in {}, but it was not started from {}. If you changed \
+                 or moved deploy_dir, revert that until the node is stopped. Otherwise, kill the \
                  process",
                 site.data.path.display(),
                 site.deploy.path.display()
@@ -56,8 +57,8 @@ pub(crate) fn report(site: &Site, sent: &Order) -> Result<Option<Report>> {
     }
 }
 
-/// Returns the pid of the process that has the lock file of the journal open.
-/// Does not try to take the lock, because a node that starts at this moment would fail.
+/// Returns the pid of the process that has the journal's lock file open. Does not try to take the
+/// lock, because that would make a node that is just starting fail.
 fn user_of_data(site: &Site) -> Option<u32> {
     let find = || {
         let pid: u32 = site.data.read(layout::JOURNAL_LOCK).ok()??.trim().parse().ok()?;
@@ -72,9 +73,9 @@ pub(crate) fn running(site: &Site) -> Result<Option<Running>> {
     Ok(order(site, &Order::Report)?.and_then(|answer| answer.report.node))
 }
 
-/// Returns a command for the installed program of the running deployment, or else of the confirmed one.
-/// The node can forge the report with its process, so the program of this process is used only if the
-/// confirmed release is lost.
+/// Returns a command for the installed binary of the running deployment, or of the confirmed one if
+/// none is running. The node can forge the pid in the agent's report, so the running process's own
+/// executable is used only if the confirmed release is missing.
 fn command(site: &Site, running: Option<&Running>) -> Result<Command> {
     let state = State::read(&site.deploy)?;
     let deployment = running.map_or_else(|| state.deployment(), |node| Ok(&node.deployment))?;
@@ -95,12 +96,12 @@ pub(crate) fn ask(site: &Site, arguments: &[impl AsRef<str>], within: Duration) 
     site.as_node(|| process::run(&mut command, "", within))
 }
 
-/// Like [`ask`], but returns only stdout. It is an error if the program fails.
+/// Like [`ask`], but returns only stdout, and fails on a nonzero exit status.
 pub(crate) fn demand(site: &Site, arguments: &[&str], within: Duration) -> Result<String> {
     process::succeeded(&Command::new("paxos-node"), ask(site, arguments, within)?)
 }
 
-/// Asks the running node for its page `/status`.
+/// Fetches `/status` from the running node.
 pub(crate) fn status(site: &Site, running: Option<&Running>) -> Result<Page> {
     let Some(Running { pid, .. }) = running else { return Ok(Page::Stopped) };
     let mut command = command(site, running)?;
@@ -112,21 +113,21 @@ pub(crate) fn status(site: &Site, running: Option<&Running>) -> Result<Page> {
     })
 }
 
-/// Runs the node's program, and passes the file that it prints to `send`. A failure of the program is
-/// reported before a failure of the transfer.
+/// Runs `paxos-node` and streams the file it prints to `send`. If both the process and the transfer
+/// fail, the process's error is reported.
 pub(crate) fn download(
     site: &Site,
     arguments: &[String],
     send: SendData<'_>,
 ) -> Result<Downloaded> {
     let mut command = command(site, running(site)?.as_ref())?;
-    let doing = "read the file from the node's program";
+    let doing = "read the file from paxos-node";
     site.as_node(|| {
         let stderr_file = process::in_memory("").cannot(doing)?;
         command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped());
         let mut child =
             command.stderr(stderr_file.try_clone().cannot(doing)?).spawn().cannot(doing)?;
-        // The pipe closes after an error, so the program ends then.
+        // On an error the pipe is closed, which makes the child exit.
         let sent = send_file(BufReader::new(child.stdout.take().expect("stdout was piped")), send);
         let status = process::code_of(child.wait().cannot(doing)?);
         let mut stderr_bytes = vec![0; 4096];
@@ -140,14 +141,15 @@ pub(crate) fn download(
     })
 }
 
-/// Reads a line of JSON, a file and a line with its digest. Passes the file to `send` in pieces.
+/// Reads a JSON header line, the file contents, and a line with the digest. Passes the contents to
+/// `send` in pieces.
 fn send_file(mut from: impl BufRead, send: SendData<'_>) -> Result<Downloaded> {
-    let doing = "read the file from the node's program";
+    let doing = "read the file from paxos-node";
     let (mut head, mut digest) = (String::new(), String::new());
     (&mut from).take(LINE_BYTES_MAX).read_line(&mut head).cannot(doing)?;
     let head_json: serde_json::Value = serde_json::from_str(&head).cannot(doing)?;
     let Some(total_bytes) = head_json["bytes"].as_u64() else {
-        return fail("the node's program did not name the length of the file");
+        return fail("paxos-node did not report the length of the file");
     };
     let (mut buffer, mut bytes_left) = (vec![0; PIECE_BYTES], total_bytes);
     while bytes_left > 0 {
@@ -160,20 +162,20 @@ fn send_file(mut from: impl BufRead, send: SendData<'_>) -> Result<Downloaded> {
     Ok(Downloaded { head, digest: digest.trim().to_owned() })
 }
 
-/// `paxos-host node …`: runs the node's program, for an operator who has logged in to the host.
+/// `paxos-host node …`: runs `paxos-node` for an operator who is logged in to the host.
 pub fn run_for_operator(arguments: &[&str]) -> std::result::Result<u8, Failure> {
     process::leave_login_behind();
-    let own_program = std::env::current_exe().cannot("find the folder of this program")?;
+    let own_program = std::env::current_exe().cannot("find the directory of paxos-host")?;
     let deploy_dir = own_program.parent().unwrap_or(Path::new("/"));
     let installation = State::read(&Dir::at(deploy_dir))?.installation;
     let data_dir = installation.map(|it| it.setup.data_dir).unwrap_or_default();
     let mut site = Site::enter(Rights::Owner, deploy_dir.to_owned(), data_dir.into())?;
-    // The account of the node may use the folder of root. It runs a program from there already.
+    // The node's account needs no ownership check: it already runs a binary from root's directory.
     if site.is_root() {
         site.pin()?;
     }
     let output = ask(&site, arguments, Duration::from_secs(3600))?;
-    // The account of the node chooses this text, so it must not control the terminal.
+    // The node's account controls this output, so replace terminal control characters.
     let printable = |text: &str| text.replace(|c: char| c.is_control() && !c.is_whitespace(), "?");
     let _ = io::stdout().write_all(printable(&output.stdout).as_bytes());
     let _ = io::stderr().write_all(printable(&output.stderr).as_bytes());

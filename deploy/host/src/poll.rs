@@ -1,20 +1,20 @@
-//! Waiting for a condition that only repeated tries can show. `paxosctl` uses this too.
+//! Polling with a deadline. Also used by `paxosctl`.
 
 use std::time::{Duration, Instant};
 
-/// The pause between two tries, and the deadline for all of them.
+/// The interval between attempts, and the overall deadline.
 ///
-/// The caller makes the tries, and calls [`Poll::next_try`] between them. So the deadline never
-/// interrupts a try, and a try follows each pause.
+/// The caller makes the attempts and calls [`Poll::next_try`] between them. The deadline therefore
+/// never interrupts an attempt, and every sleep is followed by one.
 #[derive(Clone, Copy, Debug)]
 pub struct Poll {
     pause: Duration,
-    /// `None` if the time is too long for the clock.
+    /// `None` if the timeout is too long to represent.
     deadline: Option<Instant>,
 }
 
 impl Poll {
-    /// The time begins now.
+    /// Sets the deadline to `time` from now.
     pub fn within(time: Duration, pause: Duration) -> Poll {
         Poll { pause, deadline: Instant::now().checked_add(time) }
     }
@@ -23,7 +23,7 @@ impl Poll {
         Poll { pause, deadline: Some(deadline) }
     }
 
-    /// Waits until the next try is due. Returns false at once if the deadline has passed.
+    /// Sleeps until the next attempt. Returns false immediately if the deadline has passed.
     #[must_use]
     pub async fn next_try(&self) -> bool {
         if self.is_over() {

@@ -1,4 +1,4 @@
-//! The tests and measurements of `paxosctl check`. They leave no file on the host.
+//! The host checks and measurements behind `paxosctl check`. They leave no files behind.
 
 use std::fs::{self, File};
 use std::io;
@@ -17,10 +17,11 @@ use crate::site::Site;
 use crate::{boot, diagnosis, network, node, process, storage};
 
 const BLOCK: [u8; 4096] = [0; 4096];
-/// A very slow disk gets fewer syncs, so that the request ends in time.
+/// Time budget for the fsync measurement. A very slow disk gets fewer fsyncs, so that the request
+/// finishes in time.
 const SYNCS_WITHIN: Duration = Duration::from_secs(20);
 
-/// Examines the ports, the limits and the disks of this host. Measures syncs only on the data disk.
+/// Checks this host's ports, limits and disks. Measures fsync latency only on the data disk.
 pub(crate) fn run(site: &Site, RunProbe { listen, ports, syncs }: &RunProbe) -> Result<Probe> {
     let lowest_port = system_text("/proc/sys/net/ipv4/ip_unprivileged_port_start");
     let node_pid = node::running(site)?.map(|node| node.pid);
@@ -58,19 +59,19 @@ pub(crate) fn run(site: &Site, RunProbe { listen, ports, syncs }: &RunProbe) -> 
     Ok(probe)
 }
 
-/// Returns whether `program` can be run from the system's `PATH`.
-/// Searches with the rights of the node, if its account exists already.
+/// Returns whether `program` is executable from the system `PATH`. Searches as the node's account
+/// if that already exists.
 pub(crate) fn finds_program(site: &Site, program: &str) -> Result<bool> {
     let can_run = |path: PathBuf| path.is_file() && access(&path, Access::EXEC_OK).is_ok();
-    // `join` keeps a full path as it is.
+    // `join` leaves an absolute path unchanged.
     let search = || {
         Ok(process::SYSTEM_PATH.split(':').any(|folder| can_run(Path::new(folder).join(program))))
     };
     if site.node.is_some() { site.as_node(search) } else { search() }
 }
 
-/// Returns the times of up to `count` synced writes, in microseconds.
-/// Overwrites blocks that exist already, as the journal of a node does.
+/// Returns the latencies of up to `count` synced writes, in microseconds. Overwrites existing
+/// blocks, as the node's journal does.
 fn measure_syncs(file: &File, count: usize) -> io::Result<Vec<u64>> {
     file.write_all_at(&BLOCK.repeat(count), 0)?;
     file.sync_all()?;
@@ -84,7 +85,7 @@ fn measure_syncs(file: &File, count: usize) -> io::Result<Vec<u64>> {
     Ok(syncs_us)
 }
 
-/// Returns which process listens on an address that clashes with `wanted`.
+/// Returns which process is listening on an address that conflicts with `wanted`.
 fn use_of(wanted: SocketAddr, node_pid: Option<u32>) -> PortUse {
     let clashes = |other: &SocketAddr| {
         let [own, theirs] = [wanted.ip(), other.ip().to_canonical()];
@@ -110,14 +111,14 @@ fn use_of(wanted: SocketAddr, node_pid: Option<u32>) -> PortUse {
     }
 }
 
-/// Returns the hard limit of open files. The node raises its own limit to it.
+/// Returns the process's hard limit on open files. The node raises its soft limit to this value.
 fn nofile_of(pid: u32) -> Option<u64> {
     let limits = system_text(format!("/proc/{pid}/limits"));
     let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;
     line.split_whitespace().nth(1)?.parse().ok()
 }
 
-/// Returns whether systemd ends the processes of an account when it logs out.
+/// Returns whether systemd kills an account's processes at logout.
 fn kills_user_processes() -> bool {
     let parts = fs::read_dir("/etc/systemd/logind.conf.d").into_iter().flatten().flatten();
     let mut files =

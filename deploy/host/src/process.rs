@@ -1,4 +1,4 @@
-//! Runs other programs, with limits for their time and their output.
+//! Runs child processes with limits on their run time and output size.
 
 use std::fs::{self, File};
 use std::io::{Read, Seek, Write};
@@ -14,33 +14,36 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use crate::failure::{Context, Result, fail};
 use crate::protocol::Output;
 
-/// Time limit for the tools of the system, such as `systemctl`.
+/// Timeout for system tools such as `systemctl`.
 const TOOL_WITHIN: Duration = Duration::from_secs(20);
-/// Maximum length of stdout, and of stderr.
+/// Maximum length of stdout and of stderr, each.
 const OUTPUT_BYTES_MAX: usize = 16 << 20;
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 pub(crate) const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// Drops what the login and its profile have passed on, so that no child inherits it. Call this first.
+/// Resets the umask and closes the file descriptors inherited from the login shell, so that no
+/// child inherits them. Call this first.
 pub(crate) fn leave_login_behind() {
     rustix::process::umask(0o022.into());
     let _ = rustix::thread::set_name(c"paxos-host");
     let open = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
     let open: Vec<i32> = open.filter_map(|file| file.file_name().to_str()?.parse().ok()).collect();
     for descriptor in open.into_iter().filter(|descriptor| *descriptor > libc::STDERR_FILENO) {
-        // SAFETY: no value of this program owns a descriptor yet.
+        // SAFETY: nothing in this process owns a descriptor yet.
         unsafe { libc::close(descriptor) };
     }
 }
 
-/// Returns a command that inherits nothing from the login, except the folders of its `PATH`.
+/// Returns a command that inherits nothing from the login environment except the `PATH`
+/// directories.
 pub(crate) fn command(program: impl AsRef<std::ffi::OsStr>) -> Command {
     let mut command = Command::new(program);
     command.env_clear().env("PATH", search_path()).env("LC_ALL", "C").current_dir("/");
     command
 }
 
-/// Some login profiles remove the system folders from `PATH`, or add relative ones.
+/// Returns a sanitized `PATH`. Some login profiles remove the system directories or add relative
+/// ones.
 pub(crate) fn search_path() -> String {
     let inherited = std::env::var("PATH").unwrap_or_default();
     let folders = inherited.split(':').filter(|folder| folder.starts_with('/'));
@@ -55,24 +58,24 @@ pub(crate) fn is_installed(program: &str) -> bool {
     search_path().split(':').any(|folder| fs::metadata(format!("{folder}/{program}")).is_ok())
 }
 
-/// Runs a tool of the system, and returns its stdout. It is an error if the tool fails.
+/// Runs a system tool and returns its stdout. Fails on a nonzero exit status.
 pub(crate) fn tool(command: &mut Command, input: &str) -> Result<String> {
     let output = run(command, input, TOOL_WITHIN)?;
     succeeded(command, output)
 }
 
-/// Returns the stdout of a program that has succeeded, or else an error that quotes its output.
+/// Returns the command's stdout if it succeeded, and otherwise an error that quotes its output.
 pub(crate) fn succeeded(command: &Command, output: Output) -> Result<String> {
     if output.status == 0 {
         return Ok(output.stdout);
     }
     let said = if output.stderr.trim().is_empty() { &output.stdout } else { &output.stderr };
     let (name, status) = (command.get_program().display(), output.status);
-    fail(format!("{}\n{name} has ended with exit status {status}", excerpt(said, 8)))
+    fail(format!("{}\n{name} exited with status {status}", excerpt(said, 8)))
 }
 
-/// Shortens the output of a failed program to its first lines and its last `count` lines. Some programs
-/// name the cause first, before a stack trace or a usage text.
+/// Shortens a failed command's output to its first few lines and its last `count` lines. Some
+/// programs print the cause first, followed by a stack trace or usage message.
 pub fn excerpt(output: &str, count: usize) -> String {
     const FIRST_LINES: usize = 3;
     let lines = Vec::from_iter(output.trim().lines());
@@ -82,8 +85,8 @@ pub fn excerpt(output: &str, count: usize) -> String {
     [&lines[..FIRST_LINES], &["..."], &lines[lines.len() - count..]].concat().join("\n")
 }
 
-/// Runs a program until it ends. After the time limit, kills it with its children and fails. Does
-/// not wait for processes that the program leaves behind.
+/// Runs a command to completion. On timeout, kills its process group and fails. Does not wait for
+/// background processes that the command leaves behind.
 pub(crate) fn run(command: &mut Command, input: &str, within: Duration) -> Result<Output> {
     let doing = format!("run {}", command.get_program().display());
     let stdin = in_memory(input).cannot(&doing)?;
@@ -97,14 +100,14 @@ pub(crate) fn run(command: &mut Command, input: &str, within: Duration) -> Resul
     outcome
 }
 
-/// Gives a program its own session. So it has no terminal into which it could type, and its children
-/// can be killed with it.
+/// Runs the command in its own session, so that it has no terminal to inject input into and its
+/// children can be killed with it.
 pub(crate) fn detach(command: &mut Command) {
     // SAFETY: the closure only makes a system call.
     unsafe { command.pre_exec(|| Ok(rustix::process::setsid().map(drop)?)) };
 }
 
-/// Reads stdout and stderr until the child ends. The pause between reads grows while it is silent.
+/// Reads stdout and stderr until the child exits, polling less often while there is no output.
 fn collect(child: &mut Child, within: Duration) -> Result<Output> {
     let doing = "read the output of a command";
     let stdout = OwnedFd::from(child.stdout.take().expect("stdout was piped"));
@@ -116,15 +119,15 @@ fn collect(child: &mut Child, within: Duration) -> Result<Output> {
     let began = Instant::now();
     let mut pause = Duration::ZERO;
     loop {
-        // Read after the check, so that the output of an ended program is complete.
+        // Check for exit before reading, so that the output of an exited child is complete.
         let exit_status = child.try_wait().cannot(doing)?;
         for (pipe, text) in &mut streams {
             let length_before = text.len();
-            // An error means that the pipe is empty now.
+            // An error means that the pipe is currently empty.
             let _ = pipe.take(1 << 20).read_to_end(text);
             if text.len() > OUTPUT_BYTES_MAX {
                 return fail(format!(
-                    "the command has a longer output than {} MiB",
+                    "the command produced more than {} MiB of output",
                     OUTPUT_BYTES_MAX >> 20
                 ));
             }
@@ -152,7 +155,8 @@ fn collect(child: &mut Child, within: Duration) -> Result<Output> {
     }
 }
 
-/// Returns a file without a name. Unlike a pipe, it takes any length without a reader.
+/// Returns an anonymous in-memory file. Unlike a pipe, it holds any amount of data without a
+/// reader.
 pub(crate) fn in_memory(text: &str) -> std::io::Result<File> {
     let mut file = File::from(memfd_create("input", MemfdFlags::CLOEXEC)?);
     file.write_all(text.as_bytes())?;

@@ -1,8 +1,8 @@
-//! The messages between `paxosctl` and `paxos-host serve`.
+//! The protocol between `paxosctl` and `paxos-host serve`.
 //!
-//! `paxosctl` sends one request at a time, as a line of JSON. The bytes of a file follow a [`Put`].
-//! The host answers with [`Frame`]s, each a line of JSON. `paxosctl` does not trust the answers,
-//! because an attacker may control the host.
+//! `paxosctl` sends one request at a time, as a line of JSON. A [`Put`] is followed by the bytes of
+//! the file. The host responds with [`Frame`]s, each a line of JSON. `paxosctl` does not trust the
+//! responses, because the host may be compromised.
 
 mod requests;
 mod values;
@@ -15,20 +15,20 @@ use serde::{Deserialize, Serialize};
 pub use requests::*;
 pub use values::*;
 
-/// Raise this number with each change of a message.
+/// Increment this whenever a message changes.
 pub const VERSION: u32 = 12;
-/// `serve` begins its output with a line of this word and the [`VERSION`].
+/// The first line that `serve` prints consists of this word and the [`VERSION`].
 pub const GREETING: &str = "paxos-host-serves";
 
-/// The account of the node after a login as root or with sudo.
+/// The account that the node runs as when `paxosctl` logs in as root or uses sudo.
 pub const NODE_ACCOUNT: &str = "paxos";
-/// Maximum time for a node to transfer leadership, sync its journal and exit. Then it is killed.
+/// How long a node may take to transfer leadership, fsync its journal and exit before it is killed.
 pub const STOP_BOUND: Duration = Duration::from_secs(20);
-/// A host frees the operator lock if its holder sends no request for this time.
+/// A host releases the operator lock if its holder sends no request for this long.
 pub const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// Minimum speed of a transfer. Time limits are computed from it.
+/// The minimum assumed transfer rate, from which timeouts are computed.
 pub const BYTES_PER_SECOND_MIN: u64 = 64 << 10;
-/// Maximum length of the bytes behind one [`Frame::Data`].
+/// Maximum payload length of one [`Frame::Data`].
 pub const PIECE_BYTES: usize = 256 << 10;
 
 pub trait Request: Into<AnyRequest> {
@@ -47,8 +47,8 @@ pub enum Frame<T> {
     Failed(Failure),
 }
 
-/// Declares all requests. Each line has the type of the answer, and whether the host refuses the
-/// request without the operator lock.
+/// Declares all requests. Each line gives the response type, and whether the request requires the
+/// operator lock.
 macro_rules! requests {
     ($($request:ident -> $answer:ty, needs_lock: $needs_lock:literal;)*) => {
         #[derive(Debug, Serialize, Deserialize)]
@@ -127,19 +127,21 @@ requests! {
 }
 
 impl AnyRequest {
-    /// Returns the time limit of this request. Both sides apply it.
+    /// Returns the timeout for this request. Both sides enforce it.
     pub fn within(&self) -> Duration {
         let seconds = match self {
             AnyRequest::Exec(Exec { seconds, .. })
             | AnyRequest::AskNode(AskNode { seconds, .. }) => seconds.saturating_add(2),
             AnyRequest::Put(put) => 30 + put.bytes / BYTES_PER_SECOND_MIN,
             AnyRequest::Wipe(_) => 3600,
-            // A download ends much earlier if it stalls, and the user ends `logs -f`.
+            // Effectively unlimited: a stalled download is aborted much earlier, and the user
+            // interrupts `logs -f`.
             AnyRequest::Download(_) | AnyRequest::ReadLogs(ReadLogs { follows: true, .. }) => {
                 7 * 24 * 3600
             }
             AnyRequest::ReadStatus(_) | AnyRequest::TestLock(_) | AnyRequest::RenewLock(_) => 10,
-            // Each of these requests may wait for the end of two nodes, if a watcher fails its trial.
+            // If a new agent is rolled back, each of these requests may have to wait for two node
+            // processes to exit.
             AnyRequest::Start(_)
             | AnyRequest::Confirm(_)
             | AnyRequest::Undo(_)

@@ -1,4 +1,4 @@
-//! Reboots the host with its program `reboot`.
+//! Reboots the host with the `reboot` command.
 
 use std::time::Duration;
 
@@ -13,31 +13,32 @@ const PROGRAM: &str = "reboot";
 /// Fails if this account cannot reboot the host.
 pub(crate) fn test(site: &Site) -> Result<()> {
     if !process::is_installed(PROGRAM) {
-        return fail(format!("the host has no program {PROGRAM}"));
+        return fail(format!("the host has no {PROGRAM} command"));
     }
-    // With `-l`, sudo only says whether it would run the program.
+    // With `-l`, sudo only checks whether the command is allowed.
     if !site.is_root() && site.owner.tool(&["sudo", "-n", "-l", PROGRAM], "").is_err() {
         return fail(format!(
-            "the node is installed under the account {0}, which may not reboot the host. This line \
-             in /etc/sudoers allows it: {0} ALL=(root) NOPASSWD: /usr/sbin/reboot",
+            "the node is installed under the account {0}, which is not allowed to reboot the host. \
+             To allow it, add this line to /etc/sudoers: {0} ALL=(root) NOPASSWD: /usr/sbin/reboot",
             site.owner.name
         ));
     }
     Ok(())
 }
 
-/// Reboots the host. If this fails, starts the node again, unless an operator has stopped it.
-/// Returns only if the host does not shut down in time. The operator lock is held until then.
+/// Reboots the host. Returns only if the reboot fails or the host does not shut down in time; the
+/// operator lock is held until then. In that case the node is restarted, unless an operator had
+/// stopped it.
 ///
-/// The node ends first. So it can still transfer its leadership, and no other command counts on it.
-/// It is not marked as stopped, so the boot starts it without `paxosctl`.
+/// The node is stopped first, so that it can still transfer leadership and no other command counts
+/// on it. It is not marked as stopped, so it starts at boot without `paxosctl`.
 pub(crate) fn run(site: &Site, within: Duration) -> Result<()> {
     let is_stopped = State::read(&site.deploy)?.is_stopped;
     installation::end_watcher(site)?;
     let command_line: &[&str] = if site.is_root() { &[PROGRAM] } else { &["sudo", "-n", PROGRAM] };
     let failure = site.owner.tool(command_line, "").err().unwrap_or_else(|| {
         std::thread::sleep(within);
-        Failure::Other(format!("the host has not shut down within {within:?}"))
+        Failure::Other(format!("the host did not shut down within {within:?}"))
     });
     if !is_stopped {
         installation::launch(site)?;

@@ -1,7 +1,7 @@
-//! `paxos-host serve`: answers the requests of one command of `paxosctl`, one after the other.
+//! `paxos-host serve`: handles the requests of one `paxosctl` command, one at a time.
 //!
-//! If the connection ends, the process finishes its request, and then ends. A timer of the kernel
-//! ends it if a request takes too long, or if the holder of the operator lock stays silent.
+//! When the connection closes, the process finishes the current request and exits. A kernel timer
+//! kills it if a request takes too long, or if the holder of the operator lock goes silent.
 
 use std::io::{self, BufRead, BufReader, Read, Stdin, Write};
 use std::path::PathBuf;
@@ -23,7 +23,8 @@ use crate::site::{Rights, Site};
 use crate::{bundle, data, diagnosis, install, layout, logs, network, node, probe, process};
 use crate::{reboot, supervisor, survey};
 
-/// The process outlives the time limit of a request by this time, so that `paxosctl` reports it first.
+/// Extra time beyond a request's timeout before the process is killed, so that `paxosctl` reports
+/// the timeout first.
 const GRACE: Duration = Duration::from_secs(10);
 const AUDIT_BYTES_MAX: u64 = 4 << 20;
 
@@ -32,7 +33,7 @@ static LOCK: Mutex<Option<Lock>> = Mutex::new(None);
 /// True if `paxosctl` has closed the connection.
 static HAS_ENDED: AtomicBool = AtomicBool::new(false);
 
-/// Answers requests from stdin until the connection ends. Returns the exit code.
+/// Handles requests from stdin until the connection closes. Returns the exit code.
 pub fn run(
     rights: Rights,
     deploy_dir: PathBuf,
@@ -44,7 +45,7 @@ pub fn run(
     write_all(&[format!("\n{GREETING} {VERSION}\n").as_bytes()])?;
     let mut input = BufReader::with_capacity(PIECE_BYTES, io::stdin());
     loop {
-        // Only the holder of the lock must not stay silent. Zero means no time limit.
+        // The idle timeout applies only to the lock holder. Zero means no timeout.
         end_after(if held_lock().is_some() { SILENCE_MAX } else { Duration::ZERO });
         let mut line = String::new();
         input.read_line(&mut line).cannot("read a request")?;
@@ -60,21 +61,23 @@ pub fn run(
             Ok(site) => answer(site, request, &mut payload),
             Err(failure) => Err(failure.clone()),
         };
-        // The next request begins after the file, even if the file was refused.
+        // Discard the rest of the payload, even if it was rejected, because the next request
+        // follows it.
         io::copy(&mut payload, &mut io::sink()).cannot("read a file")?;
         let frame = answer.unwrap_or_else(|failure| to_line(&Frame::<()>::Failed(failure)));
         write_all(&[frame.as_bytes()])?;
     }
 }
 
-/// Lets the kernel end this process after `limit`, or never if it is zero. This also works if a
+/// Makes the kernel kill this process after `limit`, or never if it is zero. This works even if a
 /// system call hangs.
 fn end_after(limit: Duration) {
-    // SAFETY: the call has no arguments that point to memory.
+    // SAFETY: the call takes no pointers.
     unsafe { libc::alarm(u32::try_from(limit.as_secs()).unwrap_or(u32::MAX)) };
 }
 
-/// Notices the end of the connection while a request runs, and tells the next command to wait.
+/// Detects that the connection has closed while a request is running, and tells the next command to
+/// wait.
 fn await_end_of_connection() {
     let mut stdin = libc::pollfd { fd: 0, events: libc::POLLRDHUP, revents: 0 };
     // SAFETY: the pointer is valid for one element.
@@ -90,10 +93,10 @@ fn held_lock() -> MutexGuard<'static, Option<Lock>> {
     LOCK.lock().expect("no holder of this mutex panics")
 }
 
-/// The bytes behind a request. A stalled transfer counts as silence.
+/// The bytes that follow a request. A stalled transfer is subject to the idle timeout.
 struct Payload<'a> {
     input: &'a mut BufReader<Stdin>,
-    /// The time limit for the work after the last byte.
+    /// The timeout for the work that remains after the last byte.
     within: Duration,
 }
 
@@ -106,9 +109,10 @@ impl Read for Payload<'_> {
     }
 }
 
-/// Carries out one request. Returns the last frame of the answer, as a line.
+/// Executes one request. Returns the final frame of the response, as a line.
 fn answer(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send)) -> Result<String> {
-    // These two requests may come with the rights of the login, and use no file of the node.
+    // These two requests may run with the login account's privileges, and access none of the node's
+    // files.
     if !matches!(request, AnyRequest::Exec(Exec { as_node: false, .. }) | AnyRequest::Bootstrap(_))
     {
         site.pin()?;
@@ -199,7 +203,8 @@ fn answer(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send))
     }
 }
 
-/// Does the work of a request. The compiler checks that the answer has the type that `paxosctl` expects.
+/// Runs a request's handler. The compiler checks that the response has the type that `paxosctl`
+/// expects.
 fn done<R: Request>(request: R, work: impl FnOnce(R) -> Result<R::Answer>) -> Result<String> {
     Ok(to_line(&Frame::Done(work(request)?)))
 }
@@ -215,7 +220,7 @@ fn send_data(bytes: &[u8], total_bytes: u64) -> Result<()> {
 fn write_all(parts: &[&[u8]]) -> Result<()> {
     let mut stdout = io::stdout().lock();
     let written = parts.iter().try_for_each(|part| stdout.write_all(part));
-    written.and_then(|()| stdout.flush()).cannot("answer paxosctl")
+    written.and_then(|()| stdout.flush()).cannot("respond to paxosctl")
 }
 
 /// Sends the last `lines` lines of the audit log to `paxosctl`.
@@ -230,8 +235,8 @@ fn send_audit(site: &Site, lines: usize) -> Result<()> {
         .try_for_each(|piece| send_data(piece, 0))
 }
 
-/// Fails if the lock file cannot be written. Creates nothing.
-/// A lock file that exists also works on a full disk, so that the node can be stopped there.
+/// Fails if the lock file cannot be written. Creates nothing. An existing lock file passes even on
+/// a full disk, so that the node can still be stopped.
 fn test_lock(site: &Site) -> Result<()> {
     let creates = false;
     match lock::open(&site.deploy, creates) {
@@ -249,7 +254,7 @@ fn test_lock(site: &Site) -> Result<()> {
     }
 }
 
-/// Runs a shell line under the account of the node, or else under that of this process.
+/// Runs a shell command, either as the node's account or as this process's account.
 fn exec(site: &Site, Exec { line, as_node, seconds }: &Exec) -> Result<Output> {
     let run = |command: &mut Command| {
         process::run(command.args(["-c", line]), "", Duration::from_secs(*seconds))

@@ -1,12 +1,12 @@
-//! The two folders of a node, and the accounts that work in them.
+//! A node's deploy and data directories, and the accounts that access them.
 //!
-//! This program works with the rights of the owner of the deploy folder:
+//! `paxos-host` runs with the privileges of the deploy directory's owner:
 //!
-//! - *After a login as root or with sudo*, root owns the deploy folder. The node runs under the
-//!   account `paxos`, which owns only the data folder. Root creates this folder, but opens no file
-//!   in it, and runs no program of the node: [`Site::as_node`] does that.
-//! - *Any other login* owns both folders, and the node runs under it. If root finds the folders of
-//!   such an account, it gives up its rights at once.
+//! - *With a root or sudo login*, root owns the deploy directory. The node runs as the `paxos`
+//!   account, which owns only the data directory. Root creates that directory, but never opens a
+//!   file in it or runs a node binary; such work goes through [`Site::as_node`].
+//! - *Any other login account* owns both directories and runs the node. If root finds that the
+//!   directories belong to such an account, it drops its privileges immediately.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -19,32 +19,34 @@ use crate::files::{Dir, is_same_file};
 use crate::layout;
 use crate::protocol::{Cause, Failure, Folder, NODE_ACCOUNT, Trouble};
 
-/// The rights with which requests are answered.
+/// The privileges with which requests are executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rights {
-    /// Those of the owner of the deploy folder.
+    /// Those of the deploy directory's owner.
     Owner,
-    /// Those of the login. Only requests that use no file of the node work then.
+    /// Those of the login account. Only requests that access none of the node's files work in this
+    /// mode.
     Login,
 }
 
 #[derive(Debug)]
 pub(crate) struct Site {
     pub(crate) deploy: Dir,
-    /// Use this folder only inside [`Site::as_node`].
+    /// Access this directory only inside [`Site::as_node`].
     pub(crate) data: Dir,
-    /// The account of this process.
+    /// The account that this process runs as.
     pub(crate) owner: Account,
-    /// The account of the node. `None` until root has created it.
+    /// The node's account. `None` until root has created it.
     pub(crate) node: Option<Account>,
-    /// The name of the account that root creates for this folder.
+    /// The name of the account that root creates for this directory.
     pub(crate) account_name: &'static str,
 }
 
 impl Site {
-    /// Finds the accounts for the two folders. If root has given them to another account, this process
-    /// switches to that account.
-    /// Call this before the process starts a thread. Call [`Site::pin`] before each request.
+    /// Determines the accounts for the two directories. If root has assigned the directories to
+    /// another account, this process switches to it.
+    ///
+    /// Call this before the process starts any threads, and call [`Site::pin`] before each request.
     pub(crate) fn enter(rights: Rights, deploy_dir: PathBuf, data_dir: PathBuf) -> Result<Site> {
         let mut owner = Account::own();
         if owner.uid == 0
@@ -71,8 +73,8 @@ impl Site {
         })
     }
 
-    /// Opens the deploy folder again, because it may have been created or removed. Refuses a folder
-    /// of another account, because its programs would run with the rights of this one.
+    /// Reopens the deploy directory, which may have been created or removed. Rejects a directory
+    /// owned by another account, because its binaries would run with this account's privileges.
     pub(crate) fn pin(&mut self) -> Result<()> {
         let (deploy, metadata) = Dir::pin(&self.deploy.path)?;
         let path = &deploy.path;
@@ -80,8 +82,8 @@ impl Site {
             let cause = if self.is_root() { Cause::Foreign } else { Cause::NotOfLogin };
             return Err(trouble(Folder::Deploy, path, cause));
         }
-        // If another account controls the way, root still works in its own folder. But a link could
-        // lead to any folder of root.
+        // Even if another account controls a parent, root may still work in its own directory. A
+        // symlink, however, could point to any directory that root owns.
         let is_behind_link = deploy.opened_path().is_some_and(|real| real != *path);
         if self.is_root() && is_behind_link && !is_path_controlled_by_root(&deploy) {
             return Err(match obstacle(path) {
@@ -120,17 +122,17 @@ impl Site {
         }
     }
 
-    /// Runs `work` with the rights of the node's account.
+    /// Runs `work` with the privileges of the node's account.
     pub(crate) fn as_node<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
         self.account()?.run(|| {
-            assert_ne!(own_uid(), 0, "root must not work in the folders of the node");
+            assert_ne!(own_uid(), 0, "root must not access the node's directories");
             work()
         })
     }
 }
 
-/// Returns the name of the account that runs the node, gateway or monitor of this folder.
-/// Each kind of service has its own account, so that it cannot read the files of a node on its machine.
+/// Returns the name of the account that runs this directory's node, gateway or monitor. Each kind
+/// of service has its own account, so that it cannot read the files of a node on the same machine.
 fn account_name(deploy: &Dir) -> &'static str {
     let companion_text = deploy.read(layout::COMPANION).ok().flatten().unwrap_or_default();
     match companion_text.split(' ').next() {
@@ -144,14 +146,14 @@ fn find_non_root(name: &str) -> Option<Account> {
     Account::find(name).filter(|account| account.uid != 0)
 }
 
-/// Returns whether only root controls the path of the folder, and whether this path still leads to
-/// it. Another account may have chosen the folder before it was replaced by one of root.
+/// Returns whether only root controls the directory's path, and that path still resolves to the
+/// pinned directory. Another account may have controlled the path at the time it was pinned.
 fn is_path_controlled_by_root(pinned: &Dir) -> bool {
     is_of_root(&pinned.path) && is_same_file(&pinned.path, &pinned.join(""))
 }
 
-/// Returns the account to which root has given the folders, if there is one. It is not enough that an
-/// account owns a folder above the deploy folder: then root could not use its own installation.
+/// Returns the account that root has assigned the directories to, if any. Owning a parent of the
+/// deploy directory is not enough, because root could then not use its own installation.
 fn non_root_owner(deploy_dir: &Path, data_dir: &Path) -> Option<u32> {
     let given_to = |path| match obstacle(path)? {
         (_, Obstacle::Given { uid }) => Some(uid),

@@ -1,7 +1,8 @@
-//! The file `state.json`: what the host runs after a crash or a reboot. One rename replaces it.
+//! The `state.json` file, which determines what the host runs after a crash or reboot. It is
+//! replaced atomically.
 //!
-//! Only the memory of the watcher says whether a trial runs. So a failed trial needs no write, even
-//! on a full disk, and a power cut ends it by itself.
+//! Only the agent's memory records that an unconfirmed deployment is running. A rollback therefore
+//! needs no write, so it works on a full disk, and a power failure rolls back implicitly.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -20,18 +21,18 @@ pub(crate) struct State {
     pub(crate) current: Option<Deployment>,
     /// The deployment before `current`. `None` after a rollback.
     pub(crate) previous: Option<Deployment>,
-    /// The last trial that an operator has begun. Only this one can be confirmed, because the node
-    /// can give orders to its watcher too.
+    /// The last unconfirmed deployment that an operator started. No other one can be confirmed,
+    /// because the node can send requests to its agent too.
     pub(crate) allowed_trial: Option<Trial>,
-    /// True if an operator has stopped the node.
+    /// True if an operator stopped the node.
     pub(crate) is_stopped: bool,
-    /// True from a request `Hold` until the next `Start` or `Select`.
+    /// True from a `Hold` request until the next `Start` or `Select`.
     pub(crate) is_held: bool,
-    /// The watcher that starts at boot.
+    /// The agent that starts at boot.
     pub(crate) installation: Option<Installation>,
     pub(crate) boot: Boot,
-    /// The files of `installation`, with the names of their digests. The node compares them, so that
-    /// `paxosctl status` learns of a damage without a login.
+    /// The files of `installation`, with their digest names. The node verifies them, so that
+    /// `paxosctl status` can detect corruption without an ssh login.
     pub(crate) boot_files: BTreeMap<PathBuf, String>,
     /// Release 0.3 drops this field when it writes the file, so the record never outlives a change
     /// by that release.
@@ -46,41 +47,43 @@ pub(crate) struct DataVolume {
     pub(crate) mount_point: PathBuf,
     /// False for `/`, and for a bind mount from the file system of its parent directory.
     pub(crate) has_own_device: bool,
-    /// The digest of the file `starts`, from an operator's stop until the next start.
+    /// The digest of the `starts` file. Set from an operator's stop until the next start.
     pub(crate) starts_digest: Option<String>,
 }
 
-/// The watcher of a deployment, and how it is started.
+/// A deployment's agent, and how it is started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Installation {
     /// The digest of its `paxos-host`.
     pub(crate) program: String,
     pub(crate) setup: Setup,
-    /// The text of the unit. A rollback needs it, because a newer program may write another text.
+    /// The contents of the unit file. Stored for rollbacks, because a newer binary may generate a
+    /// different unit.
     pub(crate) unit: String,
 }
 
 impl Installation {
-    /// Returns `None` if the file is missing or damaged.
+    /// Returns `None` if the file is missing or corrupt.
     pub(crate) fn read(deploy: &Dir, deployment: &Deployment) -> Option<Installation> {
         let text = deploy.read(&layout::setup(&deployment.watcher, &deployment.setup)).ok()??;
         serde_json::from_str(&text).ok()
     }
 
-    /// Returns the path of its program in the deploy folder.
+    /// Returns the path of the agent binary, relative to the deploy directory.
     pub(crate) fn program_file(&self) -> String {
         layout::watcher(digest::name(&self.program))
     }
 }
 
 impl State {
-    /// A missing or damaged file is an empty state, so that `up` installs the node again.
+    /// Reads the state. A missing or corrupt file yields the default state, so that `up` reinstalls
+    /// the node.
     pub(crate) fn read(deploy: &Dir) -> Result<State> {
         let text = deploy.read(layout::STATE)?.unwrap_or_default();
         Ok(serde_json::from_str(&text).unwrap_or_default())
     }
 
-    /// Changes the file. Writes nothing if the state stays the same.
+    /// Applies `change` to the stored state. Skips the write if nothing changed.
     pub(crate) fn change(deploy: &Dir, change: impl FnOnce(&mut State)) -> Result<()> {
         let before = State::read(deploy)?;
         let mut state = before.clone();
@@ -96,7 +99,8 @@ impl State {
         deploy.write(layout::STATE, Readers::All, &(text + "\n"))
     }
 
-    /// Makes the tried deployment the current one. A rollback leaves no deployment to return to.
+    /// Makes the unconfirmed deployment the current one. Confirming a rollback leaves no previous
+    /// deployment.
     pub(crate) fn confirm(&mut self, trial: &Trial) {
         self.allowed_trial = None;
         let before = self.current.replace(trial.deployment.clone());
@@ -115,7 +119,7 @@ impl State {
     }
 }
 
-/// Returns the data folder that the newest settings file names. This needs no state.
+/// Returns the data directory from the newest settings file. Works without a state file.
 pub(crate) fn last_data_dir(deploy: &Dir) -> Option<String> {
     let mut files = deploy.list("").ok()?;
     files.retain(|file| layout::name_of_settings(file).is_some());
@@ -123,14 +127,14 @@ pub(crate) fn last_data_dir(deploy: &Dir) -> Option<String> {
     data_dir_in(&deploy.read(newest).ok()??)
 }
 
-/// Returns the data folder that the text of a settings file names.
+/// Extracts the data directory from the contents of a settings file.
 pub(crate) fn data_dir_in(settings: &str) -> Option<String> {
-    // `paxosctl` writes the file, and accepts only paths that TOML need not escape.
+    // `paxosctl` writes this file, and accepts only paths that need no TOML escaping.
     let line = settings.lines().find_map(|line| line.strip_prefix("data_dir = "))?;
     Some(line.trim().trim_matches('"').to_owned())
 }
 
-/// Returns whether the text of a settings file describes a gateway.
+/// Returns whether a settings file describes a gateway.
 pub(crate) fn is_of_gateway(settings: &str) -> bool {
     settings.lines().any(|line| line == "[companion.gateway]")
 }
@@ -141,7 +145,8 @@ mod tests {
 
     use super::*;
 
-    /// The watchers of two releases read the same file. A file that they cannot read starts no node.
+    /// Agents from different releases read the same file, and an agent that cannot read it starts
+    /// no node.
     #[test]
     fn state_of_another_release_is_read_and_kept() {
         let name = "0123456789ab";
@@ -163,8 +168,8 @@ mod tests {
         });
         let mut newer = released.clone();
         newer["current"]["of_tomorrow"] = true.into();
-        let advice =
-            "hosts have this file: keep its fields, and leave out a new one that has its default";
+        let advice = "this file exists on hosts: keep its fields, and omit new fields that have their \
+             default value";
         let state: State = serde_json::from_value(newer).expect(advice);
         assert_eq!(json!(state), released, "{advice}");
     }

@@ -1,5 +1,5 @@
-//! Finds out whether the folders of the node will still have their files after a reboot, and what
-//! their file system does when it is full.
+//! Determines whether the node's directories will survive a reboot, and how their file system
+//! behaves when it is full.
 
 use std::fs;
 use std::path::Path;
@@ -9,7 +9,7 @@ use crate::protocol::Volatile;
 
 const TYPES_IN_MEMORY: [&str; 3] = ["tmpfs", "ramfs", "devtmpfs"];
 const TYPES_WITH_COPY_ON_WRITE: [&str; 3] = ["btrfs", "zfs", "bcachefs"];
-/// The name of a block device in memory is one of these texts, and a number.
+/// Prefixes of memory-backed block devices. The full name ends with a number.
 const DEVICES_IN_MEMORY: [&str; 2] = ["/dev/ram", "/dev/zram"];
 
 /// A line of `/proc/self/mounts` or `/etc/fstab`.
@@ -33,25 +33,25 @@ pub(crate) fn mounts(table: &str) -> Vec<Mount<'_>> {
     found
 }
 
-/// Returns the mount that holds `path`. Of several mounts at the same place, the last one is visible.
+/// Returns the mount that contains `path`. If several share a mount point, the last one is visible.
 pub(crate) fn holder<'a>(path: &Path, mounts: &'a [Mount<'a>]) -> Option<&'a Mount<'a>> {
     let above = mounts.iter().filter(|mount| path.starts_with(mount.place));
     above.max_by_key(|mount| mount.place.components().count())
 }
 
-/// Returns why the files in `folder` can get lost on a sound host.
+/// Returns why the files in `folder` could be lost even on a healthy host.
 pub(crate) fn volatile(folder: &Path) -> Option<Volatile> {
     let table = system_text("/proc/self/mounts");
     let mounts = mounts(&table);
-    // A link that leads to a disk can get lost too.
+    // A symlink to persistent storage can itself be on volatile storage.
     let links = folder.ancestors().filter(|place| place.is_symlink()).filter_map(Path::parent);
     links.chain([folder]).find_map(|place| why_volatile(&real_path(place), &mounts))
 }
 
-/// Returns why a reboot or a power cut can lose the files in `path`. `None` if they are safe.
+/// Returns why a reboot or power failure can lose the files in `path`, or `None` if they are safe.
 fn why_volatile(path: &Path, mounts: &[Mount<'_>]) -> Option<Volatile> {
     let mount = holder(path, mounts)?;
-    // An overlay writes to its upper folder. A container does not see this folder.
+    // An overlay writes to its upper directory, which is not visible from inside a container.
     let upper = mount.options.iter().find_map(|option| option.strip_prefix("upperdir="));
     let upper = upper.map(Path::new).filter(|upper| upper.exists());
     if is_in_memory(mount) || upper.and_then(|it| holder(it, mounts)).is_some_and(is_in_memory) {
@@ -76,7 +76,8 @@ pub(crate) fn is_copy_on_write(folder: &Path) -> bool {
         .is_some_and(|it| TYPES_WITH_COPY_ON_WRITE.contains(&it.kind))
 }
 
-/// Returns whether `folder` is on a disk that neither `/etc/fstab` nor a mount unit names.
+/// Returns whether `folder` is on a disk that is listed neither in `/etc/fstab` nor in a mount
+/// unit.
 pub(crate) fn is_mounted_by_hand(folder: &Path) -> bool {
     let files = fs::read_dir("/etc/systemd/system").into_iter().flatten().flatten();
     let units = files.map(|file| file.path()).filter(|it| it.extension() == Some("mount".as_ref()));
@@ -87,10 +88,10 @@ pub(crate) fn is_mounted_by_hand(folder: &Path) -> bool {
     is_unlisted(&real_path(folder), &mounts(&table), &at_boot)
 }
 
-/// Returns whether `path` is on a disk that the next boot would not mount.
-/// `at_boot` has the places at which the host mounts something when it boots.
+/// Returns whether `path` is on a disk that would not be mounted at the next boot. `at_boot` lists
+/// the mount points that are mounted at boot.
 fn is_unlisted(path: &Path, mounts: &[Mount<'_>], at_boot: &[&Path]) -> bool {
-    // A container lists no disks, and gets them from outside.
+    // A container has no fstab entries; its mounts are provided from outside.
     if !at_boot.contains(&Path::new("/")) {
         return false;
     }
@@ -139,6 +140,6 @@ mod tests {
         assert!(is_unlisted("/covered/a", &["/"]));
         assert!(!is_unlisted("/covered/a", &["/", "/covered/"]));
         assert!(!is_unlisted("/covered/a", &[]), "a container");
-        assert!(!is_unlisted("/bound/a", &["/"]), "a folder of the first disk");
+        assert!(!is_unlisted("/bound/a", &["/"]), "a bind mount from the root disk");
     }
 }

@@ -1,5 +1,5 @@
-//! Starts and stops the node, and confirms its trials. The watcher does the work: this module gives
-//! it orders, and writes the state file.
+//! Starts and stops the node, and confirms or rolls back deployments. The agent does the actual
+//! work; this module sends it requests and writes the state file.
 
 use std::time::Instant;
 
@@ -14,7 +14,8 @@ use crate::state::{Installation, State};
 use crate::watcher::link::{Order, Report, Running, TimedTrial};
 use crate::{layout, node, volume};
 
-/// Makes sure that the node runs, and waits for its process. A trial may first replace the watcher.
+/// Ensures that the node is running, and waits for its process. An unconfirmed deployment may
+/// replace the agent first.
 pub(crate) fn start(
     site: &Site,
     Start { restarts, keeps_clients, trial, trial_seconds }: Start,
@@ -33,14 +34,16 @@ pub(crate) fn start(
             state.allowed_trial.clone_from(&trial);
         }
     })?;
-    // The operator has confirmed a change of the volume. A node must start on a full disk too.
+    // The operator has confirmed any volume change. Ignore errors, because a node must start even
+    // on a full disk.
     let _ = volume::record(site);
     if restarts || trial.is_some() || old_pid.is_none() {
-        // A new node will start, so an earlier trial of a watcher is over.
+        // A new node process is about to start, which ends any earlier unconfirmed agent
+        // deployment.
         turn.abandon()?;
     }
-    // The sandbox of a unit keeps the mounts that it had at its start. So a data directory that has
-    // appeared since then is hidden or read-only.
+    // A unit's sandbox keeps the mounts it had at startup, so a data directory that has appeared
+    // since then is hidden or read-only.
     let is_idle = |report: Report| report.node.is_none() && report.formers.is_empty();
     if state.boot == Boot::System && report(site, &Order::Report)?.is_some_and(is_idle) {
         installation::end_watcher(site)?;
@@ -64,7 +67,8 @@ pub(crate) fn start(
     }
 }
 
-/// Returns the watcher of the deployment, or an error if one of its files is damaged.
+/// Returns the deployment's agent, or an error if one of the deployment's files is missing or
+/// corrupt.
 fn verified_watcher(site: &Site, deployment: &Deployment) -> Result<Installation> {
     let Deployment { release, settings, .. } = deployment;
     let program_file = layout::release(release);
@@ -83,7 +87,7 @@ fn verified_watcher(site: &Site, deployment: &Deployment) -> Result<Installation
     installation::stored(site, deployment)
 }
 
-/// Sends an order that starts a node, and waits until this node has a process.
+/// Sends a request that starts a node, and waits until the node's process exists.
 fn await_node(site: &Site, order: &Order) -> Result<Running> {
     let mut latest = report(site, order)?;
     let mut poll = Poll::within(STARTS_WITHIN, ASK_EVERY);
@@ -92,11 +96,11 @@ fn await_node(site: &Site, order: &Order) -> Result<Running> {
             Some(Report { node: Some(node), .. }) if !node.is_ending => return Ok(node),
             Some(Report { waits_for: Some(folder), .. }) => {
                 return fail(format!(
-                    "the host waits for the disk of {folder}, because this folder holds no data of a \
-                     node: mount the disk, then run this command again"
+                    "the host is waiting for the disk of {folder}, because that directory contains \
+                     no node data: mount the disk, then run this command again"
                 ));
             }
-            // The former node is still ending, so the time begins again.
+            // The previous process is still stopping, so reset the timeout.
             Some(Report { node: Some(_), .. }) => poll = Poll::within(STARTS_WITHIN, ASK_EVERY),
             Some(_) => {}
             None => return ends_at_once(site),
@@ -108,13 +112,13 @@ fn await_node(site: &Site, order: &Order) -> Result<Running> {
     }
 }
 
-/// Keeps the deployment that runs on trial. Returns `None` if it is the confirmed one now, or else why
-/// the trial failed.
+/// Confirms the running unconfirmed deployment. Returns `None` on success, or the reason why the
+/// deployment failed.
 pub(crate) fn confirm(site: &Site, trial: &Trial) -> Result<Option<FailedTrial>> {
     let mut turn = Turn::take(site);
     turn.go_back_if_failed()?;
-    // While `answer` exists, the watcher starts nothing. So it cannot return to the old deployment
-    // between this check and the write.
+    // The agent starts nothing while `answer` is alive, so it cannot roll back between this check
+    // and the write.
     let answer = node::order(site, &Order::AwaitConfirmation)?;
     let report = answer.as_ref().map(|answer| &answer.report);
     let node = report.and_then(|report| report.node.as_ref());
@@ -131,8 +135,8 @@ pub(crate) fn confirm(site: &Site, trial: &Trial) -> Result<Option<FailedTrial>>
         return Ok(Some(failed));
     }
     let returned_to = State::read(&site.deploy)?.deployment()?.clone();
-    let why = "the trial has ended, because the host or its watcher was restarted".to_owned();
-    // If the host has returned to the tried deployment itself, nothing has failed.
+    let why = "the deployment was rolled back because the host or its agent restarted".to_owned();
+    // Not a failure if the confirmed deployment is identical to the unconfirmed one.
     Ok((returned_to != trial.deployment).then(|| FailedTrial {
         trial: trial.clone(),
         why,
@@ -140,14 +144,15 @@ pub(crate) fn confirm(site: &Site, trial: &Trial) -> Result<Option<FailedTrial>>
     }))
 }
 
-/// Ends the trial, and waits until the confirmed deployment runs. `None` if there was no such trial.
+/// Rolls back an unconfirmed deployment, and waits until the confirmed one is running. Returns
+/// `None` if there was no such deployment.
 pub(crate) fn undo(site: &Site, trial: &Trial) -> Result<Option<FailedTrial>> {
     let mut turn = Turn::take(site);
     let answer = report(site, &Order::Undo(trial.clone()));
-    // The watcher is on trial too, so the confirmed watcher must come back.
+    // The agent is unconfirmed too, so restore the confirmed agent.
     if turn.is_open(trial) {
         turn.go_back_if_failed()?;
-        turn.go_back("the new watcher (paxos-host) did not end its trial")?;
+        turn.go_back("the new agent (paxos-host) did not roll back when asked to")?;
     }
     let failed = match turn.failure_of(trial) {
         None => answer?.and_then(|report| report.failed).filter(|it| it.trial == *trial),
@@ -160,13 +165,14 @@ pub(crate) fn undo(site: &Site, trial: &Trial) -> Result<Option<FailedTrial>> {
     Ok(failed)
 }
 
-/// Keeps the node from beginning a failed trial again. An error is ignored, because the disk may be full.
+/// Prevents a retry of a deployment that was rolled back. Ignores errors, because the disk may be
+/// full.
 fn forbid_trial(site: &Site, trial: &Trial) {
     let _ =
         State::change(&site.deploy, |state| drop(state.allowed_trial.take_if(|it| it == trial)));
 }
 
-/// Ends the node and its watcher, and records that they stay down after a reboot.
+/// Stops the node and its agent, and records that they must stay down after a reboot.
 pub(crate) fn stop(site: &Site) -> Result<Stopped> {
     let mut turn = Turn::take(site);
     // Stop the node even on a full disk.
@@ -175,7 +181,7 @@ pub(crate) fn stop(site: &Site) -> Result<Stopped> {
     let began = Instant::now();
     let was_on_trial = turn.abandon()?;
     let was_running = installation::end_watcher(site)? || was_on_trial;
-    // Without this record, a move of the data only needs a confirmation.
+    // Ignore errors: without this record, moving the data merely requires a confirmation.
     let _ = volume::record_stop(site);
     Ok(Stopped { was_running, was_killed: began.elapsed() >= STOP_BOUND, is_recorded })
 }
@@ -189,18 +195,19 @@ pub(crate) fn hold(site: &Site) -> Result<Stopped> {
     Ok(stopped)
 }
 
-/// Keeps the watcher from starting a node that is down. Fails if the node runs.
+/// Prevents the agent from starting a node that is down. Fails if the node is running.
 pub(crate) fn keep_stopped(site: &Site) -> Result<()> {
     match node::running(site)? {
-        Some(node) => fail(format!("paxos-node still runs as process {}", node.pid)),
+        Some(node) => fail(format!("paxos-node is still running as process {}", node.pid)),
         None => stop(site).map(drop),
     }
 }
 
-/// Stops the node, and makes `deployment` the confirmed one without a trial.
+/// Stops the node, and makes `deployment` the confirmed one directly.
 pub(crate) fn select(site: &Site, deployment: Deployment) -> Result<()> {
     let watcher = verified_watcher(site, &deployment)?;
-    // The watcher may be about to start a crashed node, or may wait for the disk of a former one.
+    // The agent may be about to restart a crashed node, or may be waiting for a previous node's
+    // disk.
     stop(site)?;
     State::change(&site.deploy, |state| {
         state.current = Some(deployment);

@@ -1,4 +1,4 @@
-//! Reads the state of the host, on which all plans are based. Changes nothing.
+//! Collects the host state that all plans are based on, without changing anything.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -18,23 +18,26 @@ use crate::state::{State, data_dir_in};
 use crate::watcher::link::{Order, Report, Running};
 use crate::{boot, diagnosis, digest, installation, layout, node, storage, volume};
 
-/// The name of a running program that cannot be read. No release has it.
+/// Placeholder release name for a running binary that cannot be read. No real release has it.
 const NO_RELEASE: &str = "000000000000";
-/// The exit code of the node's program if it cannot load its settings.
+/// The exit code of `paxos-node` when it cannot load its settings.
 const BAD_SETTINGS: i32 = 78;
 
-/// Collects what is installed, what runs, and what the data folder holds.
+/// Collects what is installed, what is running, and what the data directory contains.
 pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
     let deploy = &site.deploy;
     let mut report = node::report(site, &Order::Report)?;
-    // Read the state after the report, because a confirmation writes it before the trial ends.
+    // Read the state after the report, because a confirmation writes the state before the agent
+    // stops reporting the deployment as unconfirmed.
     let state = State::read(deploy)?;
     if let Some(node) = report.as_mut().and_then(|report| report.node.as_mut()) {
-        // Ignore a trial that no operator has begun, or that is confirmed already.
+        // Ignore an unconfirmed deployment that no operator started, or that has been confirmed
+        // since.
         node.trial.take_if(|trial| state.allowed_trial.as_ref() != Some(trial));
     }
     let running = report.as_ref().and_then(|report| report.node.as_ref());
-    // During a trial, the tried deployment counts as current, and the confirmed one as former.
+    // While a deployment is unconfirmed, it counts as current and the confirmed one counts as
+    // previous.
     let (current, former) = match running.and_then(|node| node.trial.as_ref()) {
         Some(trial) if state.current.is_some() => (Some(&trial.deployment), &state.current),
         _ => (state.current.as_ref(), &state.previous),
@@ -94,14 +97,15 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
     survey.data = data::examine(site, &readable(&survey))?;
     let is_release_intact =
         current.is_some_and(|current| survey.releases.contains(&current.release));
-    // After a change of data_dir in the inventory, the installed settings name another directory.
+    // If data_dir was changed in the inventory, the installed settings refer to a different
+    // directory.
     let installed_dir = survey.settings.as_deref().and_then(data_dir_in);
     let has_same_dir = installed_dir.is_some_and(|dir| Path::new(&dir) == site.data.path);
     if is_release_intact && has_same_dir && !site.deploy.has(layout::COMPANION) {
         survey.diagnosis = data::diagnose(site);
     }
     if is_release_intact && matches!(survey.data.content, Data::Identity(_)) {
-        // The program first loads its settings, as it does at a start.
+        // This subcommand loads the settings first, just like a normal start.
         match data::crashes(site) {
             Ok(Output { status: 0, stdout, .. }) => survey.crashes = Some(stdout),
             Ok(Output { status: BAD_SETTINGS, .. }) => survey.refuses_settings = true,
@@ -115,12 +119,12 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
 }
 
 impl Machine {
-    /// Returns the machine of this process.
+    /// Identifies the machine that this process runs on.
     pub fn own() -> Machine {
         let namespace = |kind| {
             fs::read_link(format!("/proc/self/ns/{kind}")).unwrap_or_default().display().to_string()
         };
-        // The start is the 20th field after the name of the program.
+        // The start time is the 20th field after the command name.
         let init = system_text("/proc/1/stat");
         let started = init.rsplit(')').next().and_then(|fields| fields.split_whitespace().nth(19));
         Machine {
@@ -133,7 +137,7 @@ impl Machine {
     }
 }
 
-/// Returns the releases whose programs have the digest of their name, oldest first.
+/// Returns the releases whose binaries match the digest in their name, oldest first.
 fn intact_releases(site: &Site) -> Result<Vec<String>> {
     let mut names = site.deploy.list(layout::RELEASES)?;
     names.retain(|name| {
@@ -153,8 +157,8 @@ fn members(site: &Site) -> Result<Option<String>> {
     Ok(site.deploy.read(layout::MEMBERS)?.or_else(own_copy))
 }
 
-/// Describes the running node. Its release is named by the digest of the program that really runs.
-/// Returns `None` if the process has ended since the report.
+/// Describes the running node. The release name is derived from the digest of the binary that is
+/// actually running. Returns `None` if the process has exited since the report.
 fn process(site: &Site, node: &Running, intact_releases: &[String]) -> Option<Process> {
     let Running { pid, deployment, uptime_seconds, .. } = node.clone();
     let installed = site.deploy.path.join(layout::release(&deployment.release));
@@ -175,7 +179,8 @@ fn process(site: &Site, node: &Running, intact_releases: &[String]) -> Option<Pr
     Some(Process { pid, uptime_seconds, release, deployment })
 }
 
-/// Describes how the node is supervised now. [`describe_watcher`] fills in the remaining fields.
+/// Describes how the node is currently supervised. [`describe_watcher`] fills in the remaining
+/// fields.
 fn supervisor(
     site: &Site,
     state: &State,
@@ -197,8 +202,8 @@ fn supervisor(
     }
 }
 
-/// Records in `supervisor` whether the installed watcher is up to date, intact, and starts at boot.
-/// `current` is the deployment on trial, or else the confirmed one.
+/// Records in `supervisor` whether the installed agent is up to date, intact, and set to start at
+/// boot. `current` is the unconfirmed deployment if there is one, otherwise the confirmed one.
 fn describe_watcher(
     site: &Site,
     state: &State,
@@ -209,7 +214,7 @@ fn describe_watcher(
     let Some(installed) = &state.installation else { return };
     let stored = current.and_then(|current| installation::stored(site, current).ok());
     supervisor.setup = Some(stored.as_ref().unwrap_or(installed).setup.clone());
-    // A power cut may have come between a confirmation and the installation of its watcher.
+    // A power failure may have struck between a confirmation and the installation of its agent.
     let is_installed = supervisor.trial.is_some() || stored.as_ref() == Some(installed);
     supervisor.can_start_beside &= stored.as_ref() == Some(installed);
     supervisor.is_outdated = !is_installed || stored.is_none_or(|it| it.program != own_digest);
@@ -218,14 +223,14 @@ fn describe_watcher(
     supervisor.boot = if supervisor.has_lost_boot_entry { Boot::None } else { state.boot };
 }
 
-/// Returns the releases and the settings with which the data folder can be read.
-/// Puts the running release first, because it can certainly read its own data.
+/// Returns the releases and settings that can be used to read the data directory. The running
+/// release comes first, because it can certainly read its own data.
 fn readable(survey: &Survey) -> Readable<'_> {
     let running = survey.process.as_ref().map(|process| &process.release);
     let current = survey.current.as_ref().map(|deployment| &deployment.release);
     let mut releases: Vec<&String> = survey.releases.iter().collect();
     releases.sort_by_key(|name| (Some(*name) != running, Some(*name) != current));
-    // Changed settings may be invalid, and their error would look like damaged data.
+    // Modified settings may be invalid, and the resulting error would look like data corruption.
     let is_intact = |text: &&String| {
         survey
             .current
@@ -235,7 +240,8 @@ fn readable(survey: &Survey) -> Readable<'_> {
     let settings = survey.settings.as_ref().filter(is_intact);
     Readable {
         releases: releases.into_iter().map(String::as_str).collect(),
-        // The access settings do not matter for the identity, and may be lost. So use the shortest ones.
+        // The access settings are irrelevant to the identity and may be missing, so substitute
+        // minimal ones.
         settings: settings.map(|text| format!("{text}clients = \"open\"\n")),
     }
 }

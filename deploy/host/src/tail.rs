@@ -1,16 +1,16 @@
-//! Selects the lines of one log file for `paxosctl logs`, on hosts and for `paxosctl run`.
+//! Selects lines from one log file for `paxosctl logs`, both on hosts and for `paxosctl run`.
 
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::time::{Duration, SystemTime};
 
-/// A longer line is split.
+/// Longer lines are split.
 const LINE_BYTES_MAX: u64 = 16 << 10;
-/// The time of a file may be this much earlier than the time in its last line.
+/// A file's mtime may be this much earlier than the timestamp of its last line.
 const FILE_TIME_ERROR: Duration = Duration::from_secs(2);
 
-/// The last `count` lines that contain `grep`, and are not older than `since`.
+/// The last `count` lines that contain `grep` and are not older than `since`.
 #[derive(Clone, Copy)]
 pub struct Selection<'a> {
     pub count: usize,
@@ -19,16 +19,16 @@ pub struct Selection<'a> {
 }
 
 impl Selection<'_> {
-    /// The additional line shows whether `count` leaves lines out.
+    /// Requests one extra line, which reveals whether `count` truncates the result.
     pub fn with_one_more(self) -> Self {
         Selection { count: self.count.saturating_add(1), ..self }
     }
 }
 
-/// A file that grows.
+/// Incrementally reads a growing file.
 pub struct Tail {
     file: File,
-    /// The number of bytes that were read.
+    /// The number of bytes read so far.
     position: u64,
 }
 
@@ -41,14 +41,15 @@ impl Tail {
         &self.file
     }
 
-    /// Selects from the complete lines that are new since the last call. A line without a time, such
-    /// as a panic, counts as old only if a later line or the whole file is old.
+    /// Applies `selection` to the complete lines added since the last call. A line without a
+    /// timestamp, such as a panic message, counts as old only if a later line or the whole file is
+    /// old.
     pub fn read(&mut self, selection: Selection<'_>) -> io::Result<VecDeque<String>> {
         let Selection { count, grep, mut since } = selection;
         let (metadata, mut lines) = (self.file.metadata()?, VecDeque::new());
         let modified = metadata.modified()?;
         let age = since.and_then(|since| since.duration_since(modified).ok());
-        // Skip the file if no line is wanted, or if its last write was before `since`.
+        // Skip the file if no lines are wanted, or if it was last written before `since`.
         if count == 0 || age.is_some_and(|age| age > FILE_TIME_ERROR) {
             self.position = metadata.len();
             return Ok(lines);
@@ -71,7 +72,7 @@ impl Tail {
                     lines.clear();
                     continue;
                 }
-                // All further lines were written later, even if the clock was set back.
+                // All following lines were written later, even if the clock was set back.
                 since = None;
             }
             if !text.is_empty() && text.contains(grep) {
@@ -84,7 +85,7 @@ impl Tail {
     }
 }
 
-/// Returns the time of the first line that has one.
+/// Returns the first timestamp in the file.
 pub(crate) fn first_time(file: File) -> Option<SystemTime> {
     let lines = BufReader::new(file.take(LINE_BYTES_MAX)).lines();
     lines.map_while(Result::ok).find_map(|line| time_of(&line))

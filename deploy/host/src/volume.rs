@@ -1,8 +1,9 @@
-//! Records which volume holds the data directory, to notice when this volume is not mounted. The
-//! directory then looks empty, or shows a stale copy that was left below the mount point.
+//! Records which volume holds the data directory, in order to detect when that volume is not
+//! mounted. In that case the directory looks empty, or exposes a stale copy that was left
+//! underneath the mount point.
 //!
-//! `/etc/fstab` is not enough: ZFS, mount units and manual mounts are not listed there. The record
-//! names the mount point, because device numbers can change at a reboot.
+//! `/etc/fstab` is not enough, because it does not list ZFS datasets, mount units or manual mounts.
+//! The record stores the mount point, because device numbers can change across reboots.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -14,12 +15,12 @@ use crate::site::Site;
 use crate::state::{DataVolume, State};
 use crate::{layout, storage};
 
-/// Compares the present volume of the data directory with the recorded one.
+/// Compares the current volume of the data directory with the recorded one.
 pub(crate) fn compare(site: &Site, state: &State) -> Volume {
     let Some(record) = record_for(&site.data.path, state) else { return Volume::Unrecorded };
     let Some(present) = mount_point_of(&site.data.path) else { return Volume::Unrecorded };
     let recorded = record.mount_point.display().to_string();
-    // A copy that has seen the last start was made on purpose, after the node had stopped.
+    // A copy that includes the last start was made deliberately, after the node was stopped.
     let is_moved = || record.starts_digest.is_some() && record.starts_digest == starts_digest(site);
     if !is_mounted(record) && !is_moved() {
         Volume::NotMounted { mount_point: recorded }
@@ -35,7 +36,7 @@ pub(crate) fn is_missing(data_dir: &Path, state: &State) -> bool {
     record_for(data_dir, state).is_some_and(|record| !is_mounted(record))
 }
 
-/// Records the present volume, if the data directory holds a node.
+/// Records the current volume, if the data directory holds a node.
 pub(crate) fn record(site: &Site) -> Result<()> {
     let is_service = site.deploy.has(layout::COMPANION);
     if is_service || !site.as_node(|| Ok(site.data.has(layout::IDENTITY)))? {
@@ -50,7 +51,7 @@ pub(crate) fn record(site: &Site) -> Result<()> {
     State::change(&site.deploy, |state| state.data_volume = data_volume)
 }
 
-/// Notes which data a stopped node has left on its volume, so that the operator can move it.
+/// Fingerprints the data that a stopped node left on its volume, so that the operator can move it.
 pub(crate) fn record_stop(site: &Site) -> Result<()> {
     let state = State::read(&site.deploy)?;
     if record_for(&site.data.path, &state).is_none_or(|record| !is_mounted(record)) {
@@ -74,8 +75,8 @@ fn mount_point_of(path: &Path) -> Option<String> {
 
 fn is_mounted(record: &DataVolume) -> bool {
     let table = system_text("/proc/self/mounts");
-    // In the sandbox of systemd, the data directory is always a mount point. But without its volume,
-    // it is on the device of its parent.
+    // Inside systemd's sandbox, the data directory is always a mount point. Without its volume,
+    // however, it is on the same device as its parent.
     storage::mounts(&table).iter().any(|mount| mount.place == record.mount_point)
         && (!record.has_own_device || has_own_device(&record.mount_point))
 }

@@ -1,14 +1,16 @@
-//! `paxos-host watch`: runs the node as its child, under the account of the node. systemd or cron
-//! starts it at boot. No other code starts or stops a node.
+//! `paxos-host watch`, the host agent: runs the node as a child process, under the node's account.
+//! systemd or cron starts the agent at boot. No other code starts or stops a node.
 //!
-//! - After a crash or a signal, the watcher starts the confirmed deployment of `state.json` again.
-//! - SIGTERM and SIGHUP to the watcher only restart the node, because cron would start no new
-//!   watcher. The order `Stop` ends both, and so does SIGINT, with which systemd stops the unit.
-//! - A *trial* runs another deployment once. It ends with its process, at its deadline, or with a
-//!   confirmation. So a killed `paxosctl` leaves no node down, and no bad release behind.
-//! - The watcher writes nothing but its log, so it also works on a full disk.
-//! - The node ends with its watcher. So if no watcher runs, no node runs.
-//! - A gateway can run its trial beside the confirmed process, which retires at the confirmation.
+//! - After a crash or a signal, the agent restarts the confirmed deployment from `state.json`.
+//! - SIGTERM and SIGHUP to the agent only restart the node, because cron would not start a new
+//!   agent. A `Stop` request stops both, and so does SIGINT, which systemd uses to stop the unit.
+//! - An *unconfirmed deployment* runs only once. Unless it is confirmed, it is rolled back when its
+//!   process exits or its deadline passes. Killing `paxosctl` therefore never leaves a node down or
+//!   a bad release in place.
+//! - The agent writes nothing but its log, so it keeps working on a full disk.
+//! - The node is killed when its agent exits, so if no agent is running, neither is a node.
+//! - A gateway can run an unconfirmed deployment alongside the confirmed process, which starts
+//!   draining at the confirmation.
 
 mod backup_job;
 mod children;
@@ -37,57 +39,59 @@ use backup_job::BackupJobs;
 use children::{Formers, Node};
 use link::{Order, Report, TimedTrial};
 
-/// After these exit codes, a restart does not help: the node is not formatted, was removed, has
-/// damaged data, or has a different state than its peers.
+/// Exit codes after which a restart does not help: the node is not formatted, was removed, has
+/// corrupt data, or has diverged from its peers.
 pub(crate) const FINAL_EXITS: [i32; 2] = [4, 74];
 
-/// The pause after a crash doubles from the first value to the second.
+/// The restart delay after a crash doubles from this minimum up to the maximum.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
-/// At boot, cron and `systemd --user` may start the watcher before the data disk is mounted.
+/// How long to wait for the data disk. At boot, cron and `systemd --user` may start the agent
+/// before it is mounted.
 const DISK_WITHIN: Duration = Duration::from_secs(600);
 const DISK_EVERY: Duration = Duration::from_millis(500);
-/// A watcher on trial waits this long for its first order. Then it starts the confirmed deployment.
+/// How long an unconfirmed agent waits for its first request before it starts the confirmed
+/// deployment.
 const FIRST_ORDER_WITHIN: Duration = Duration::from_secs(30);
 const ORDER_WITHIN: Duration = Duration::from_secs(5);
 const CONFIRMATION_WITHIN: Duration = Duration::from_secs(10);
 
 struct Watcher {
     deploy: Dir,
-    /// The last state that named a deployment. It stays if the file is lost.
+    /// The last state that contained a deployment. Retained if the file is lost.
     state: State,
-    /// The data folder of the last start.
+    /// The data directory used at the last start.
     data: Option<Dir>,
     node: Option<Node>,
     formers: Formers,
-    /// When the next node starts, if none runs.
+    /// When to start the node, if it is not running.
     start_at: Instant,
-    /// The trial for the next start.
+    /// The unconfirmed deployment to run at the next start.
     next_trial: Option<TimedTrial>,
     failed: Option<FailedTrial>,
     pause: Duration,
     waits_for_disk_since: Option<Instant>,
-    /// The exit code, if the watcher ends as soon as no node runs.
+    /// If set, the agent exits with this code as soon as no node is running.
     exit_code: Option<u8>,
 }
 
-/// Watches the node in `deploy_dir`, and returns the exit code of the watcher.
+/// Runs the agent for the node in `deploy_dir`, and returns the agent's exit code.
 pub fn run(deploy_dir: &Path, is_on_trial: bool) -> Result<u8, Failure> {
     if own_uid() == 0 {
         return fail(
-            "paxos-node must not run as root: `paxosctl start` starts it under its account",
+            "paxos-node must not run as root: `paxosctl start` starts it under its own account",
         );
     }
     rustix::process::umask(0o077.into());
-    rustix::thread::set_no_new_privs(true).cannot("give up new privileges")?;
+    rustix::thread::set_no_new_privs(true).cannot("set no_new_privs")?;
     let bound =
         link::address(deploy_dir).and_then(|it| std::os::unix::net::UnixListener::bind_addr(&it));
     let listener = match bound {
         Err(error) if error.kind() == ErrorKind::AddrInUse => {
-            let _ = writeln!(io::stderr(), "another watcher runs already");
+            let _ = writeln!(io::stderr(), "another agent is already running");
             return Ok(0);
         }
-        bound => bound.cannot("open the socket of the watcher")?,
+        bound => bound.cannot("open the agent's socket")?,
     };
     let watcher = Watcher {
         deploy: Dir::at(deploy_dir),
@@ -102,15 +106,16 @@ pub fn run(deploy_dir: &Path, is_on_trial: bool) -> Result<u8, Failure> {
         waits_for_disk_since: None,
         exit_code: None,
     };
-    // With one thread, the parent of the node is the thread that lives as long as the process.
+    // Use a single thread, because the parent-death signal fires when the thread that spawned the
+    // node exits.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime
         .and_then(|runtime| runtime.block_on(watcher.watch(listener)))
-        .cannot("watch the process")
+        .cannot("supervise the process")
 }
 
 impl Watcher {
-    /// The main loop: handles exits of the node, signals and orders. Returns the watcher's exit code.
+    /// The main loop: handles node exits, signals and requests. Returns the agent's exit code.
     async fn watch(mut self, listener: std::os::unix::net::UnixListener) -> io::Result<u8> {
         listener.set_nonblocking(true)?;
         let listener = UnixListener::from_std(listener)?;
@@ -127,7 +132,7 @@ impl Watcher {
             }
             let wake_at = self.wake_at();
             tokio::select! {
-                // Notice the end of a node first, so that no dead node is confirmed.
+                // Handle a node exit first, so that a dead node is never confirmed.
                 biased;
                 status = exit_of(&mut self.node) => self.on_exit(status?),
                 _ = child_ended.recv() => {}
@@ -135,7 +140,7 @@ impl Watcher {
                 _ = hangup.recv() => self.on_signal("SIGHUP"),
                 _ = interrupt.recv() => self.stop(),
                 accepted = listener.accept() => {
-                    // A broken connection concerns only its client.
+                    // A broken connection affects only its client.
                     if let Ok((stream, _)) = accepted {
                         let _ = self.answer(stream).await;
                     }
@@ -152,23 +157,24 @@ impl Watcher {
         [kill_at, node.kill_at, node.deadline()].into_iter().flatten().min().unwrap_or(never)
     }
 
-    /// Does what is due: kills processes, ends a trial, or starts the node.
+    /// Handles expired timers: kills processes, rolls back an unconfirmed deployment, or starts the
+    /// node.
     fn do_due_work(&mut self) {
         let now = Instant::now();
         for (pid, status) in self.formers.collect_ended() {
-            self.log(&format!("the former process {pid} has ended ({status})"));
+            self.log(&format!("the old process {pid} exited ({status})"));
         }
         for node in self.node.iter_mut().chain(&mut self.formers.leaving) {
             node.kill_if_due();
         }
-        // A process that is still ending may hold the ports.
+        // A process that is still stopping may hold the ports.
         let may_start = self.exit_code.is_none() && self.formers.kill_at().is_none();
         match &self.node {
             None if may_start && now >= self.start_at => self.start(),
             Some(node) if node.deadline().is_some_and(|at| now >= at) => {
                 let seconds = node.trial.as_ref().map_or(0, |timed| timed.seconds);
                 let why = format!("paxosctl did not confirm the change within {seconds} s");
-                // A gateway on trial may serve its clients well.
+                // An unconfirmed gateway may be serving its clients just fine, so drain it.
                 let has_predecessor = self.formers.predecessor.is_some();
                 self.undo(&why, if has_predecessor { Node::retire } else { Node::end });
             }
@@ -179,27 +185,29 @@ impl Watcher {
         }
     }
 
-    /// Keeps the known state if the file is lost or names no deployment.
+    /// Reloads the state, but keeps the last known one if the file is missing or contains no
+    /// deployment.
     fn read_state(&mut self) {
         if let Ok(state @ State { current: Some(_), .. }) = State::read(&self.deploy) {
             self.state = state;
         }
     }
 
-    /// Starts the next trial, or else the confirmed deployment. Ends the watcher if nothing may run.
+    /// Starts the scheduled unconfirmed deployment, or otherwise the confirmed one. Makes the agent
+    /// exit if nothing should run.
     fn start(&mut self) {
         self.read_state();
         let Some(confirmed) = self.state.current.clone() else {
             self.data = last_data_dir(&self.deploy).map(|path| Dir::at(Path::new(&path)));
             self.log(&format!(
-                "cannot start the process: {} is missing or damaged; `paxosctl up` writes it again",
+                "cannot start the process: {} is missing or corrupt; `paxosctl up` rewrites it",
                 self.deploy.join(layout::STATE).display()
             ));
             self.exit_code = Some(0);
             return;
         };
         if self.state.is_stopped && self.next_trial.is_none() {
-            self.log("an operator has stopped the process; `paxosctl start` starts it");
+            self.log("an operator stopped the process; `paxosctl start` starts it");
             self.exit_code = Some(0);
             return;
         }
@@ -208,7 +216,7 @@ impl Watcher {
         let settings = self.deploy.read(&layout::settings(&deployment.settings)).ok().flatten();
         let is_gateway = settings.as_deref().is_some_and(is_of_gateway);
         let data_dir = settings.and_then(|text| data_dir_in(&text));
-        // If the settings are lost, the error of the node must still reach its log.
+        // Even if the settings file is missing, the node's error must reach its log.
         let data_dir =
             data_dir.or_else(|| Some(self.state.installation.as_ref()?.setup.data_dir.clone()));
         self.data = data_dir.map(|path| Dir::at(Path::new(&path)));
@@ -221,7 +229,8 @@ impl Watcher {
             Ok(child) => {
                 if let Some(TimedTrial { seconds, .. }) = trial {
                     self.log(&format!(
-                        "release {} is on trial for {seconds} s",
+                        "release {} is unconfirmed and will be rolled back unless confirmed within \
+                         {seconds} s",
                         deployment.release
                     ));
                 }
@@ -249,9 +258,9 @@ impl Watcher {
         }
     }
 
-    /// Returns true while the volume of the data directory is not mounted, because the directory may
-    /// hold a stale copy. Also returns true while it has no identity, at most for [`DISK_WITHIN`]: the
-    /// node would exit as never formatted, and would not be started again.
+    /// Returns true while the data directory's volume is not mounted, because the directory may
+    /// hold a stale copy. Also returns true for up to [`DISK_WITHIN`] while the directory has no
+    /// identity, because the node would exit as unformatted and never be restarted.
     fn must_wait_for_disk(&mut self) -> bool {
         let Some(data) = &self.data else { return false };
         let is_unmounted = volume::is_missing(&data.path, &self.state);
@@ -269,13 +278,13 @@ impl Watcher {
         is_unmounted || waited < DISK_WITHIN
     }
 
-    /// Starts the node with a new output file. The kernel kills the node when the watcher ends.
+    /// Starts the node with a fresh output file. The kernel kills the node when the agent exits.
     fn spawn(&self, deployment: &Deployment) -> io::Result<tokio::process::Child> {
         let program = self.deploy.join(&layout::release(&deployment.release));
         let mut command = tokio::process::Command::new(program);
         command.arg("--config").arg(self.deploy.join(&layout::settings(&deployment.settings)));
         command.stdin(Stdio::null());
-        // Former processes still write to the present file.
+        // Do not rotate the output while old processes are still writing to it.
         if let Some(data) = &self.data
             && self.formers.is_empty()
         {
@@ -288,12 +297,12 @@ impl Watcher {
         let watcher_pid = rustix::process::getpid();
         let prepare = move || {
             rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
-            // The watcher may have ended before the signal was set.
+            // The agent may have exited before the parent-death signal was set.
             if rustix::process::getppid() != Some(watcher_pid) {
                 return Err(ErrorKind::Interrupted.into());
             }
             if nofile.is_some() {
-                // If the limit is too high, the node keeps the limit of its account.
+                // If the limit is too high, the node keeps its account's limit.
                 let _ = rustix::process::setrlimit(
                     Resource::Nofile,
                     Rlimit { current: nofile, maximum: nofile },
@@ -306,25 +315,25 @@ impl Watcher {
         command.spawn()
     }
 
-    /// Opens the file for the output of the node. Creates nothing in a folder without a node.
+    /// Opens the node's output file. Creates nothing in a directory that does not hold a node.
     fn output(&self) -> Option<File> {
         let data = self.data.as_ref().filter(|data| data.has(layout::IDENTITY))?;
         data.create(layout::TRACE, 0o700).ok()?;
         data.open_with(layout::OUTPUT, OpenOptions::new().append(true).create(true)).ok()
     }
 
-    /// Writes a line to the journal of systemd, and to the file that `paxosctl logs` shows.
+    /// Writes a line to the systemd journal and to the file that `paxosctl logs` shows.
     fn log(&self, text: &str) {
-        let line = format!("{:.6} watcher: {text}\n", jiff::Timestamp::now());
+        let line = format!("{:.6} agent: {text}\n", jiff::Timestamp::now());
         let _ = io::stderr().write_all(line.as_bytes());
         let _ = self.output().map(|mut output| output.write_all(line.as_bytes()));
     }
 
-    /// Decides what follows the end of the node: a restart, a failed trial, or the watcher's own end.
+    /// Handles a node exit by restarting the node, rolling back, or making the agent exit.
     fn on_exit(&mut self, status: ExitStatus) {
-        let node = self.node.take().expect("only a running node can end");
+        let node = self.node.take().expect("only a running node can exit");
         let how_it_ended = match (status.code(), status.signal()) {
-            (Some(code), _) => format!("the process ended with exit code {code}"),
+            (Some(code), _) => format!("the process exited with code {code}"),
             (None, signal) => format!("the process was killed by signal {}", signal.unwrap_or(0)),
         };
         self.start_at = Instant::now();
@@ -333,16 +342,17 @@ impl Watcher {
             self.pause = PAUSE_MIN;
         }
         match (node.trial, status.code()) {
-            // The watcher has asked for this end.
+            // The agent requested this exit.
             _ if node.kill_at.is_some() => {}
-            (Some(timed), _) => self.fail_trial(timed, &format!("{how_it_ended} during its trial")),
+            (Some(timed), _) => self
+                .fail_trial(timed, &format!("{how_it_ended} before the deployment was confirmed")),
             (None, Some(0)) if self.data.as_ref().is_some_and(|it| it.has(layout::TOMBSTONE)) => {
                 self.log("the node was removed from the cluster, so it stays down");
                 self.exit_code = Some(0);
             }
-            (None, Some(0)) => self.start_later("the process has stopped without `paxosctl stop`"),
+            (None, Some(0)) => self.start_later("the process stopped without `paxosctl stop`"),
             (None, Some(code)) if FINAL_EXITS.contains(&code) => {
-                self.log(&format!("{how_it_ended}, so a restart does not help"));
+                self.log(&format!("{how_it_ended}; not restarting, because that would not help"));
                 self.exit_code = u8::try_from(code).ok();
             }
             (None, _) => self.start_later(&how_it_ended),
@@ -350,18 +360,19 @@ impl Watcher {
     }
 
     fn start_later(&mut self, what: &str) {
-        self.log(&format!("{what}; starting it again in {:.1} s", self.pause.as_secs_f64()));
+        self.log(&format!("{what}; restarting it in {:.1} s", self.pause.as_secs_f64()));
         self.start_at = Instant::now() + self.pause;
         self.pause = (2 * self.pause).min(PAUSE_MAX);
     }
 
-    /// Logs why the trial has failed, and keeps this reason for the next report. Returns to the
-    /// predecessor, if there is one.
+    /// Logs why the unconfirmed deployment failed, and saves the reason for the next report.
+    /// Switches back to the predecessor process, if there is one.
     fn fail_trial(&mut self, TimedTrial { trial, .. }: TimedTrial, why: &str) {
         let output = self.data.as_ref().and_then(|data| data.read_end(layout::OUTPUT, 4096).ok());
-        let returned_to = self.state.current.clone().expect("a trial needs a confirmed deployment");
+        let returned_to =
+            self.state.current.clone().expect("an unconfirmed deployment requires a confirmed one");
         let (from, to) = (&trial.deployment.release, &returned_to.release);
-        self.log(&format!("returning from release {from} to {to}: {why}"));
+        self.log(&format!("rolling back from release {from} to {to}: {why}"));
         let why = format!("{why}\n{}", last_lines(&output.unwrap_or_default(), 12));
         self.failed = Some(FailedTrial { trial, why, returned_to });
         if let Some(predecessor) = self.formers.predecessor.take() {
@@ -369,7 +380,8 @@ impl Watcher {
         }
     }
 
-    /// Ends the trial of the running node, and `dismiss`es its process. The confirmed deployment runs next.
+    /// Rolls back the running unconfirmed deployment, and calls `dismiss` on its process. The
+    /// confirmed deployment runs next.
     fn undo(&mut self, why: &str, dismiss: fn(&mut Node)) {
         if let Some(node) = &mut self.node
             && let Some(timed) = node.trial.take()
@@ -379,16 +391,18 @@ impl Watcher {
         }
     }
 
-    /// Ends the node in an orderly way. It starts again, unless the host is shutting down.
+    /// Stops the node gracefully. It is restarted unless the host is shutting down.
     fn on_signal(&mut self, name: &str) {
-        self.undo(&format!("the watcher got {name}"), Node::end);
+        self.undo(&format!("the agent received {name}"), Node::end);
         self.end_node();
-        // systemd sends SIGINT to its own unit, also at a shutdown.
+        // systemd stops its own unit with SIGINT, including at shutdown.
         let is_unit = matches!(self.state.boot, Boot::System | Boot::User);
         if !is_unit && is_shutting_down() {
             self.stop();
         } else if self.exit_code.is_none() {
-            self.log(&format!("got {name}; restarting the process. `paxosctl stop` keeps it down"));
+            self.log(&format!(
+                "received {name}; restarting the process. `paxosctl stop` keeps it down"
+            ));
         }
     }
 
@@ -397,7 +411,7 @@ impl Watcher {
         self.end_node();
     }
 
-    /// Asks all processes to end.
+    /// Asks all child processes to exit.
     fn end_node(&mut self) {
         self.formers.end_all();
         if let Some(node) = &mut self.node {
@@ -405,14 +419,15 @@ impl Watcher {
         }
     }
 
-    /// Returns whether a second process may start. Two nodes must never use one data folder.
+    /// Returns whether a gateway is running, in which case a second process may start. Two nodes
+    /// must never share a data directory.
     fn runs_gateway(&self) -> bool {
         self.node.as_ref().is_some_and(|node| node.is_gateway && node.kill_at.is_none())
     }
 
-    /// Obeys one order from root or from the own account, and replies with a report.
+    /// Handles one request from root or the agent's own account, and responds with a report.
     async fn answer(&mut self, mut stream: UnixStream) -> io::Result<()> {
-        // Every account of the host can connect to an abstract socket.
+        // Any account on the host can connect to an abstract socket.
         if ![0, own_uid()].contains(&stream.peer_cred()?.uid()) {
             return Ok(());
         }
@@ -438,7 +453,7 @@ impl Watcher {
         Ok(())
     }
 
-    /// Applies an order. `Start` is only scheduled here: `do_due_work` runs it.
+    /// Applies a request. `Start` is only scheduled here; `do_due_work` carries it out.
     fn obey(&mut self, order: &Order) {
         match order {
             Order::Report | Order::AwaitConfirmation => {}
@@ -472,7 +487,7 @@ impl Watcher {
     }
 
     fn report(&self) -> Report {
-        // The next start waits for this process.
+        // The next start waits for this process to exit.
         let ending = self.formers.all().find(|node| node.kill_at.is_some());
         let awaited_folder = self.data.as_ref().filter(|_| self.waits_for_disk_since.is_some());
         Report {
@@ -485,10 +500,10 @@ impl Watcher {
     }
 }
 
-/// Returns whether systemd is shutting the host down. It would wait long for a watcher that stays.
-/// Other init systems soon kill all processes.
+/// Returns whether systemd is shutting down the host. systemd would wait a long time for an agent
+/// that does not exit, whereas other init systems soon kill all processes.
 fn is_shutting_down() -> bool {
-    // During a shutdown, systemd may not answer at all.
+    // During a shutdown, systemd may not respond at all.
     let is_up =
         |answer: Output| ["starting", "running", "degraded"].contains(&answer.stdout.trim());
     let mut ask = process::command("systemctl");
@@ -496,7 +511,7 @@ fn is_shutting_down() -> bool {
     process::has_systemd() && !process::run(&mut ask, "", ORDER_WITHIN).is_ok_and(is_up)
 }
 
-/// Never returns if no node runs.
+/// Waits for the node to exit. Never completes if no node is running.
 async fn exit_of(node: &mut Option<Node>) -> io::Result<ExitStatus> {
     match node {
         Some(node) => node.child.wait().await,

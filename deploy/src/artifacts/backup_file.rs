@@ -1,4 +1,4 @@
-//! A backup on this machine, which `restore` copies to the hosts.
+//! A backup file on the operator's machine, which `restore` uploads to the hosts.
 
 use std::path::{Path, PathBuf};
 
@@ -22,7 +22,7 @@ impl BackupFile {
         Ok(BackupFile { path: path.to_owned(), bytes, digest })
     }
 
-    /// Returns the file name that the backup gets in the data folder of a new node.
+    /// Returns the file name under which the backup is stored in a new node's data directory.
     pub fn name(&self) -> String {
         layout::backup(&self.digest)
     }

@@ -1,4 +1,5 @@
-//! Turns `[backup]` of the inventory into the two files that a host needs to send backups.
+//! Converts the inventory's `[backup]` table into the two files that a host needs to run the backup
+//! job.
 
 use api::backup_job::Settings;
 use hosts::Backup;
@@ -12,7 +13,8 @@ pub fn settings(backup: &Backup, test_id: Option<String>) -> String {
     serde_json::to_string(&settings).expect("all keys are strings")
 }
 
-/// Reads the file `environment`. If this machine lacks the file, the hosts keep their variables.
+/// Reads the file named by `environment`. If it is not available on this machine, the hosts keep
+/// their current variables.
 pub fn environment(backup: &Backup) -> Result<BackupEnvironment> {
     let Some(path) = &backup.environment else { return Ok(BackupEnvironment::Remove) };
     let Some(variables) = crate::artifacts::environment::read(path)? else {

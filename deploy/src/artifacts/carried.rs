@@ -1,8 +1,9 @@
-//! The file of `paxosctl` can contain the programs for the hosts. `make dist` appends each of them
-//! for each processor, with a trailer that is filled with spaces to 160 bytes:
+//! Access to the host binaries that are embedded in the `paxosctl` executable. `make dist` appends
+//! each binary once per architecture, followed by a trailer that is padded with spaces to 160
+//! bytes:
 //!
 //! ```text
-//! paxosctl | program | "NAME ARCH DIGEST BYTES RELEASE COMMIT" | program | …
+//! paxosctl | binary | "NAME ARCH DIGEST BYTES RELEASE COMMIT" | binary | …
 //! ```
 //!
 //! Linux ignores the appended bytes when it runs `paxosctl`.
@@ -24,18 +25,20 @@ const KEPT_UNUSED: Duration = Duration::from_secs(30 * 24 * 3600);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Carried {
     arch: String,
-    /// The digest of all bytes of the program.
+    /// The digest of the entire binary.
     digest: String,
     bytes: u64,
-    /// The name of the program on the hosts, which is the same for all processors.
+    /// The name under which the binary is installed on the hosts. It is the same for all
+    /// architectures.
     pub release: String,
-    /// The git commit that all programs were built from, or `unknown`.
+    /// The git commit that the binaries were built from, or `unknown`.
     pub commit: String,
-    /// Where the program begins in the file.
+    /// The byte offset of the binary within the `paxosctl` executable.
     offset: u64,
 }
 
-/// Returns the builds of the program `name` in the file of this `paxosctl`, one for each processor.
+/// Returns the builds of the binary `name` that are embedded in the running `paxosctl`, one per
+/// architecture.
 pub(crate) fn all(name: &str) -> Vec<Carried> {
     own_file().map(|file| builds_in(&file, name)).unwrap_or_default()
 }
@@ -45,50 +48,51 @@ pub fn find(name: &str, arch: &str) -> Option<Carried> {
 }
 
 impl Carried {
-    /// Returns the program, or `None` if it is damaged.
+    /// Returns the binary's contents, or `None` if they are corrupt.
     pub(crate) fn read(&self) -> Option<Vec<u8>> {
         let mut bytes = vec![0; usize::try_from(self.bytes).ok()?];
         own_file().ok()?.read_exact_at(&mut bytes, self.offset).ok()?;
         (digest::of_bytes(&bytes) == self.digest).then_some(bytes)
     }
 
-    /// Copies the node program to the cache folder of the user, unless an intact copy is there.
+    /// Extracts the node binary to the user's cache directory, unless an intact copy is already
+    /// there.
     pub fn unpack(&self) -> Result<PathBuf> {
         let cache = cache_folder().ok_or_else(|| {
-            Error::usage("cannot save the node program that `paxosctl` contains")
+            Error::usage("cannot extract the node binary that is embedded in `paxosctl`")
                 .because("neither HOME nor XDG_CACHE_HOME is set")
                 .hint(
-                    "set HOME, or choose a node program with `--binary` or with `binary` in the \
+                    "set HOME, or specify a node binary with `--binary` or with `binary` in the \
                      inventory",
                 )
         })?;
         let cache = cache.join("paxosctl");
         let path = cache.join(digest::name(&self.digest)).join("paxos-node");
         let written = own_file().and_then(|own| self.write(own, &path));
-        // Record the time of this use for `remove_unused`. Ignore errors, because a program that is
-        // removed too early is copied again.
+        // Record the time of last use for `remove_unused`. Errors are ignored, because a binary
+        // that is removed too early is simply extracted again.
         let _ = File::open(&path).and_then(|file| file.set_modified(SystemTime::now()));
         remove_unused(&cache);
         let is_intact = written.map_err(|error| {
-            Error::usage(format!("cannot write the node program to {}", path.display()))
+            Error::usage(format!("cannot write the node binary to {}", path.display()))
                 .because(error)
-                .hint("set XDG_CACHE_HOME to a folder that you can write to")
+                .hint("set XDG_CACHE_HOME to a writable directory")
         })?;
         if is_intact {
             return Ok(path);
         }
-        Err(Error::new(Kind::Internal, "cannot use the node program that `paxosctl` contains")
-            .because("the digest of the program is wrong, so the file of `paxosctl` is damaged")
-            .hint("install `paxosctl` again"))
+        Err(Error::new(Kind::Internal, "cannot use the node binary that is embedded in `paxosctl`")
+            .because("its digest does not match, so the `paxosctl` executable is corrupt")
+            .hint("reinstall `paxosctl`"))
     }
 
-    /// Writes the node program to `path`, if it is not there yet. Returns false and writes nothing
-    /// if the digest of the program is wrong.
+    /// Writes the node binary to `path`, unless it is already there. Returns false and writes
+    /// nothing if the digest does not match.
     fn write(&self, mut paxosctl: File, path: &Path) -> io::Result<bool> {
         if digest::of_file(path).is_ok_and(|digest| digest == self.digest) {
             return Ok(true);
         }
-        fs::create_dir_all(path.parent().expect("the path has a folder"))?;
+        fs::create_dir_all(path.parent().expect("the path has a parent directory"))?;
         let mut partial = local_file::create_beside(path, 0o755)?;
         paxosctl.seek(SeekFrom::Start(self.offset))?;
         io::copy(&mut paxosctl.take(self.bytes), partial.as_file_mut())?;
@@ -100,14 +104,14 @@ impl Carried {
     }
 }
 
-/// Removes the cached programs that were not used for [`KEPT_UNUSED`]. Ignores errors.
+/// Removes cached binaries that have not been used for [`KEPT_UNUSED`]. Ignores errors.
 fn remove_unused(cache: &Path) {
     for folder in fs::read_dir(cache).into_iter().flatten().flatten() {
         let folder = folder.path();
         let name = folder.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         let is_release = digest::is_name(name);
-        // If a copy was interrupted, the folder contains no program. In this case, use the age of
-        // the folder.
+        // An interrupted extraction leaves a directory without a binary. Use the directory's age in
+        // that case.
         let metadata = fs::metadata(folder.join("paxos-node")).or_else(|_| fs::metadata(&folder));
         let age = metadata.and_then(|file| file.modified()).map(|time| time.elapsed());
         if is_release && matches!(age, Ok(Ok(age)) if age > KEPT_UNUSED) {
@@ -116,12 +120,13 @@ fn remove_unused(cache: &Path) {
     }
 }
 
-/// Opens the file of the running program, even if another version has replaced it on the disk.
+/// Opens the running executable, even if another version has since replaced it on disk.
 fn own_file() -> io::Result<File> {
     File::open("/proc/self/exe")
 }
 
-/// Returns all builds of the program `wanted` in `file`. Reads the trailers from the end of the file.
+/// Returns all builds of the binary `wanted` in `file`, by walking the trailers backward from the
+/// end.
 fn builds_in(file: &File, wanted: &str) -> Vec<Carried> {
     let mut builds = Vec::new();
     let mut end = file.metadata().map_or(0, |file| file.len());
@@ -134,7 +139,7 @@ fn builds_in(file: &File, wanted: &str) -> Vec<Carried> {
     builds
 }
 
-/// Returns the name and the description of the program whose trailer ends at `end`.
+/// Returns the name and metadata of the binary whose trailer ends at offset `end`.
 fn read_trailer(file: &File, end: u64) -> Option<(String, Carried)> {
     let mut trailer = [0; TRAILER_BYTES as usize];
     let start = end.checked_sub(TRAILER_BYTES)?;
@@ -155,8 +160,8 @@ fn cache_folder() -> Option<PathBuf> {
 mod tests {
     use super::*;
 
-    /// Creates a folder with a file `paxosctl` that contains the program `node` and a trailer.
-    /// Returns the folder, and the content of the trailer.
+    /// Creates a directory with a fake `paxosctl` that embeds the binary `node`. Returns the
+    /// directory and the parsed trailer.
     fn packed(node: &[u8], digest: &str) -> (tempfile::TempDir, Carried) {
         let folder = tempfile::tempdir().unwrap();
         let trailer =

@@ -1,8 +1,9 @@
-//! Chooses the certificate for the client port of each node. It travels in the reloaded part of
-//! `node.toml`, so `up` installs and replaces it without a restart.
+//! Selects the TLS certificate for each node's client port. The certificate is stored in the
+//! reloadable part of `node.toml`, so `up` can install and replace it without a restart.
 //!
-//! A host keeps its certificate while this is valid. So plans are equal for all operators, and most plans
-//! need no secret of the operator. A host may be hostile, so its certificate is verified first.
+//! A host keeps its certificate as long as it is valid. This way all operators get the same plan,
+//! and most plans do not need the operator's private keys. A host may be compromised, so its
+//! certificate is verified before it is kept.
 
 mod authority;
 mod files;
@@ -31,10 +32,12 @@ pub use foreign::{Foreign, Obstacle};
 pub use trust::Trust;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-/// `up` renews a certificate that expires within this many days. This is long before the warning.
+/// `up` renews a certificate that expires within this many days, which is well before the expiry
+/// warning.
 const RENEW_DAYS: u64 = 90;
 
-/// All plans of one command use the same time, so that their new certificates expire at the same time.
+/// The current time, read once per command so that all certificates issued by its plans have the
+/// same expiry.
 static NOW: LazyLock<SystemTime> = LazyLock::new(SystemTime::now);
 
 /// A certificate chain with its private key.
@@ -55,7 +58,7 @@ impl Pair {
     }
 }
 
-/// Returns the table `[tls]` in the text of a `node.toml`, without any check.
+/// Extracts the `[tls]` table from the contents of a `node.toml`, without validating it.
 pub fn installed(node_toml: &str) -> Option<ClientTls> {
     #[derive(Deserialize)]
     struct File {
@@ -64,7 +67,8 @@ pub fn installed(node_toml: &str) -> Option<ClientTls> {
     toml::from_str(node_toml).ok().map(|file: File| file.tls)
 }
 
-/// Returns the end of the `node.toml` of a host: the table `[tls]`, or nothing if TLS is off.
+/// Returns the last part of a host's `node.toml`: the `[tls]` table, or an empty string if TLS is
+/// disabled.
 pub fn table(inventory: &Inventory, host: &Host, installed: Option<&ClientTls>) -> Result<String> {
     let Some(tls) = &inventory.tls else { return Ok(String::new()) };
     Ok(choose(tls, host, installed)?.settings(tls.allow_plain).to_toml())
@@ -83,7 +87,8 @@ fn choose(tls: &Tls, host: &Host, installed: Option<&ClientTls>) -> Result<Pair>
     chosen.map_err(|error| error.on(&*host.name))
 }
 
-/// Keeps the installed certificate if it has the right names and lasts long enough, or issues one.
+/// Keeps the installed certificate if it has the right names and is not due for renewal. Otherwise
+/// issues a new one.
 fn keep_or_issue(
     ca: &Path,
     ca_key: &Path,
@@ -92,16 +97,16 @@ fn keep_or_issue(
     installed: Option<Pair>,
 ) -> Result<Pair> {
     if !ca.exists() {
-        return Err(Error::usage(format!("the certificate of the CA is not in {}", ca.display()))
+        return Err(Error::usage(format!("the CA certificate {} does not exist", ca.display()))
             .hint(
-                "get this file from the operator who has turned TLS on, for example with `git pull`. \
-                 If there is no CA, `paxosctl up --new-ca` creates one",
+                "get this file from the operator who enabled TLS, for example with `git pull`. If \
+                 there is no CA, create one with `paxosctl up --new-ca`",
             ));
     }
     let trust = Trust::of(Some(ca))?;
     let names = issued_names(tls, host);
     let may_stay = |Pair { chain, .. }: &Pair| {
-        // Without the key of the CA, nothing can be issued. So each certificate that works stays.
+        // Nothing can be issued without the CA key, so keep any certificate that still works.
         if !ca_key.exists() {
             return trust.verify(chain, &needed_names(tls, host), *NOW).is_ok();
         }
@@ -115,13 +120,13 @@ fn keep_or_issue(
     }
 }
 
-/// Returns the names that every certificate of the host must have.
+/// Returns the names that any certificate for this host must cover.
 fn needed_names<'a>(tls: &'a Tls, host: &'a Host) -> Vec<&'a str> {
     std::iter::once(&host.advertise).chain(&tls.names).map(String::as_str).collect()
 }
 
-/// Returns the names in a certificate from `paxosctl`. They do not depend on the ssh configuration of
-/// this machine, because all operators must get the same plan.
+/// Returns the names for a certificate issued by `paxosctl`. They do not depend on the local ssh
+/// configuration, because all operators must get the same plan.
 fn issued_names<'a>(tls: &'a Tls, host: &'a Host) -> Vec<&'a str> {
     let (mut names, address) = (needed_names(tls, host), host.address.as_str());
     let is_usable = !hosts::is_loopback(address) && ServerName::try_from(address).is_ok();
@@ -131,7 +136,8 @@ fn issued_names<'a>(tls: &'a Tls, host: &'a Host) -> Vec<&'a str> {
     names
 }
 
-/// Returns the operator's own certificate with its key. A new one must be valid for `names`.
+/// Returns the operator-supplied certificate and its key. A certificate that is not installed yet
+/// must be valid for `names`.
 fn from_files(
     ca: Option<&Path>,
     certificate: &Path,
@@ -140,7 +146,8 @@ fn from_files(
     installed: Option<Pair>,
 ) -> Result<Pair> {
     let chain = files::chain(certificate)?;
-    // An installed certificate is not verified again. Otherwise its expiry would block all other changes.
+    // An installed certificate is not re-verified, because its expiry would otherwise block all
+    // other changes.
     if let Some(pair) = installed.filter(|pair| pair.chain == chain) {
         return Ok(pair);
     }
@@ -150,11 +157,11 @@ fn from_files(
 
 fn verify_file(ca: Option<&Path>, certificate: &Path, names: &[&str]) -> Result<()> {
     let verified = Trust::of(ca)?.verify(&files::chain(certificate)?, names, SystemTime::now());
-    let doing = format!("clients would refuse the certificate {}", certificate.display());
+    let doing = format!("clients would reject the certificate {}", certificate.display());
     verified.map_err(|error| Error { doing, ..error })
 }
 
-/// Returns whether an installed certificate comes from a CA that the inventory does not name.
+/// Returns whether an installed certificate was issued by a CA other than the one in the inventory.
 pub(crate) fn is_of_another_authority(tls: &Tls, installed: &ClientTls) -> bool {
     match (Trust::of(tls.certificates.ca()), Chain::parse(&installed.certificate)) {
         (Ok(trust), Ok(chain)) => trust.lacks_issuer_of(&chain, expiry(&chain).min(*NOW)),
@@ -162,8 +169,9 @@ pub(crate) fn is_of_another_authority(tls: &Tls, installed: &ClientTls) -> bool 
     }
 }
 
-/// Returns the names that only the `old` certificate has. Returns none if it is for another `advertise`,
-/// because the host has then moved.
+/// Returns the names that the `old` certificate covers and the `new` one does not. The list is
+/// empty if `old` was issued for a different `advertise` address, because that means the host has
+/// moved.
 pub(crate) fn lost_names(host: &Host, old: &ClientTls, new: &ClientTls) -> Vec<String> {
     let names =
         |tls: &ClientTls| Chain::parse(&tls.certificate).map(|chain| trust::names_in(&chain));
@@ -183,7 +191,8 @@ fn expires_within(chain: &Chain, days: u64) -> bool {
     expiry(chain) < *NOW + DAY * days as u32
 }
 
-/// Describes a certificate for plans and for the history. All plans of a command get the same text.
+/// Describes a certificate for plans and for the host's history. The description is the same for
+/// all plans of one command.
 pub(crate) fn describe(pem: &str) -> String {
     match Chain::parse(pem) {
         Ok(chain) => format!("expires {}", rfc3339(expiry(&chain))),
@@ -191,8 +200,8 @@ pub(crate) fn describe(pem: &str) -> String {
     }
 }
 
-/// Returns the digest of a `node.toml` for a saved plan. Leaves out a certificate that this plan has
-/// issued, because it is another one each time.
+/// Returns the digest of a `node.toml` for a saved plan. A certificate issued by this plan is
+/// excluded, because it differs on every run.
 pub(crate) fn pin(
     inventory: &Inventory,
     node_toml: &str,
@@ -216,11 +225,12 @@ pub(crate) fn pin(
 /// The result of [`check`] for a certificate that clients accept.
 pub(crate) struct Checked {
     pub(crate) description: String,
-    /// What to do, if the certificate expires soon although `up` has run.
+    /// Advice for the operator, if the certificate will still expire soon after `up` has run.
     pub(crate) warning: Option<String>,
 }
 
-/// Checks the certificate that a host has after the next `up`, and the operator's files for it.
+/// Checks the certificate that a host will have after the next `up`, and the related files on the
+/// operator's machine.
 pub(crate) fn check(tls: &Tls, host: &Host, installed: Option<&ClientTls>) -> Result<Checked> {
     let Pair { chain, .. } = choose(tls, host, installed)?;
     let (warning_days, remedy) = match &tls.certificates {
@@ -229,7 +239,8 @@ pub(crate) fn check(tls: &Tls, host: &Host, installed: Option<&ClientTls>) -> Re
                 Authority::load(ca, ca_key)?;
             }
             let remedy = format!(
-                "the key of the CA is not in {}, so ask an operator with this key to run `paxosctl up`",
+                "the CA key {} does not exist, so ask an operator who has the key to run \
+                 `paxosctl up`",
                 ca_key.display()
             );
             (RENEW_DAYS, remedy)

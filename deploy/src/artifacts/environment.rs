@@ -1,4 +1,4 @@
-//! Reads a file of the operator with secret lines `NAME=value`.
+//! Parses the operator's environment file, which holds secrets as `NAME=value` lines.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -6,8 +6,8 @@ use std::path::Path;
 
 use crate::error::{Error, Result};
 
-/// Reads the lines `NAME=value` of a file.
-/// Returns `None` if this machine lacks the file, as that of a second operator may.
+/// Reads the `NAME=value` lines of a file. Returns `None` if the file is missing or access is
+/// denied, which can be the case on another operator's machine.
 pub(crate) fn read(path: &Path) -> Result<Option<BTreeMap<String, String>>> {
     let error = || Error::usage(format!("cannot read the variables in {}", path.display()));
     let text = match std::fs::read_to_string(path) {
@@ -21,27 +21,28 @@ pub(crate) fn read(path: &Path) -> Result<Option<BTreeMap<String, String>>> {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        // No message quotes the line, because it holds a secret.
+        // Never quote the line in a message, because it contains a secret.
         let (name, value) = variable(line).map_err(|remedy| {
-            error().because(format!("line {} is not valid", index + 1)).hint(remedy)
+            error().because(format!("line {} is invalid", index + 1)).hint(remedy)
         })?;
         variables.insert(name.to_owned(), value.to_owned());
     }
     Ok(Some(variables))
 }
 
-/// Parses `NAME=value`. Refuses a value that a shell would read differently. The operator loads the
-/// same file into a shell to fetch a backup, and would notice a different password only then.
-/// The error is a hint for the operator.
+/// Parses `NAME=value`. The error is a hint for the operator.
+///
+/// Rejects values that a shell would interpret differently. The operator sources the same file to
+/// fetch a backup, and would otherwise discover the mismatched password only then.
 fn variable(line: &str) -> Result<(&str, &str), &'static str> {
     let is_name = |name: &str| {
         name.starts_with(|c: char| !c.is_ascii_digit())
             && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
     };
     let parts = line.strip_prefix("export ").unwrap_or(line).trim_start().split_once('=');
-    let (name, value) = parts.filter(|(name, _)| is_name(name)).ok_or("write NAME=value")?;
+    let (name, value) = parts.filter(|(name, _)| is_name(name)).ok_or("use the form NAME=value")?;
     if name == "PATH" {
-        return Err("remove PATH, and write the full path of the program into `send`");
+        return Err("remove PATH, and use the executable's full path in `send`");
     }
     let unquote = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
     let (value, forbidden) = match (unquote('\''), unquote('"')) {
@@ -50,7 +51,10 @@ fn variable(line: &str) -> Result<(&str, &str), &'static str> {
         _ => (value, "'\"$`\\ \t;&|<>()~\0"),
     };
     match value.contains(|c| forbidden.contains(c)) {
-        true => Err("write a value with special characters as NAME='value', and nothing behind it"),
+        true => Err(
+            "quote a value with special characters as NAME='value', with nothing after the closing \
+             quote",
+        ),
         false => Ok((name, value)),
     }
 }

@@ -1,4 +1,4 @@
-//! Recognises binaries that must not leave the machine that built them.
+//! Detects binaries that must not be used outside the machine that built them.
 
 use std::path::Path;
 
@@ -7,8 +7,8 @@ use config::Marker;
 use crate::digest;
 use crate::error::{Error, Result};
 
-/// Returns why a binary is unfit for real hosts, containers and packages, as the rest of a sentence
-/// about it. Returns `None` if it is fit.
+/// Returns why a binary is unsuitable for real hosts, containers and packages, or `None` if it is
+/// suitable. The text completes a sentence that starts with the binary's name.
 pub fn defect(binary: &[u8]) -> Option<&'static str> {
     if Marker::has_test_hooks(binary) {
         Some("is a debug build with test hooks")
@@ -19,11 +19,11 @@ pub fn defect(binary: &[u8]) -> Option<&'static str> {
     }
 }
 
-/// Returns the digest of a binary for a container image or a package. Fails if it cannot be read, or
-/// has a [`defect`].
+/// Returns the digest of a binary that is intended for a container image or a package. Fails if the
+/// binary cannot be read or has a [`defect`].
 pub fn check(path: &Path) -> Result<String> {
     let error = |what: String| {
-        Error::usage(what).hint("`make compile PROFILE=release` builds static, optimised binaries")
+        Error::usage(what).hint("`make compile PROFILE=release` builds static, optimized binaries")
     };
     let binary = std::fs::read(path)
         .map_err(|cause| error(format!("cannot read {}", path.display())).because(cause))?;
@@ -33,7 +33,7 @@ pub fn check(path: &Path) -> Result<String> {
     }
 }
 
-/// Returns true if a program needs a dynamic loader. A 64-bit ELF program that needs one has a
+/// Returns true if the binary needs a dynamic loader, which a 64-bit ELF file indicates with a
 /// program header of type 3 (`PT_INTERP`).
 fn needs_loader(elf: &[u8]) -> bool {
     let number = |at: usize, bytes: usize| -> usize {

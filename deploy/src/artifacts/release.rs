@@ -1,5 +1,6 @@
-//! The node program: one static file, identified by its digest. Its architecture is read from the
-//! file, so that an unsuitable program is found before it is copied to a host.
+//! A release of the node binary: a single static executable, identified by its digest. The
+//! architecture is read from the file, so that an unsuitable binary is detected before it is copied
+//! to a host.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -17,9 +18,10 @@ use crate::digest;
 use crate::error::{Error, Result};
 
 const NAMED: &str = "check the path in the inventory (`binary` in [cluster])";
-/// What the user can do if a host has another architecture than the programs.
-pub(crate) const FOR_BOTH_PROCESSORS: &str = "use the `paxosctl` that `make dist` builds without ARCH, \
-    and no `binary` in the inventory. It has the programs for x86_64 and aarch64";
+/// The hint for a host whose architecture does not match the available binaries.
+pub(crate) const FOR_BOTH_PROCESSORS: &str = "use a `paxosctl` built by `make dist` without ARCH, \
+    which embeds the binaries for both x86_64 and aarch64, and do not set `binary` in the \
+    inventory";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Release {
@@ -27,23 +29,23 @@ pub struct Release {
     /// The result of [`digest::of_program_for`].
     pub digest: String,
     pub bytes: u64,
-    /// `None` if the program has no [`config::Marker`].
+    /// `None` if the binary has no [`config::Marker`].
     pub store_versions: Option<StoreVersions>,
-    /// `None` if any host may run this binary, and the `paxos-host` that is installed with it.
+    /// `None` if both this binary and the `paxos-host` installed with it may run on any host.
     pub local_only: Option<LocalOnly>,
 }
 
 /// Restricts a development build to hosts on the operator's machine: loopback hosts and labs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalOnly {
-    /// Names the binary and its [`portable::defect`].
+    /// A sentence that names the binary and its [`portable::defect`].
     pub defect: String,
-    /// The boot id of the operator's machine. Its namespaces and containers report the same one.
+    /// The boot id of the operator's machine, which its namespaces and containers share.
     pub boot_id: String,
 }
 
 impl LocalOnly {
-    /// Returns `None` if any host may run the binary.
+    /// Returns `None` if the binary may run on any host.
     fn of(name: impl Display, binary: &[u8]) -> Option<LocalOnly> {
         let defect = format!("{name} {}", portable::defect(binary)?);
         Some(LocalOnly { defect, boot_id: Machine::own().boot_id })
@@ -56,17 +58,17 @@ impl Release {
     }
 }
 
-/// Returns the node program to use if the user names none: the copy in the file of `paxosctl`, or
-/// the program beside this file, where `make compile` builds both.
+/// Returns the node binary to use if the user specifies none: the one embedded in `paxosctl`, or
+/// else the one next to `paxosctl`, where `make compile` puts it.
 pub fn default_program() -> Result<PathBuf> {
     if let Some(carried) = carried::find(carried::NODE, std::env::consts::ARCH) {
         return carried.unpack();
     }
     let missing = |why: String| {
-        Error::usage("cannot find the node program")
-            .because("this `paxosctl` was built without the node program")
+        Error::usage("cannot find the node binary")
+            .because("this `paxosctl` was built without an embedded node binary")
             .because(why)
-            .hint("build both with `make compile`, or name a program with `binary` or `--binary`")
+            .hint("build both with `make compile`, or specify a binary with `binary` or `--binary`")
     };
     let own = std::env::current_exe().map_err(|error| missing(error.to_string()))?;
     let beside = own.with_file_name("paxos-node");
@@ -76,15 +78,16 @@ pub fn default_program() -> Result<PathBuf> {
     Ok(beside)
 }
 
-/// Returns the node programs that the inventory names, by architecture.
+/// Returns the node binaries that the inventory selects, by architecture.
 pub fn find(binary: &hosts::Binary) -> Result<BTreeMap<String, Release>> {
     let mut releases = find_nodes(binary)?;
     for (arch, release) in &mut releases {
-        // The first connection to a host reports a missing `paxos-host`.
+        // A missing `paxos-host` is reported later, on the first connection to a host.
         if release.local_only.is_none()
             && let Ok(program) = host_program(binary, arch)
         {
-            release.local_only = LocalOnly::of("the paxos-host of this paxosctl", &program.bytes);
+            release.local_only =
+                LocalOnly::of("the paxos-host that comes with this paxosctl", &program.bytes);
         }
     }
     Ok(releases)
@@ -96,24 +99,24 @@ fn find_nodes(binary: &hosts::Binary) -> Result<BTreeMap<String, Release>> {
     }
     let carried = carried::all(carried::NODE);
     if carried.is_empty() {
-        let built = read(&default_program()?, "`make compile` builds the program")?;
+        let built = read(&default_program()?, "build the binary with `make compile`")?;
         return Ok(BTreeMap::from([built]));
     }
-    carried.iter().map(|build| read(&build.unpack()?, "install `paxosctl` again")).collect()
+    carried.iter().map(|build| read(&build.unpack()?, "reinstall `paxosctl`")).collect()
 }
 
-/// A `paxos-host` for one architecture.
+/// A `paxos-host` binary for one architecture.
 #[derive(Debug)]
 pub(crate) struct HostProgram {
     pub(crate) bytes: Vec<u8>,
     pub(crate) digest: String,
 }
 
-/// Returns the `paxos-host` for a host with the architecture `arch`: the one that comes with this
-/// `paxosctl`, or else the one beside the node program of the inventory. Reads each program only once.
+/// Returns the `paxos-host` binary for the architecture `arch`: the one that comes with this
+/// `paxosctl`, or else the one next to the inventory's node binary. The result is cached.
 pub(crate) fn host_program(binary: &hosts::Binary, arch: &str) -> Result<Arc<HostProgram>> {
     static CACHE: Mutex<BTreeMap<String, Arc<HostProgram>>> = Mutex::new(BTreeMap::new());
-    let mut cache = CACHE.lock().expect("no holder of this lock panics");
+    let mut cache = CACHE.lock().expect("no thread panics while holding this lock");
     if let Some(program) = cache.get(arch) {
         return Ok(program.clone());
     }
@@ -124,9 +127,9 @@ pub(crate) fn host_program(binary: &hosts::Binary, arch: &str) -> Result<Arc<Hos
         |bytes: &Vec<u8>| bytes.first_chunk().is_some_and(|head| elf_machine(head) == Ok(arch));
     let Some(bytes) = carried.into_iter().chain(beside).find(is_for_arch) else {
         let arch = harmless(&format!("{arch:.20}"));
-        return Err(Error::usage("there is no paxos-host program for this host")
-            .because(format!("the host has the architecture {arch}"))
-            .because("this `paxosctl` was built without the programs for it")
+        return Err(Error::usage("no paxos-host binary is available for this host")
+            .because(format!("the host's architecture is {arch}"))
+            .because("this `paxosctl` was built without binaries for it")
             .hint(FOR_BOTH_PROCESSORS));
     };
     let program = Arc::new(HostProgram { digest: digest::of_bytes(&bytes), bytes });
@@ -134,9 +137,9 @@ pub(crate) fn host_program(binary: &hosts::Binary, arch: &str) -> Result<Arc<Hos
     Ok(program)
 }
 
-/// Returns the architecture and the description of a node program. Each error gets the `hint`.
+/// Reads a node binary and returns its architecture and metadata. `hint` is attached to any error.
 fn read(path: &Path, hint: &str) -> Result<(String, Release)> {
-    let doing = format!("cannot read the program {}", path.display());
+    let doing = format!("cannot read the binary {}", path.display());
     let error = |cause: String| Error::usage(&*doing).because(cause).hint(hint);
     let mut head = [0; 20];
     let unreadable = |cause: std::io::Error| error(cause.to_string());
@@ -151,17 +154,17 @@ fn read(path: &Path, hint: &str) -> Result<(String, Release)> {
     Ok((arch, Release { path: path.to_owned(), digest, bytes, store_versions, local_only }))
 }
 
-/// Returns the architecture in an ELF header, as `uname -m` names it.
-/// Bytes 18 and 19 are the field `e_machine`.
+/// Returns the architecture from an ELF header, as `uname -m` prints it. Bytes 18 and 19 are the
+/// `e_machine` field.
 fn elf_machine(head: &[u8; 20]) -> Result<&'static str, String> {
     if head[..4] != *b"\x7fELF" {
-        return Err("the file is not a Linux program (it has no ELF header)".to_owned());
+        return Err("the file is not a Linux executable (it has no ELF header)".to_owned());
     }
     match u16::from_le_bytes([head[18], head[19]]) {
         0x3e => Ok("x86_64"),
         0xb7 => Ok("aarch64"),
         0xf3 => Ok("riscv64"),
-        other => Err(format!("the program is built for an unknown machine (ELF {other:#x})")),
+        other => Err(format!("the binary is built for an unknown architecture (ELF {other:#x})")),
     }
 }
 

@@ -1,4 +1,5 @@
-//! Generates the files for a node and its machine. The same inventory gives the same bytes.
+//! Generates the configuration files for a node and its host. The output is deterministic for a
+//! given inventory.
 
 pub mod compose;
 mod template;
@@ -12,9 +13,11 @@ use paxos_host::protocol::{Identity, Setup};
 use crate::digest;
 use crate::error::{Error, Kind, Result};
 
-/// Returns how the host supervises its process: the name of the unit, the supervisors and the limits.
-/// One machine may run several clusters, even with the same name. So the unit is named after the
-/// cluster, and after the digest of the data folder unless this is the default one.
+/// Returns how the host supervises its process: the unit name, the allowed supervisors and the
+/// resource limits.
+///
+/// One machine may run several clusters, even with the same name. The unit name therefore contains
+/// the cluster name and, unless the data directory is the default, a digest of its path.
 pub fn setup(inventory: &hosts::Inventory, host: &hosts::Host) -> Setup {
     let (cluster, name) = (&inventory.cluster.name, &host.name);
     let data_dir = host.data_dir.display().to_string();
@@ -36,8 +39,8 @@ pub fn setup(inventory: &hosts::Inventory, host: &hosts::Host) -> Setup {
     }
 }
 
-/// Returns the `node.toml` of a host.
-/// The text lacks its last table, [`crate::artifacts::certificates::table`], which depends on the state of the host.
+/// Returns a host's `node.toml`, except for the last table
+/// ([`crate::artifacts::certificates::table`]), which depends on the host's state.
 pub fn node_toml(
     inventory: &hosts::Inventory,
     host: &hosts::Host,
@@ -59,15 +62,15 @@ pub fn node_toml(
         security: inventory.security.clone(),
         tls: None,
         behaviour: behaviour(inventory)?,
-        // Write the log only to its own files, because their size is limited. The file that
-        // stores stderr would grow without a limit.
+        // Log only to the node's own log files, whose size is capped. The file that captures stderr
+        // would grow without bound.
         trace: Trace { stderr: false, ..Trace::default() },
     };
     Ok(node.to_toml())
 }
 
-/// Returns the `members.toml` with all hosts of the inventory. Its store version is the newest one that
-/// all nodes support.
+/// Returns a `members.toml` that lists all hosts in the inventory. The store version is the newest
+/// one that all nodes support.
 pub fn members_toml(
     inventory: &hosts::Inventory,
     cluster_uuid: &str,
@@ -78,7 +81,7 @@ pub fn members_toml(
         let identity = identities.get(&host.id).ok_or_else(|| {
             Error::new(Kind::Internal, "cannot write members.toml")
                 .on(&*host.name)
-                .because("the identity of this node was not read")
+                .because("this node's identity was not read")
         })?;
         members.push(MemberConfig {
             id: host.id,
@@ -96,7 +99,8 @@ pub fn members_toml(
     Ok(Members { cluster_uuid, members, store_version, ..Members::default() }.to_toml())
 }
 
-/// Returns the text of the settings file that the inventory names. `None` for a preset.
+/// Returns the contents of the settings file named in the inventory, or `None` if the inventory
+/// uses a preset.
 pub fn preset_file(inventory: &hosts::Inventory) -> Result<Option<String>> {
     match &inventory.cluster.config {
         hosts::ConfigChoice::Preset(_) => Ok(None),

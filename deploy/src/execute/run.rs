@@ -1,4 +1,4 @@
-//! The data that all steps of one run share, and the quorum checks.
+//! The state shared by all steps of a run, and the quorum checks made between steps.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,9 +12,9 @@ use crate::plan::{Goal, HostPlan, Plan, Quorum, guard};
 use crate::progress::Progress;
 use crate::reach::fleet::{Fleet, Member};
 
-/// The default of [`Run::healthy_within`].
+/// The default for [`Run::healthy_within`].
 pub const HEALTHY_WITHIN: Duration = Duration::from_secs(60);
-/// After the time limit of the health check, `paxosctl` has this much time to confirm a trial.
+/// Extra time beyond the health check timeout in which `paxosctl` can confirm a deployment.
 const TO_CONFIRM: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]
@@ -23,12 +23,12 @@ pub struct Run<'a> {
     pub plan: &'a Plan,
     pub fleet: &'a Fleet,
     pub progress: &'a Progress,
-    /// Maximum time until all nodes are healthy. It includes the replay of their journals.
+    /// Timeout for all nodes to become healthy, including journal replay.
     pub healthy_within: Duration,
     pub catch_up_within: Duration,
-    /// Maximum time from the order to reboot until the host has started its node.
+    /// Timeout from the reboot request until the host has started its node.
     pub boots_within: Duration,
-    /// Names the command that continues an interrupted run, for the hint of the error.
+    /// The command that resumes an interrupted run, for use in error hints.
     pub resume: Message,
     done: AtomicUsize,
 }
@@ -53,31 +53,36 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Returns the time after which a host ends a trial that was not confirmed.
+    /// Returns how long a host waits for confirmation before it rolls back a deployment, in
+    /// seconds.
     pub(crate) fn trial_seconds(&self) -> u64 {
         (self.healthy_within + TO_CONFIRM).as_secs()
     }
 
-    /// Returns an error if the run must stop, because of Ctrl-C or the loss of the operator lock.
+    /// Fails if the run must stop because of Ctrl-C or because it lost the operator lock.
     pub(crate) fn fail_if_stopped(&self, next: &str) -> Result<()> {
         let Some(why) = self.progress.stopped_because() else { return Ok(()) };
         Err(Error::new(Kind::Stopped, format!("stopped before: {next}")).because(why))
     }
 
-    /// Returns an error if the cluster would lose its quorum without the nodes in `stopped`. Reads
-    /// the state of all nodes again, because it may have changed since the plan was made.
+    /// Fails if the cluster would lose its quorum without the nodes in `stopped`. Rereads the state
+    /// of all nodes, which may have changed since the plan was made.
     pub(crate) async fn check_quorum(&self, stopped: &BTreeSet<u32>) -> Result<()> {
         if self.plan.quorum == Quorum::MayBeLost {
             return Ok(());
         }
         let (voters, now) = self.voters().await;
         guard::may_stop(&voters, stopped).map_err(|refusal| {
-            now.explain(self.refused("did not stop nodes, to keep the quorum", refusal, stopped))
+            now.explain(self.refused(
+                "cannot stop nodes without losing the quorum",
+                refusal,
+                stopped,
+            ))
         })
     }
 
-    /// Returns an error if the cluster would lose its quorum by one change that removes the voters
-    /// in `leaving` and adds `joining` new voters.
+    /// Fails if the cluster would lose its quorum after a single change that removes the voters in
+    /// `leaving` and adds `joining` new voters.
     pub(crate) async fn check_quorum_after_change(
         &self,
         joining: usize,
@@ -85,13 +90,14 @@ impl<'a> Run<'a> {
     ) -> Result<()> {
         let (voters, now) = self.voters().await;
         guard::may_change(&voters, joining, leaving).map_err(|refusal| {
-            let doing = "did not change the voters, to keep the quorum";
+            let doing = "cannot change the voters without losing the quorum";
             now.explain(self.refused(doing, refusal, leaving))
         })
     }
 
-    /// Returns the state of all voters. If a voter seems to lag or to be cut off, reads all nodes
-    /// a second time, because writes or an election may happen between the readings of two nodes.
+    /// Returns the state of all voters. If a voter appears to be lagging or partitioned, polls all
+    /// nodes a second time, because writes or an election can happen between reading one node and
+    /// the next.
     async fn voters(&self) -> (Vec<guard::Voter>, ClusterState) {
         let max_lag_slots = self.inventory.guard.max_lag_slots;
         let now = cluster_state::read(self.fleet).await;
@@ -105,18 +111,20 @@ impl<'a> Run<'a> {
         (guard::voters(hosts, &later.by_node(), max_lag_slots, now.chosen_slot()), later)
     }
 
-    /// Returns the error for a refusal of the quorum guard to stop or remove `nodes`.
+    /// Builds the error for when the quorum guard rejects stopping or removing `nodes`.
     fn refused(&self, doing: &str, refusal: String, nodes: &BTreeSet<u32>) -> Error {
         let is_up = self.plan.goal == Goal::Inventory && self.plan.change.is_none();
-        let wait = "run the command again when the other nodes have caught up; `paxosctl status` \
+        let wait = "run the command again once the other nodes have caught up; `paxosctl status` \
                     shows their state";
         let hint = if is_up && nodes.len() > 1 {
-            // `up` stops several nodes at once only if they have lost their files. Waiting does not help.
-            "these hosts have lost files of their nodes. Repair one after the other with `paxosctl up -n \
-             NODE`. Only if that is refused too, run `paxosctl stop --all`, then `paxosctl up`"
+            // `up` stops several nodes at once only if they have lost files, so waiting does not
+            // help.
+            "node files are missing on these hosts. Repair them one at a time with \
+             `paxosctl up -n NODE`. Only if that is also rejected, run `paxosctl stop --all`, then \
+             `paxosctl up`"
                 .to_owned()
         } else if is_up {
-            format!("{wait}. If all nodes crash after each start, run `paxosctl stop --all` first")
+            format!("{wait}. If all nodes are in a crash loop, run `paxosctl stop --all` first")
         } else {
             wait.to_owned()
         };
@@ -131,7 +139,7 @@ impl<'a> Run<'a> {
         self.plan.hosts.iter().any(|host| host.id == id && !host.stays_out)
     }
 
-    /// Does a step on all its hosts at the same time.
+    /// Runs a step concurrently on all its hosts.
     pub(crate) async fn on_each(
         &self,
         hosts: &[&HostPlan],
@@ -139,7 +147,7 @@ impl<'a> Run<'a> {
     ) -> Result<()> {
         let plan_of = |id: u32| hosts.iter().find(|host| host.id == id);
         let work = async |member: Member| {
-            let plan = plan_of(member.host.id).expect("the plan contains each chosen host");
+            let plan = plan_of(member.host.id).expect("the plan contains every selected host");
             work(self, &member, plan).await
         };
         let (done, errors) = self.fleet.gather_from(|host| plan_of(host.id).is_some(), work).await;
@@ -147,7 +155,8 @@ impl<'a> Run<'a> {
         Error::merge(errors)
     }
 
-    /// Does a step that needs no connection to its hosts.
+    /// Runs a step for each of its hosts in sequence. For steps that need no connection to those
+    /// hosts.
     pub(crate) async fn one_by_one(
         &self,
         hosts: &[&HostPlan],

@@ -1,4 +1,5 @@
-//! Lets a running node check and repair its files now. After a stop, it could no longer repair them.
+//! Triggers a scrub, in which a running node verifies and repairs its files. This is done before
+//! stopping a node, because a stopped node can no longer repair them.
 
 use std::fmt;
 use std::time::Duration;
@@ -16,11 +17,11 @@ use crate::manage::admin;
 use crate::poll::Poll;
 use crate::reach::fleet::{Fleet, Member};
 
-/// `--settle` can raise this limit.
+/// `--settle` can raise this timeout.
 const SCRUB_WITHIN: Duration = Duration::from_secs(120);
 const BETWEEN_READINGS: Duration = Duration::from_millis(200);
 
-/// The numbers count files.
+/// The result of a scrub. The numbers are file counts.
 enum Scrubbed {
     Whole,
     Repaired(u64),
@@ -30,21 +31,21 @@ enum Scrubbed {
 
 impl fmt::Display for Scrubbed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let files = |count: &u64| counted(*count as usize, "damaged file");
+        let files = |count: &u64| counted(*count as usize, "corrupt file");
         match self {
-            Scrubbed::Whole => write!(f, "all files of the node are whole"),
+            Scrubbed::Whole => write!(f, "all of the node's files are intact"),
             Scrubbed::Repaired(count) => {
-                write!(f, "the node has repaired {}; this disk may fail again", files(count))
+                write!(f, "the node repaired {}; this disk may fail again", files(count))
             }
             Scrubbed::Damaged(count) => write!(f, "the node has not repaired {} yet", files(count)),
-            Scrubbed::Unfinished => write!(f, "the node has not read all its files yet"),
+            Scrubbed::Unfinished => write!(f, "the node has not finished checking its files"),
         }
     }
 }
 
-/// Scrubs all connected nodes that run.
+/// Scrubs the running nodes on all connected hosts.
 pub async fn findings(fleet: &Fleet) -> Vec<Finding> {
-    // The other checks report a host that fails.
+    // Ignore host errors, which the other checks report.
     let (found, _) = fleet.gather(async |member| scrub(&member, SCRUB_WITHIN).await).await;
     let mut findings = Vec::new();
     for (member, scrubbed) in found {
@@ -59,7 +60,7 @@ pub async fn findings(fleet: &Fleet) -> Vec<Finding> {
     findings
 }
 
-/// Lets the node check and repair its files. Fails if damage remains, or if the check takes too long.
+/// Has the node verify and repair its files. Fails if corruption remains or the scrub times out.
 pub(crate) async fn before_stop(run: &Run<'_>, member: &Member) -> Result<()> {
     let name = &member.host.name;
     match scrub(member, run.healthy_within.max(SCRUB_WITHIN)).await? {
@@ -69,10 +70,10 @@ pub(crate) async fn before_stop(run: &Run<'_>, member: &Member) -> Result<()> {
         }
         Some(why) => {
             let error =
-                Error::new(Kind::Guard, "did not stop the node, because it may not start again");
+                Error::new(Kind::Guard, "did not stop the node because it might fail to restart");
             return Err(error.on(&**name).because(why).hint(message!(
-                "`--settle 10m` gives it more time. A repair also needs a leader and disk space. \
-                 To continue without it, run ",
+                "`--settle 10m` allows more time. A repair also needs a leader and free disk \
+                 space. To continue without the repair, run ",
                 Verb::Stop.on(name),
                 " first"
             )));
@@ -81,8 +82,9 @@ pub(crate) async fn before_stop(run: &Run<'_>, member: &Member) -> Result<()> {
     Ok(())
 }
 
-/// Orders a check of all files, and waits for its end and for the repairs.
-/// Returns `None` if the node cannot scrub: it is down or frozen, crashes, has no data folder, or runs release 0.1.
+/// Requests a scrub of all files, and waits for it and any repairs to finish.
+/// Returns `None` if the node cannot scrub: it is down or frozen, crashes, has no data directory,
+/// or runs release 0.1.
 async fn scrub(member: &Member, within: Duration) -> Result<Option<Scrubbed>> {
     let poll = Poll::within(within, BETWEEN_READINGS);
     let Some(before) = read(member).await? else { return Ok(None) };
@@ -101,7 +103,7 @@ async fn scrub(member: &Member, within: Duration) -> Result<Option<Scrubbed>> {
             }));
         }
         match read(member).await? {
-            // A new process knows nothing of the request.
+            // The node restarted, and the new process never received the request.
             Some(now)
                 if (now.finished_count, now.age_ms) < (latest.finished_count, latest.age_ms) =>
             {

@@ -1,5 +1,5 @@
-//! The work of each [`crate::plan::Step`]. Steps that belong together are in one file. `execute` calls
-//! them.
+//! The implementation of each [`crate::plan::Step`], called from `execute`. Related steps share a
+//! file.
 
 pub(crate) mod await_removal;
 pub(crate) mod await_snapshots;

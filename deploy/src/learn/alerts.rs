@@ -1,4 +1,5 @@
-//! The way of an alert from the monitor to a person: its secrets, its settings, and a test.
+//! Alert delivery from the monitor to its receivers: reads the receivers' secrets, checks the
+//! Alertmanager configuration, and sends test alerts.
 
 use std::time::Duration;
 
@@ -18,34 +19,35 @@ use crate::reach::ssh::quote;
 
 /// The secrets that the monitor should have.
 pub(crate) enum WantedSecrets {
-    /// The text of the file, or `None` if the receivers have no secret.
+    /// The contents of the secrets file, or `None` if the receivers use no secrets.
     Known(Option<Secret>),
-    /// This machine lacks the file `environment`. The error says so.
+    /// The `environment` file is not available on this machine. Holds the error to report.
     Unknown(Error),
 }
 
-/// Reads the secrets of the alert receivers from the operator's file `environment`.
-/// Takes only the variables that the receivers name, because the file may have those for backups too.
+/// Reads the alert receivers' secrets from the operator's `environment` file. Keeps only the
+/// variables that the receivers reference, because the file may also contain secrets for backups.
 pub(crate) fn wanted_secrets(Alerts { receivers, environment }: &Alerts) -> Result<WantedSecrets> {
     let Some(path) = environment.as_ref().filter(|_| receivers.variables().next().is_some()) else {
         return Ok(WantedSecrets::Known(None));
     };
-    let error = Error::usage("cannot set up the alerts");
+    let error = Error::usage("cannot set up alerting");
     let Some(mut secrets) = environment::read(path)? else {
         let error = error
             .because(format!("this machine cannot read {}", path.display()))
-            .hint("create this file with lines NAME='value', or use a machine that has it");
+            .hint("create this file with NAME='value' lines, or use a machine that has it");
         return Ok(WantedSecrets::Unknown(error));
     };
     secrets.retain(|name, _| receivers.variables().any(|used| used == name));
     if let Err(cause) = receivers.resolve(&secrets) {
-        return Err(error.because(cause).hint(format!("correct {}", path.display())));
+        return Err(error.because(cause).hint(format!("fix {}", path.display())));
     }
     let json = serde_json::to_string(&secrets).expect("all keys are strings");
     Ok(WantedSecrets::Known(Some(Secret(json))))
 }
 
-/// Returns true if the monitor needs other secrets. It keeps its own if this machine has none.
+/// Returns true if the monitor's secrets must be updated. If they are not available on this
+/// machine, the monitor keeps its current ones.
 pub(crate) fn secrets_differ(alerts: &Alerts, facts: &Facts) -> Result<bool> {
     match wanted_secrets(alerts)? {
         WantedSecrets::Known(wanted) => {
@@ -56,8 +58,8 @@ pub(crate) fn secrets_differ(alerts: &Alerts, facts: &Facts) -> Result<bool> {
     }
 }
 
-/// Fails if Alertmanager could not start with the file `alertmanager_config`. If the host lacks
-/// `amtool`, only checks that the monitor may read the file.
+/// Fails if Alertmanager would not start with the `alertmanager_config` file. If `amtool` is not
+/// installed on the host, checks only that the monitor can read the file.
 pub async fn check_own_config(member: &Member, facts: &Facts) -> Result<()> {
     let Some(path) = member.host.monitor().and_then(|it| it.alertmanager_config.as_ref()) else {
         return Ok(());
@@ -66,21 +68,21 @@ pub async fn check_own_config(member: &Member, facts: &Facts) -> Result<()> {
     let program = if has_amtool(member).await? { "amtool check-config" } else { "head -c 0" };
     let line = format!("{program} {}", quote(&path));
     let check = Exec { line, as_node: facts.has_settings(), seconds: 20 };
-    let output = member.ask("check the settings of Alertmanager", check).await?;
+    let output = member.ask("check the Alertmanager configuration", check).await?;
     if output.status == 0 {
         return Ok(());
     }
     let said = if output.stdout.is_empty() { output.stderr } else { output.stdout };
     Err(Error::new(Kind::Guard, format!("Alertmanager cannot start with {path}"))
         .because(format!("{:.400}", hide_secrets_of_urls(&harmless_text(said.trim()))))
-        .hint("correct this file, or `alertmanager_config` in the inventory"))
+        .hint("fix this file, or `alertmanager_config` in the inventory"))
 }
 
 pub(crate) async fn has_amtool(member: &Member) -> Result<bool> {
-    member.ask("search a program", FindProgram("amtool".to_owned())).await
+    member.ask("look up an executable", FindProgram("amtool".to_owned())).await
 }
 
-/// Lets the monitor send a test alert. The list is empty if alerts go to nobody.
+/// Has the monitor send a test alert. Returns an empty list if no receivers are configured.
 pub async fn send_test(member: &Member, within: Duration) -> Result<Vec<Delivery>> {
     let doing = "send a test alert";
     let seconds = within.as_secs();

@@ -1,5 +1,6 @@
-//! The observer: the state of the cluster, as the nodes report it. [`read_page`] is the only way to
-//! read a node through its host, and [`judge`] is the only definition of "caught up" for changes.
+//! The state of the cluster, as reported by its nodes. All status queries that go through a host
+//! use [`read_page`], and all cluster changes use [`judge`] to decide whether a node is "caught
+//! up".
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,19 +15,20 @@ use crate::error::{Error, Kind, LoginFailure, Result};
 use crate::poll::Poll;
 use crate::reach::fleet::{Fleet, Member};
 
-/// Pause between two readings of the state, while a command waits for a change.
+/// How often the cluster state is polled while a command waits for a change.
 pub(crate) const BETWEEN_READINGS: Duration = Duration::from_millis(50);
 
-/// Paces the readings of a command that waits at most this long for a change.
+/// Returns a poll timer for a command that waits up to `within` for a change.
 pub(crate) fn poll(within: Duration) -> Poll {
     Poll::within(within, BETWEEN_READINGS)
 }
 
-/// The answer of a host about its node. A host that could not be asked has no report, but an error.
+/// What a host reports about its node. A host that could not be queried yields an error instead of
+/// a report.
 #[derive(Clone, Debug, PartialEq)]
 pub enum NodeReport {
     Stopped,
-    /// The node runs but does not answer. It may still promise and accept proposals.
+    /// The node is running but not responding. It may still make promises and accept proposals.
     Silent,
     Running(Box<NodeStatus>),
 }
@@ -40,16 +42,16 @@ impl NodeReport {
     }
 }
 
-/// The state of the hosts, read at about the same time.
+/// The reports of all hosts, read at about the same time.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterState {
     pub hosts: Vec<(Member, NodeReport)>,
-    /// One error for each host that could not be asked. Nothing is known about its node.
+    /// One error for each host that could not be queried. The state of its node is unknown.
     pub unasked: Vec<Error>,
 }
 
-/// Returns the identity of the cluster. More than half of the nodes that have answered must name it,
-/// because a hostile host could name that of another cluster.
+/// Returns the cluster UUID that more than half of the responding nodes report. A majority is
+/// required because a compromised host could report another cluster's UUID.
 pub fn cluster_uuid<'a>(statuses: impl Iterator<Item = &'a NodeStatus>) -> Option<String> {
     let all = Vec::from_iter(statuses.map(|status| status.cluster_uuid.as_str()));
     let has_majority = |uuid: &&&str| 2 * all.iter().filter(|it| it == uuid).count() > all.len();
@@ -64,17 +66,17 @@ pub async fn read(fleet: &Fleet) -> ClusterState {
     state
 }
 
-/// Reads only the connected hosts that `which` accepts.
+/// Reads only the connected hosts that match `which`.
 pub async fn read_some(fleet: &Fleet, which: impl Fn(&hosts::Host) -> bool) -> ClusterState {
     let (hosts, unasked) = fleet.gather_from(which, read_one).await;
     ClusterState { hosts, unasked }
 }
 
 async fn read_page(member: &Member) -> Result<Page> {
-    member.ask("read the status of the node", ReadStatus).await
+    member.ask("read the node's status", ReadStatus).await
 }
 
-/// Asks a host for the status of its node. An invalid page counts as no answer.
+/// Queries a host for its node's status. An invalid status is treated as no response.
 pub(crate) async fn read_one(member: Member) -> Result<NodeReport> {
     Ok(match read_page(&member).await? {
         Page::Stopped => NodeReport::Stopped,
@@ -85,17 +87,18 @@ pub(crate) async fn read_one(member: Member) -> Result<NodeReport> {
     })
 }
 
-/// Returns the page `/status` for `paxosctl status`, if this machine cannot reach the HTTP port.
+/// Fetches `/status` over ssh. `paxosctl status` uses this if the HTTP port is not reachable from
+/// this machine.
 pub async fn page_through_ssh(member: &Member) -> Result<String, Failure> {
     match read_page(member).await.map_err(|error| Failure::Silent(reason(&error)))? {
         Page::Text(page) => Ok(page),
-        Page::Stopped => Err(Failure::Stopped("no node runs on this host".to_owned())),
+        Page::Stopped => Err(Failure::Stopped("no node is running on this host".to_owned())),
         Page::Loading(said) => Err(Failure::Loading(harmless_text(said.trim()))),
-        Page::Silent => Err(Failure::Frozen("the node runs, but it does not answer".to_owned())),
+        Page::Silent => Err(Failure::Frozen("the node is running but not responding".to_owned())),
     }
 }
 
-/// Returns whether the host of a failed login is down, is slow, or refuses the login.
+/// Classifies a failed ssh login: the host is down, is slow, or rejected the login.
 pub fn failed_login(error: &Error) -> Failure {
     let failure = match error.login {
         Some(LoginFailure::Slow) => Failure::Silent,
@@ -105,42 +108,46 @@ pub fn failed_login(error: &Error) -> Failure {
     failure(reason(error))
 }
 
-/// Returns the first line of the cause of an error, for the status table.
+/// Returns the first line of an error's cause, for the status table.
 fn reason(error: &Error) -> String {
     let cause = error.causes.first().map_or(error.doing.clone(), ToString::to_string);
     cause.lines().next().unwrap_or_default().to_owned()
 }
 
-/// Whether a node helps the quorum.
+/// Whether a node counts toward a healthy quorum, and if not, why.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NodeState {
     CaughtUp,
     /// Number of chosen log slots that the node has not applied yet.
     Behind(u64),
-    /// The node runs but cannot accept proposals. The text is the reason that the node reports.
+    /// The node is running but cannot accept proposals. Holds the reason that the node reports.
     CannotAccept(String),
-    /// Another node leads, but this node has no contact with it.
+    /// Another node is the leader, but this node has no contact with it.
     CutOff,
-    /// The node runs, but its data folder is gone. So its votes do not survive a restart.
+    /// The node is running, but its data directory is gone, so its votes would not survive a
+    /// restart.
     LostData,
-    /// The node runs, but it is one of the [`status::older_copies`].
+    /// The node is running, but its data directory is stale (see [`status::older_copies`]).
     OlderCopy,
-    /// An interrupted command has left the node on trial. So the host may soon restart the node.
+    /// An interrupted command left an unconfirmed deployment on the host, which may therefore
+    /// restart the node soon.
     OnTrial,
-    /// The node runs but does not answer. It may still vote, so the quorum may need it.
+    /// The node is running but not responding. It may still be voting, so the quorum may depend on
+    /// it.
     Silent,
     Down,
-    /// ssh has failed, or the host is not in the inventory. The node may be healthy.
+    /// ssh failed, or the host is not in the inventory. The node may be healthy.
     Unasked,
 }
 
-/// Returns whether a node has caught up, or else why it does not help the quorum.
-/// A node has caught up if it is at most `slack` slots behind the slot `goal`. The nodes are read at
-/// slightly different times while clients write. So with a `slack` of 0, take `goal` from an earlier
-/// reading.
+/// Determines whether a node is caught up, and if not, why it does not count toward the quorum.
 ///
-/// `is_led` is true if any node knows a leader. Without a leader no node counts as cut off, because a
-/// restart may be the repair.
+/// A node is caught up if it lags slot `goal` by at most `slack` slots. Nodes are polled at
+/// slightly different times while clients keep writing, so if `slack` is 0, take `goal` from an
+/// earlier poll.
+///
+/// `is_led` is true if any node knows of a leader. Without a leader, no node counts as partitioned,
+/// because a restart may be what fixes the cluster.
 pub fn judge(report: &NodeReport, goal: u64, slack: u64, is_led: bool) -> NodeState {
     let status = match report {
         NodeReport::Stopped => return NodeState::Down,
@@ -171,15 +178,15 @@ impl fmt::Display for NodeState {
             NodeState::Behind(slots) => write!(f, "is {slots} slots behind"),
             NodeState::CannotAccept(reason) => write!(f, "cannot accept proposals ({reason})"),
             NodeState::CutOff => f.write_str("has no contact with the leader"),
-            NodeState::LostData => f.write_str("has lost its data folder"),
-            NodeState::OlderCopy => f.write_str("is refused as an older copy"),
+            NodeState::LostData => f.write_str("has lost its data directory"),
+            NodeState::OlderCopy => f.write_str("was rejected because its data directory is stale"),
             NodeState::OnTrial => f.write_str(
-                "may soon restart, because an interrupted `up` or `rollback` has left it on trial (run \
-                 that command again)",
+                "may restart soon, because an interrupted `up` or `rollback` left its deployment \
+                 unconfirmed (run that command again)",
             ),
-            NodeState::Silent => f.write_str("runs but does not answer"),
+            NodeState::Silent => f.write_str("is running but not responding"),
             NodeState::Down => f.write_str("is down"),
-            NodeState::Unasked => f.write_str("could not be asked"),
+            NodeState::Unasked => f.write_str("could not be queried"),
         }
     }
 }
@@ -213,10 +220,10 @@ impl ClusterState {
         status::newest_configuration(self.statuses())
     }
 
-    /// Returns whether every member, also every learner, has the removal of node `id` on its disk.
+    /// Returns whether every member, including learners, has persisted the removal of node `id`.
     pub fn all_know_removal_of(&self, id: u32) -> bool {
         let knows_removal = |member: u32| {
-            // Ask only the host of this member, because another host could answer in its name.
+            // Trust only this member's own host, because another host could impersonate it.
             let reports = self.hosts.iter().filter(|(it, _)| it.host.id == member);
             let mut known = reports.filter_map(|(_, report)| Some(&report.status()?.configuration));
             known.any(|known| known.removed.contains(&id) && !known.change_under_way)
@@ -230,8 +237,8 @@ impl ClusterState {
     }
 }
 
-/// Returns the states by node id. A node that answers is listed under the id that it reports. Every
-/// other node is listed under the id that the inventory gives to its host.
+/// Indexes the reports by node id. A responding node is listed under the id that it reports, and
+/// any other node under its host's id in the inventory.
 pub fn by_node(reports: impl Iterator<Item = (u32, NodeReport)>) -> BTreeMap<u32, NodeReport> {
     let mut nodes = BTreeMap::new();
     for (host, report) in reports {
@@ -247,40 +254,46 @@ pub fn by_node(reports: impl Iterator<Item = (u32, NodeReport)>) -> BTreeMap<u32
     nodes
 }
 
-/// Returns the error for an action that failed because no node in `statuses` leads. `doing` names the
-/// action. The error must pass through [`explain`] before the user sees it.
+/// Returns the error for the action `doing`, which failed because no node in `statuses` is the
+/// leader. Pass the error through [`explain`] before showing it to the user.
 pub(crate) fn no_leader<'a>(
     mut statuses: impl Iterator<Item = &'a NodeStatus>,
     doing: &str,
 ) -> Error {
     let error = Error::new(Kind::Unavailable, format!("cannot {doing}"));
     match statuses.find_map(|status| Some(status.configuration.name_of(status.leader?))) {
-        Some(name) => {
-            error.because(format!("{name} leads the cluster, but its status cannot be read")).hint(
-                format!("check that {name} is in the inventory, or wait until another node leads"),
-            )
-        }
+        Some(name) => error
+            .because(format!("{name} is the leader, but its status cannot be read"))
+            .hint(format!(
+                "check that {name} is in the inventory, or wait until another node becomes the \
+                     leader"
+            )),
         None => error
-            .because("no reachable node leads, so the cluster does not serve requests")
-            .hint("`paxosctl status` shows which nodes are down, `paxosctl start` starts them"),
+            .because("no reachable node is the leader, so the cluster is not serving requests")
+            .hint(
+                "run `paxosctl status` to see which nodes are down, and `paxosctl start` to start \
+                 them",
+            ),
     }
 }
 
-/// Corrects an error that was concluded from `reports`, although the hosts of `unasked` gave none.
+/// Amends an error that was derived from `reports` to account for the hosts in `unasked`, which
+/// could not be queried.
 ///
-/// The errors of these hosts replace the conclusion if their answers could refute it. So "could not
-/// ask" never becomes "is down". A refusal to act stays, and the errors are added to it.
+/// If the missing reports could disprove the error, the errors of those hosts replace it, so that
+/// "unreachable" is never reported as "down". A failed safety check is kept, and the host errors
+/// are appended to it.
 pub fn explain(error: Error, reports: &BTreeMap<u32, NodeReport>, unasked: &[Error]) -> Error {
     let Err(cause) = Error::merge(unasked.to_vec()) else { return error };
     match error.kind {
         Kind::Unavailable if may_hide_a_leader(reports) => Error::new(cause.kind, error.doing)
             .because(
-                "the cluster may be healthy: its leader may be on a host that could not be asked",
+                "the cluster may be healthy: its leader may be on a host that could not be queried",
             )
             .and(cause),
         Kind::Guard if reports.is_empty() => cause,
         Kind::Unavailable | Kind::Guard => error.and(cause),
-        // A planner knows that a host is missing, but not why.
+        // The planner knows only that a host is missing, so substitute the error that says why.
         Kind::Ssh if error.hints.is_empty() && error.others.is_empty() => {
             let own = unasked.iter().find(|own| own.host == error.host);
             own.cloned().unwrap_or(error)
@@ -289,11 +302,11 @@ pub fn explain(error: Error, reports: &BTreeMap<u32, NodeReport>, unasked: &[Err
     }
 }
 
-/// Returns whether a node without a report may lead.
-/// This is so if another node follows it, or if most voters gave no report.
+/// Returns whether a node without a report could be the leader. That is possible if another node
+/// follows it, or if most voters did not report.
 fn may_hide_a_leader(reports: &BTreeMap<u32, NodeReport>) -> bool {
     let statuses = || reports.values().filter_map(NodeReport::status);
-    // Without a running node, it is not even known which hosts are voters.
+    // Without a running node, we do not even know which hosts are voters.
     let Some(configuration) = status::newest_configuration(statuses()) else { return true };
     let is_leader_unasked =
         statuses().filter_map(|it| it.leader).any(|id| !reports.contains_key(&id));
@@ -320,7 +333,7 @@ mod tests {
     #[test]
     fn cluster_counts_as_down_only_if_the_unasked_hosts_cannot_lead() {
         use NodeReport::Stopped;
-        // The reports of n1, n2 and so on. The remaining hosts of the three refuse the login.
+        // The reports of n1, n2 and so on. The rest of the three hosts reject the ssh login.
         for (reports, expected) in [
             (vec![], Kind::Ssh),
             (vec![Stopped], Kind::Ssh),

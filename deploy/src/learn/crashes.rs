@@ -1,4 +1,5 @@
-//! Compares what the nodes report about a request that crashes them. All functions are pure.
+//! Analyzes the nodes' reports about a request that crashes them, and decides whether
+//! `paxosctl skip` can safely skip it. All functions are pure.
 
 use api::backup::Survey;
 use api::crash::{Crash, CrashReport, Position};
@@ -8,9 +9,10 @@ use hosts::{Host, Inventory};
 use crate::error::{Error, Kind, Result};
 use crate::learn::facts::{AllFacts, Facts};
 
-pub(crate) const DOING: &str = "cannot leave out the request";
-const OTHER_WAYS: &str = "give the crashing nodes more memory, or return to the former release with \
-     `paxosctl rollback`. While a quorum runs, `paxosctl member replace` can replace them";
+pub(crate) const DOING: &str = "cannot skip the request";
+const OTHER_WAYS: &str = "give the crashing nodes more memory, or roll back to the previous \
+     release with `paxosctl rollback`. As long as a quorum is running, you can also replace them \
+     with `paxosctl member replace`";
 
 /// What one node has done with a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,7 +20,7 @@ pub(crate) enum Stage {
     NotApplied,
     Applied,
     Skipped,
-    /// The text says why.
+    /// Holds the reason why it is unknown.
     Unknown(&'static str),
 }
 
@@ -26,26 +28,28 @@ fn reports(facts: &AllFacts) -> impl Iterator<Item = &CrashReport> {
     facts.values().filter(|found| !found.is_removed).filter_map(|found| found.crashes.as_ref())
 }
 
-/// Returns the crash that is latest in the log. Its node has applied the requests of all other crashes.
+/// Returns the crash at the highest log position. That node has applied the requests that caused
+/// all other crashes.
 pub(crate) fn latest(facts: &AllFacts) -> Option<&Crash> {
     reports(facts).filter_map(|report| report.crash.as_ref()).max_by_key(|crash| crash.position)
 }
 
-/// Returns the request of an interrupted `skip`: a node leaves it out, but no node has come past it.
+/// Returns the request of an interrupted `skip`: some node is set to skip it, but no node has
+/// advanced past it.
 fn unfinished(facts: &AllFacts) -> Option<Position> {
-    // If several requests of one slot were left out, the longest list has the newest one.
+    // If several requests in one slot were skipped, the longest list contains the newest one.
     let recency = |report: &&CrashReport| Some((report.skipped.last()?.slot, report.skipped.len()));
     let newest = reports(facts).max_by_key(recency)?;
     let position = *newest.skipped.last()?;
     (!facts.values().any(|found| has_applied(found, position))).then_some(position)
 }
 
-/// Returns the request that some nodes leave out, while other nodes would still execute it.
+/// Returns the request that some nodes are set to skip while others would still execute it.
 pub(crate) fn half_skipped(facts: &AllFacts) -> Option<Position> {
     unfinished(facts).filter(|it| reports(facts).any(|report| !report.skipped.contains(it)))
 }
 
-/// Returns the request that `paxosctl skip` works on.
+/// Returns the request that `paxosctl skip` would skip.
 pub(crate) fn target(facts: &AllFacts) -> Option<Position> {
     half_skipped(facts).or(latest(facts).map(|crash| crash.position)).or(unfinished(facts))
 }
@@ -58,24 +62,23 @@ fn has_applied(found: &Facts, position: Position) -> bool {
 
 /// Returns whether node `id` has applied or skipped the request at `position`.
 pub(crate) fn stage(id: u32, position: Position, facts: &AllFacts) -> Stage {
-    let Some(found) = facts.get(&id) else { return Stage::Unknown("its host cannot be read") };
-    // Without a crash, an interrupted run has already made this check.
+    let Some(found) = facts.get(&id) else { return Stage::Unknown("its host cannot be queried") };
+    // If there is no crash at this position, an earlier, interrupted run already performed this
+    // check.
     let crash = latest(facts).filter(|crash| crash.position == position);
     match &found.crashes {
         Some(report) if report.skipped.contains(&position) => Stage::Skipped,
         _ if has_applied(found, position) => Stage::Applied,
         None => Stage::Unknown("its data cannot be read"),
         Some(report) if crash.is_some_and(|it| it.time_ms < report.uncertain_before_ms) => {
-            Stage::Unknown(
-                "its host was restarted since, or has lost the record of the applied slots",
-            )
+            Stage::Unknown("its host has since rebooted, or has lost its record of applied slots")
         }
         Some(_) => Stage::NotApplied,
     }
 }
 
-/// Returns an error if one of the nodes has applied the request, or may have. The operator vouches for
-/// the nodes in `unchecked`, but cannot overrule a proof.
+/// Returns an error if any node has applied the request, or may have. The operator vouches for the
+/// nodes in `unchecked`, but cannot override evidence that a node applied it.
 pub(crate) fn refuse_applied(
     hosts: &[&Host],
     position: Position,
@@ -92,8 +95,8 @@ pub(crate) fn refuse_applied(
     Error::merge(hosts.iter().filter_map(refusal).collect())
 }
 
-/// Returns an error if a journal has a state hash that includes the request. Unlike the record of the
-/// applied slots, this proof survives a power cut.
+/// Returns an error if any journal contains a state hash that includes the request. Unlike the
+/// record of applied slots, this evidence survives a power failure.
 pub(crate) fn refuse_confirmed(disks: &[Survey], position: Position) -> Result<()> {
     let slot = position.slot;
     if disks.iter().all(|disk| disk.confirmed_slot < slot) {
@@ -110,15 +113,15 @@ fn applied_by(host: &Host, position: Position) -> String {
     )
 }
 
-/// Returns the refusal of `skip` if the node `name` may have executed the request.
+/// Returns the error with which `skip` fails if the node `name` may have executed the request.
 pub(crate) fn unknown(name: &str, why: &str) -> Error {
     Error::new(Kind::Guard, DOING)
-        .because(format!("it is unknown whether {name} has executed the request: {why}"))
+        .because(format!("it is unknown whether {name} executed the request: {why}"))
         .hint(
             message!(
-                "if you cannot repair this, ",
+                "if you cannot fix this, ",
                 Verb::SkipUnchecked.with(name),
-                " continues anyway. Then a write that {name} has acknowledged may be lost"
+                " proceeds anyway, but a write that {name} acknowledged may be lost"
             )
             .about(name),
         )
@@ -128,16 +131,16 @@ pub(crate) fn unknown(name: &str, why: &str) -> Error {
 #[derive(Debug)]
 pub struct Advice {
     pub text: String,
-    /// True if `paxosctl skip` is the next command.
+    /// True if the next step is to run `paxosctl skip`.
     pub is_skip: bool,
 }
 
-/// Returns what the operator can do about a request that crashes nodes.
-/// Returns `None` if no request crashes a node.
+/// Returns what the operator can do about a request that crashes nodes, or `None` if there is no
+/// such request.
 pub fn advice(inventory: &Inventory, facts: &AllFacts) -> Option<Advice> {
     if half_skipped(facts).is_some() {
-        let text = "only some nodes leave out a request, because a command was interrupted: \
-                    `paxosctl skip` finishes its work";
+        let text = "an interrupted command left only some nodes set to skip a request: run \
+                    `paxosctl skip` to finish";
         return Some(Advice { text: text.to_owned(), is_skip: true });
     }
     let Crash { position, command, .. } = latest(facts)?;
@@ -145,17 +148,17 @@ pub fn advice(inventory: &Inventory, facts: &AllFacts) -> Option<Advice> {
     let applier = inventory.hosts.iter().find(has_applied);
     let way_out = match applier {
         Some(host) => {
-            format!("It cannot be left out, because {}: {OTHER_WAYS}", applied_by(host, *position))
+            format!("It cannot be skipped, because {}: {OTHER_WAYS}", applied_by(host, *position))
         }
-        None => "Stop the client that sends it. Then `paxosctl skip` leaves out this one request, \
-                 and starts the cluster with all other data"
+        None => "Stop the client that sends it, then run `paxosctl skip` to skip this one request \
+                 and start the cluster with all other data"
             .to_owned(),
     };
-    let text = format!("a request ({command:.24}) crashes nodes at each start. {way_out}");
+    let text = format!("a request ({command:.24}) crashes nodes on every start. {way_out}");
     Some(Advice { text, is_skip: applier.is_none() })
 }
 
-/// Returns an error if the data cannot be loaded before `paxosctl skip` has run.
+/// Returns an error if `paxosctl skip` must run before the data can be loaded.
 pub fn refuse_before_skip(doing: &str, inventory: &Inventory, facts: &AllFacts) -> Result<()> {
     match advice(inventory, facts) {
         Some(Advice { text, is_skip: true }) => Err(Error::new(Kind::Guard, doing).hint(text)),

@@ -1,5 +1,5 @@
-//! The settings and the release of a node as named values, and the differences between
-//! two such states. Plans show the differences, and the hosts keep them in their history.
+//! Represents a node's settings and release as named values, and computes the differences between
+//! two such states. Plans display these differences, and hosts record them in their history.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 use crate::artifacts::certificates;
 use crate::role;
 
-/// A text that may come from a host. It cannot forge a line of output, or a command in a hint.
+/// A sanitized string that may originate from a host. It cannot forge a line of output or inject a
+/// command into a hint.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(from = "String")]
 pub struct Text(String);
@@ -20,14 +21,15 @@ pub struct Text(String);
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Key {
-    /// A key of `node.toml` with its table, such as `behaviour.lease_ms`.
+    /// A `node.toml` key qualified by its table, such as `behaviour.lease_ms`.
     Setting(Text),
-    /// The value says when the certificate of the client port expires. Its key is no value.
+    /// The value is the expiry time of the client port's certificate. The private key is never
+    /// included.
     Certificate,
     Release,
     /// The value is the name of the `paxos-host` that runs the node.
     Watcher,
-    /// A value that a newer release has recorded in a history.
+    /// A key that a newer release recorded in a history.
     #[serde(untagged)]
     Other(Text),
 }
@@ -35,7 +37,7 @@ pub enum Key {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Values(BTreeMap<Key, Text>);
 
-/// A value that changes. `None` means that the value does not exist.
+/// A changed value. `None` means that the value is not set.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Difference {
     pub key: Key,
@@ -62,8 +64,8 @@ impl fmt::Display for Text {
 }
 
 impl Values {
-    /// Reads the text of a `node.toml`. Accepts unknown keys, because a newer release may have
-    /// written the file. A damaged file has no values.
+    /// Parses the contents of a `node.toml`. Accepts unknown keys, because a newer release may have
+    /// written the file. A corrupt file yields no values.
     pub fn parse(node_toml: &str) -> Values {
         if let Some(of_service) = role::settings::named_values(node_toml) {
             let entry = |(name, value): (&str, String)| (Key::Setting(name.into()), value.into());
@@ -71,7 +73,7 @@ impl Values {
         }
         let mut settings: toml::Table = toml::from_str(node_toml).unwrap_or_default();
         let mut values = BTreeMap::new();
-        // Take only the known keys of this table, because it contains a private key.
+        // Copy only known keys from this table, because it contains a private key.
         if settings.remove("tls").is_some()
             && let Some(tls) = certificates::installed(node_toml)
         {
@@ -85,7 +87,8 @@ impl Values {
         for (name, value) in &settings {
             match value.as_table() {
                 Some(table) => {
-                    // Cut the name, because a host could fill the memory with its repetitions.
+                    // Truncate the table name: it is repeated for every key, so a host could use it
+                    // to exhaust memory.
                     for (key, value) in table {
                         add_setting(format!("{name:.50}.{key}"), value);
                     }
@@ -118,7 +121,7 @@ impl Values {
         (is_same("cluster_uuid") && is_same("id")) || is_same("role")
     }
 
-    /// Returns the value of a setting such as `security.clients`, without its quotation marks.
+    /// Returns the value of a setting such as `security.clients`, without the surrounding quotes.
     pub fn setting(&self, name: &str) -> Option<&str> {
         self.get(&Key::Setting(name.into())).map(|value| value.0.trim_matches('"'))
     }

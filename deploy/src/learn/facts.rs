@@ -1,4 +1,5 @@
-//! Reads the facts (the current state) of the hosts. Plans are based only on these facts.
+//! Gathers facts about the hosts, meaning their current state. Plans are based solely on these
+//! facts.
 
 use std::collections::BTreeMap;
 
@@ -23,10 +24,10 @@ use crate::learn::history::History;
 use crate::reach::fleet::{Fleet, Member};
 use crate::{digest, layout};
 
-/// The key of the settings of the current deployment in [`Facts::files`].
+/// The key under which [`Facts::files`] lists the current deployment's settings file.
 pub const SETTINGS: &str = "node.toml";
 
-/// The [`Survey`] of a host, after its texts were parsed and made harmless.
+/// A host's [`Survey`], with its strings parsed and sanitized.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Facts {
     /// Output of `uname -m`.
@@ -34,47 +35,48 @@ pub struct Facts {
     /// Identifies the running system. Two hosts with the same value are one machine.
     pub machine: Machine,
     pub user: String,
-    /// Name of the host's first process (PID 1), for example systemd.
+    /// Name of the host's init process (PID 1), for example systemd.
     pub init: String,
     /// Name of the `paxos-host` that comes with this `paxosctl`.
     pub offered_watcher: String,
-    /// Names of the releases on the host, oldest first. A release whose program was changed later is
-    /// left out.
+    /// Names of the releases on the host, oldest first. Omits any release whose binary was modified
+    /// after installation.
     pub releases: Vec<String>,
-    /// The release and settings that the node runs on trial, or else the confirmed ones.
+    /// The unconfirmed deployment if there is one, otherwise the confirmed one.
     pub current: Option<Deployment>,
     /// Digests of files on the host, by name: [`SETTINGS`], `access.toml`, `inventory.toml`,
-    /// `preset.toml`, `members.toml` (or the node's own copy of it in the data folder), and `wiping`,
-    /// which marks an interrupted wipe.
+    /// `preset.toml`, `members.toml` (or the node's own copy of it in the data directory), and
+    /// `wiping`, which marks an interrupted wipe.
     pub files: BTreeMap<String, String>,
-    /// No output has these digests, because they would help to guess a weak password.
+    /// These digests are never printed, because they would help an attacker guess a weak password.
     #[serde(skip)]
     pub backup_job: BackupDigests,
     #[serde(skip)]
     pub alert_secrets_digest: Option<String>,
-    /// The settings of `current`, which the node reads only at its start.
+    /// The settings of `current` that the node reads only at startup.
     #[serde(skip)]
     pub settings: String,
-    /// All settings of `node.toml`.
+    /// All settings in `node.toml`.
     #[serde(skip)]
     pub values: Values,
-    /// The table `[tls]` of `node.toml`. It is not verified, and it contains a private key.
+    /// The `[tls]` table of `node.toml`. It is unverified and contains a private key.
     #[serde(skip)]
     pub tls: Option<config::ClientTls>,
     #[serde(skip)]
     pub history: History,
     /// The release and settings before the last change. `None` after a rollback.
     pub former: Option<Former>,
-    /// The store versions that the release of `former` applies.
+    /// The store versions supported by the release in `former`.
     #[serde(skip)]
     pub former_store_versions: Option<StoreVersions>,
-    /// The store versions that the snapshots need. Left out if the node reports its status.
+    /// The store versions that the snapshots require. Omitted if the node reports its status.
     #[serde(skip)]
     pub stored_versions: Option<StoreVersions>,
-    /// The former data folder, if the inventory names a new one and the data was not moved yet.
+    /// The previous data directory, if the inventory names a new one and the data has not been
+    /// moved yet.
     pub data_left_in: Option<String>,
     pub process: Option<Process>,
-    /// True if the node's program cannot load its settings, so a start would fail.
+    /// True if the node binary cannot load its settings, so it would fail to start.
     pub refuses_settings: bool,
     #[serde(rename = "service")]
     pub supervisor: SupervisorState,
@@ -83,19 +85,20 @@ pub struct Facts {
     /// The name of a subdirectory of the data directory that holds a node.
     pub nested_node: Option<String>,
     pub data_volume: Volume,
-    /// What the node itself reports. Decide by [`super::start_failure::StartFailure`], which also
-    /// knows the host.
+    /// The error that the node itself reports. Base decisions on
+    /// [`super::start_failure::StartFailure`] instead, which also takes the host's state into
+    /// account.
     pub start_error: Option<StartError>,
-    /// Name of the backup in the data folder. The node loads and removes it at its first start.
+    /// Name of the backup in the data directory. The node loads and deletes it on first startup.
     pub backup: Option<String>,
-    /// Name of the backup that an interrupted run has not copied completely.
+    /// Name of a backup that an interrupted run did not finish copying.
     pub missing_backup: Option<String>,
-    /// Names of the backups that have replaced data of this host. The replaced data is in the
-    /// folders `replaced-TIME`.
+    /// Names of the backups that have replaced data on this host. The replaced data is kept in
+    /// `replaced-TIME` directories.
     pub replaced_by: Vec<String>,
-    /// Paths of the folders with data of former nodes, such as `replaced-TIME`.
+    /// Paths of directories that hold data from previous nodes, such as `replaced-TIME`.
     pub old_data: Vec<String>,
-    /// True if the data folder holds a tombstone: the node was removed from the cluster.
+    /// True if the data directory holds a tombstone: the node was removed from the cluster.
     pub is_removed: bool,
     /// The ids of the members in `members.toml`.
     pub enrolled: Vec<u32>,
@@ -103,18 +106,19 @@ pub struct Facts {
     pub troubles: Vec<Trouble>,
     pub volatile_deploy_dir: Option<Volatile>,
     pub volatile_data_dir: Option<Volatile>,
-    /// True if the host had a node, and has lost its deploy folder: only the boot entry is left.
+    /// True if the host used to have a node but has lost its deploy directory, leaving only the
+    /// boot entry.
     pub has_orphaned_boot_entry: bool,
-    /// The inventory that the last `up` has saved on the host, with the last known addresses of the
-    /// members. Empty if a node runs, because the node reports these addresses.
+    /// The inventory that the last `up` saved on the host, which has the members' last known
+    /// addresses. Empty if a node is running, because the node reports these addresses itself.
     #[serde(skip)]
     pub former_inventory: String,
     #[serde(skip)]
     pub status: Option<NodeStatus>,
-    /// The status of a gateway or a monitor, which never has the `status` of a node.
+    /// The status of a gateway or monitor. These hosts never have a node `status`.
     #[serde(skip)]
     pub service_status: Option<service::Status>,
-    /// The addresses of the nodes in the settings of a gateway or a monitor.
+    /// The node addresses in a gateway's or monitor's settings.
     #[serde(skip)]
     pub configured_nodes: Vec<String>,
     #[serde(skip)]
@@ -128,7 +132,7 @@ pub type AllFacts = BTreeMap<u32, Facts>;
 pub struct Former {
     #[serde(flatten)]
     pub deployment: Deployment,
-    /// The text of its settings.
+    /// The contents of its settings file.
     #[serde(skip)]
     pub text: String,
 }
@@ -141,7 +145,7 @@ impl Facts {
         }
     }
 
-    /// Returns whether the settings on the host name the data directory of the inventory.
+    /// Returns whether the settings on the host use the same data directory as the inventory.
     pub fn has_data_dir_of(&self, host: &hosts::Host) -> bool {
         let line = format!("data_dir = {}", toml::Value::from(host.data_dir.display().to_string()));
         self.settings.lines().any(|found| found == line)
@@ -151,7 +155,7 @@ impl Facts {
         self.start_error.as_ref().map(|error| error.reason)
     }
 
-    /// Returns the release that the node runs, or that it would run after a start.
+    /// Returns the release that the node is running, or would run if started.
     pub fn runs(&self) -> Option<&str> {
         let running = self.process.as_ref().map(|process| process.release.as_str());
         running.or(self.current.as_ref().map(|current| current.release.as_str()))
@@ -165,32 +169,33 @@ impl Facts {
         self.tls = crate::artifacts::certificates::installed(text);
     }
 
-    /// Returns whether the program of the release `current` was changed or deleted after its
+    /// Returns whether the binary of the `current` release was modified or deleted after
     /// installation.
     pub fn has_changed_program(&self) -> bool {
         self.current.as_ref().is_some_and(|current| !self.releases.contains(&current.release))
     }
 
-    /// Returns whether the settings of `current` were changed after their installation.
+    /// Returns whether the settings of `current` were modified after installation.
     pub fn has_changed_settings(&self) -> bool {
         let found = self.current.as_ref().zip(self.files.get(SETTINGS));
         found.is_some_and(|(current, digest)| digest::name(digest) != current.settings)
     }
 
-    /// Returns whether the host has all files with the settings of a node.
+    /// Returns whether the host has all of a node's settings files.
     pub fn has_settings(&self) -> bool {
         self.current.is_some()
             && [SETTINGS, layout::ACCESS].iter().all(|name| self.files.contains_key(*name))
     }
 
-    /// Returns the name of a part of the installation that was changed, if there is one.
+    /// Returns the name of a modified part of the installation, if any. These names also appear in
+    /// JSON output.
     pub fn changed_part(&self) -> Option<&'static str> {
         let runs_other_release =
             self.process.as_ref().is_some_and(|it| it.release != it.deployment.release);
         if self.has_changed_program() || runs_other_release {
-            Some("program")
+            Some("binary")
         } else if self.supervisor.is_changed {
-            Some("watcher")
+            Some("agent")
         } else if self.has_changed_settings() {
             Some("settings file")
         } else if self.refuses_settings {
@@ -200,21 +205,22 @@ impl Facts {
                 "settings file"
             })
         } else {
-            // A new host gets its state before this file.
+            // On a new host, `state.json` is written before this file.
             let was_installed =
                 self.files.contains_key(layout::ACCESS) && self.identity().is_some();
             (self.current.is_none() && was_installed).then_some("file state.json")
         }
     }
 
-    /// Returns the warning about a part that the next start or the next boot needs.
+    /// Returns a warning if a part that is needed for the next start or boot was modified or
+    /// deleted.
     pub fn damage(&self, host_name: &str) -> Option<Finding> {
         let boot_entry =
             self.supervisor.has_lost_boot_entry.then_some("boot entry (unit or crontab)");
         Some(Finding::changed(host_name, self.changed_part().or(boot_entry)?))
     }
 
-    /// Describes each folder of the host that can lose its files although no disk fails.
+    /// Describes each of the host's directories that can lose files even without a disk failure.
     pub(crate) fn volatile_folders(&self, host: &hosts::Host) -> Vec<String> {
         let folders = [
             ("data_dir", &host.data_dir, self.volatile_data_dir),
@@ -224,7 +230,9 @@ impl Facts {
         for (key, path, volatile) in folders {
             let why = match volatile {
                 Some(Volatile::InMemory) => "is in memory, so a reboot deletes its files",
-                Some(Volatile::NeverSynced) => "ignores syncs, so a power cut damages its files",
+                Some(Volatile::NeverSynced) => {
+                    "ignores fsync, so a power failure corrupts its files"
+                }
                 Some(Volatile::Temporary) => "is temporary, so a reboot may delete its files",
                 None => continue,
             };
@@ -241,8 +249,8 @@ impl Facts {
         }
     }
 
-    /// Returns a digest of the facts that a plan depends on. Leaves out values that change by
-    /// themselves, such as the free disk space, or the pid after the host has restarted its node.
+    /// Returns a digest of the facts that a plan depends on. Excludes values that change without
+    /// operator action, such as free disk space, or the pid after an automatic restart.
     pub fn pin(&self) -> String {
         let process = self.process.as_ref().map(|process| (&process.release, &process.deployment));
         let Facts { arch, releases, current, files, supervisor, data, backup, is_removed, .. } =
@@ -256,16 +264,16 @@ impl Facts {
     }
 }
 
-/// Asks one host for its current state.
+/// Queries one host for its current state.
 pub async fn read(member: &Member) -> Result<Facts> {
-    let doing = "read the state of the host";
+    let doing = "read the host's state";
     let supervisor = member.host.supervisor;
     let request = ReadSurvey {
         allows_systemd: supervisor.allows_systemd(),
         forbids_cron: supervisor.forbids_cron(),
     };
     let mut survey = member.ask(doing, request).await?;
-    // The status page of a gateway or a monitor has another format than that of a node.
+    // Gateways and monitors report their status in a different format than nodes.
     let service_page = survey.status.take_if(|_| !member.host.is_node());
     let facts = validate(survey)
         .map_err(|cause| member.session.error(Kind::Remote, doing).because(cause))?;
@@ -297,13 +305,13 @@ pub fn by_node(facts: &AllFacts) -> BTreeMap<u32, NodeReport> {
     cluster_state::by_node(facts.iter().map(|(id, facts)| (*id, facts.report())))
 }
 
-/// Converts the untrusted answer of a host into facts.
-/// Hints contain commands with words of the survey, so no word may have a meaning in a shell.
+/// Converts a host's untrusted response into facts. Strings from the survey end up in suggested
+/// commands, so they must not contain shell metacharacters.
 fn validate(survey: Survey) -> Result<Facts, String> {
     let harmless_word = |text: String| harmless(&text);
     let harmless_path = |path: &str| harmless(&format!("{path:.200}"));
     if let Some(name) = survey.releases.iter().find(|name| !digest::is_name(name)) {
-        return Err(format!("the host names the invalid release {:?}", harmless_text(name)));
+        return Err(format!("the host reported an invalid release name {:?}", harmless_text(name)));
     }
     let mut facts = Facts {
         arch: harmless_word(survey.arch),
@@ -348,7 +356,7 @@ fn validate(survey: Survey) -> Result<Facts, String> {
         is_removed: survey.data.has_tombstone,
         enrolled: survey.enrolled,
         data_disk: survey.data_disk,
-        // An honest host names one trouble for each of its two folders.
+        // A well-behaved host reports at most one problem for each of its two directories.
         troubles: survey.troubles.into_iter().take(2).collect(),
         volatile_deploy_dir: survey.volatile_deploy_dir,
         volatile_data_dir: survey.volatile_data_dir,
@@ -374,7 +382,8 @@ fn validate(survey: Survey) -> Result<Facts, String> {
     Ok(facts)
 }
 
-/// Returns what the other commands of a node reveal if `paxos-node diagnose` is not available.
+/// Infers the startup error from the output of other node commands, for when `paxos-node diagnose`
+/// is not available.
 fn start_error_without_diagnosis(facts: &Facts) -> Option<StartError> {
     if let Data::Broken { said } = &facts.data {
         return Some(StartError::new(node_texts::reason_in(said), said));
@@ -388,7 +397,7 @@ mod tests {
 
     use super::*;
 
-    /// Returns the facts of a host that sends `value` at the place `pointer` of its survey.
+    /// Returns the facts for a host whose survey has `value` at the JSON pointer `pointer`.
     fn with(pointer: &str, value: Value) -> Result<Facts, String> {
         let name = "0123456789ab";
         let deployment =

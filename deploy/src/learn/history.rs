@@ -1,7 +1,8 @@
-//! The history of a host: who has changed its node. It protects the cluster from an outdated
-//! inventory, and needs no state on the machine of an operator.
+//! A host's change history: who changed its node, and how. It protects the cluster from an outdated
+//! inventory without requiring any state on the operator's machine.
 //!
-//! Each host keeps only its own changes, so a hostile host cannot hide the changes of other hosts.
+//! Each host records only its own changes, so a compromised host cannot hide changes made to other
+//! hosts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,9 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::learn::differences::{Difference, Key, Text, Values};
 
-/// The name of the file in `deploy_dir`. It has one line of JSON.
+/// The name of the history file in `deploy_dir`. It contains one line of JSON.
 pub const FILE: &str = crate::layout::HISTORY;
-/// This limit keeps the facts of a host below the size that `paxosctl` reads.
+/// Keeps a host's facts below the maximum response size that `paxosctl` accepts.
 const CHANGES_BYTES_MAX: usize = 48 << 10;
 const CHANGES_MAX: usize = 50;
 
@@ -33,7 +34,7 @@ struct Change {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Author {
-    /// In the format RFC 3339, from the clock of the operator's machine.
+    /// An RFC 3339 timestamp, from the clock of the operator's machine.
     pub when: Text,
     /// The [`crate::reach::audit::operator`].
     pub who: Text,
@@ -42,7 +43,7 @@ pub struct Author {
 impl History {
     pub fn parse(json: &str) -> Result<History, String> {
         let damaged = |why: &str| {
-            format!("the file {FILE} in deploy_dir is damaged ({why:.100}): delete it on this host")
+            format!("the file {FILE} in deploy_dir is corrupt ({why:.100}): delete it on this host")
         };
         let history: History = serde_json::from_str(json)
             .map_err(|error| damaged(&harmless_text(&error.to_string())))?;
@@ -56,7 +57,7 @@ impl History {
         serde_json::to_string(self).expect("all keys of a history are strings") + "\n"
     }
 
-    /// Appends a change, and forgets the oldest changes if there are too many.
+    /// Appends a change, and drops the oldest changes if there are too many.
     pub fn record(
         &mut self,
         author: Author,
@@ -66,7 +67,7 @@ impl History {
         if differences.is_empty() {
             return;
         }
-        // The repetition of a failed change replaces the first attempt.
+        // A retry of a failed change replaces the earlier attempt.
         self.changes.pop_if(|last| last.differences == *differences);
         self.changes.push(Change { author, differences: differences.clone(), is_rollback });
         while self.has_too_many_changes() {
@@ -79,16 +80,17 @@ impl History {
         self.changes.len() > CHANGES_MAX || json.len() > CHANGES_BYTES_MAX
     }
 
-    /// Returns the parts of the last changes that are undone if the node goes from `present` to
-    /// `wanted`.
+    /// Returns the parts of recent changes that would be undone by moving the node from `present`
+    /// to `wanted`.
     ///
-    /// An outdated inventory lacks *all* changes since some moment. So if `wanted` keeps a newer
-    /// change, it may revert an older one: that is an ordinary edit. The release is judged
-    /// separately, because an operator may have a new `paxosctl` and an old inventory, or the reverse.
-    /// So is the certificate, because an outdated inventory keeps a renewed certificate too.
+    /// An outdated inventory is missing *all* changes after some point in time. If `wanted` keeps a
+    /// newer change but reverts an older one, that is an ordinary edit. The release is evaluated
+    /// separately, because an operator may have a new `paxosctl` and an old inventory, or the
+    /// reverse. So is the certificate, because even an outdated inventory keeps a renewed
+    /// certificate.
     pub fn undone(&self, present: &Values, wanted: &Values) -> Vec<(&Author, &Difference)> {
         let mut undone = Vec::new();
-        // Each of these keys is a group of its own. All other keys are in the group `None`.
+        // Each of these keys forms its own group. All other keys share the group `None`.
         let group_of = |key: &Key| {
             matches!(key, Key::Release | Key::Watcher | Key::Certificate).then(|| key.clone())
         };
@@ -108,8 +110,8 @@ impl History {
         undone
     }
 
-    /// Returns the differences that rollbacks have made. Omits one if a later change has installed its
-    /// old value again.
+    /// Returns the differences made by rollbacks, except those whose old value a later change
+    /// reinstalled.
     pub fn rolled_back(&self) -> Vec<(&Author, &Difference)> {
         let mut parts: Vec<(&Author, &Difference)> = Vec::new();
         for Change { author, differences, is_rollback } in &self.changes {
@@ -124,8 +126,9 @@ impl History {
     }
 }
 
-/// Assumes that `wanted` was written before the changes in `missed`, and returns what it undoes of
-/// them. Returns nothing if `wanted` keeps one of these changes, because then the assumption is wrong.
+/// Assumes that `wanted` predates the changes in `missed`, and returns the parts of them that it
+/// would undo. Returns nothing if `wanted` keeps any of these changes, because that disproves the
+/// assumption.
 fn undone_if_missed<'a>(
     missed: &[(&'a Author, Vec<&'a Difference>)],
     present: &Values,
@@ -142,7 +145,7 @@ fn undone_if_missed<'a>(
         return Vec::new();
     }
     let mut undone = Vec::new();
-    // The keys that have the wanted value after the newer changes are undone.
+    // The keys that already have the wanted value once the newer changes are undone.
     let mut reverted = BTreeSet::new();
     for (author, differences) in missed.iter().rev() {
         for &difference in differences {
@@ -162,7 +165,7 @@ fn undone_if_missed<'a>(
 mod tests {
     use super::*;
 
-    /// Operators with different releases share this file.
+    /// Operators who use different releases share this file.
     #[test]
     fn history_of_another_release_is_read_and_kept() {
         for key in [r#"{"setting":"id"}"#, r#""release""#, r#""of_tomorrow""#] {

@@ -1,30 +1,33 @@
-//! Finds out whether two hosts of the inventory are one machine with two names.
+//! Detects when two hosts in the inventory are the same machine under different names.
 
 use std::path::PathBuf;
 
 use hosts::Host;
 use paxos_host::protocol::Machine;
 
-/// Returns whether two hosts are one machine. Returns false if a host has not reported its namespaces.
+/// Returns whether two hosts are the same machine. Returns false if a host did not report its
+/// namespaces.
 pub(crate) fn is_same(one: &Machine, other: &Machine) -> bool {
     !one.mounts.is_empty() && one == other
 }
 
-/// Returns whether a reboot of `rebooted` ends the processes of `other`, which may be a container on it.
+/// Returns whether rebooting `rebooted` kills the processes of `other`, which may be a container on
+/// it.
 pub(crate) fn goes_down_with(other: &Machine, rebooted: &Machine) -> bool {
-    /// Linux gives this number to the pid namespace that contains all others.
+    /// The fixed inode number that Linux assigns to the root pid namespace.
     const OUTERMOST: &str = "pid:[4026531836]";
     other.boot_id == rebooted.boot_id
         && (rebooted.processes == other.processes || rebooted.processes == OUTERMOST)
 }
 
-/// A container keeps the boot id of its machine, but gets a new first process.
+/// Returns whether the host rebooted between two readings. A restarted container keeps its
+/// machine's boot id, but gets a new init process.
 pub(crate) fn has_booted(before: &Machine, now: &Machine) -> bool {
     before.boot_id != now.boot_id || before.init_started != now.init_started
 }
 
-/// Returns the port or folder that both nodes would use. Returns `None` if they can run side by side.
-/// Hosts with different boot ids, or with unknown namespaces, count as different machines.
+/// Returns the port or directory that both nodes would use, or `None` if they can run side by side.
+/// Hosts with different boot ids or unknown namespaces are treated as different machines.
 fn conflict(
     (own, own_machine): (&Host, &Machine),
     (theirs, their_machine): (&Host, &Machine),
@@ -45,17 +48,17 @@ fn conflict(
     };
     let shared = [&own.deploy_dir, &own.data_dir].into_iter().find(is_shared);
     let shared = shared.filter(|_| own_machine.mounts == their_machine.mounts)?;
-    Some(format!("the folder {}", shared.display()))
+    Some(format!("the directory {}", shared.display()))
 }
 
-/// Returns the first host whose node would use the same port or folder as another node on the same
-/// machine, and a description of this conflict.
+/// Returns the first host whose node would use the same port or directory as another node on the
+/// same machine, and a description of the conflict.
 pub fn find_conflict<'a>(machines: &[(&'a Host, &Machine)]) -> Option<(&'a Host, String)> {
     for (position, (host, machine)) in machines.iter().enumerate() {
         for (earlier, its_machine) in &machines[..position] {
             if let Some(what) = conflict((host, machine), (earlier, its_machine)) {
                 let why = format!(
-                    "the addresses {} ({}) and {} ({}) lead to the same machine, and both nodes \
+                    "the addresses {} ({}) and {} ({}) refer to the same machine, and both nodes \
                      would use {what}",
                     earlier.address, earlier.name, host.address, host.name
                 );
@@ -109,7 +112,7 @@ mod tests {
         check("", ["", ""], None);
         let ports = "client_port = 8379\npeer_port = 8380\nhttp_port = 8381\n";
         let same = ["b1 net:1 mnt:1", "b1 net:1 mnt:1"];
-        check(ports, same, Some("folder /opt/paxos"));
+        check(ports, same, Some("directory /opt/paxos"));
         let folders = "deploy_dir = \"/opt/two\"\ndata_dir = \"/var/lib/two\"\n";
         check(&format!("{ports}{folders}"), same, None);
     }

@@ -1,5 +1,6 @@
-//! Checks, before any installation, whether the hosts can run a cluster. Each host sends its facts and
-//! measures its disk. `reach` checks the network. No files stay on a host.
+//! Preflight checks: verifies that the hosts can run a cluster before anything is installed. Each
+//! host reports its facts, measures its disk, and tests connectivity to the other hosts. The checks
+//! leave no files behind.
 
 mod backups;
 mod judge;
@@ -47,23 +48,23 @@ pub enum Outcome {
     Fail,
 }
 
-/// All that is known about one host.
+/// Everything that was collected about one host.
 #[derive(Clone, Debug, Default)]
 struct Examined {
     facts: Facts,
     probe: Probe,
-    /// How far the host's clock is ahead of this machine's clock. It is negative if the clock is
-    /// behind. The error of the measurement is at most `clock_doubt_ms`.
+    /// How far the host's clock is ahead of this machine's clock, or negative if it is behind. The
+    /// measurement error is at most `clock_doubt_ms`.
     clock_offset_ms: i64,
     clock_doubt_ms: i64,
 }
 
-/// How often a measurement is repeated. Only the best result counts, because a busy machine makes
-/// single results worse.
+/// How many times a measurement is taken. Only the best sample counts, because load on the machine
+/// can skew individual samples.
 const SAMPLES: usize = 4;
 const SYNCS: usize = 200;
 
-/// Reads the clock and the facts of a host, and lets it test its ports and its disk.
+/// Reads a host's clock and facts, and has it test its ports and disk.
 async fn examine(member: Member) -> Result<Examined> {
     let mut best_reading = read_clock(&member).await?;
     for _ in 1..SAMPLES {
@@ -77,18 +78,19 @@ async fn examine(member: Member) -> Result<Examined> {
     Ok(Examined { facts: facts::read(&member).await?, probe, clock_offset_ms, clock_doubt_ms })
 }
 
-/// Returns the maximum error and the offset of the host's clock, in ms. The error comes first, so
-/// the smallest of several results is the most exact one.
+/// Returns the maximum measurement error and the offset of the host's clock, in ms. The error comes
+/// first so that the minimum of several results is the most accurate one.
 async fn read_clock(member: &Member) -> Result<(i64, i64)> {
     let sent = now_ms();
-    // The limit keeps a hostile host from causing an overflow.
+    // Clamp the value so that a compromised host cannot cause an overflow.
     let time_ms = member.ask("read the clock", ReadClock).await?.clamp(0, 1 << 60);
     let received = now_ms();
     Ok(((received - sent + 1) / 2, time_ms - (sent + received) / 2))
 }
 
-/// Checks all hosts that have a connection. The caller must report the other hosts. Also returns the
-/// facts of the hosts. With `allows_volatile`, a folder that does not survive a reboot is only a warning.
+/// Checks all connected hosts, and returns the findings and the hosts' facts. The caller must
+/// report the unreachable hosts. With `allows_volatile`, a directory that does not survive a reboot
+/// is only a warning.
 pub async fn check(
     inventory: &hosts::Inventory,
     architectures: &[String],

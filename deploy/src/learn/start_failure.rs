@@ -1,8 +1,8 @@
-//! The reason why an installed node cannot start, with its repair.
+//! Diagnoses why an installed node cannot start, and suggests a repair.
 //!
 //! `status`, `start`, `up`, `member rebuild`, `recover` and `restore` all use [`StartFailure::of`],
-//! so they name the same cause. The repair is always one that loses no data. A command that replaces
-//! data is suggested only if [`StartFailure::data`] says that the data is lost.
+//! so they report the same cause. The suggested repair never loses data: a command that replaces
+//! data is suggested only if [`StartFailure::data`] says that the data is already lost.
 
 use api::format::harmless;
 use api::messages::{Command, Message, Verb, message};
@@ -19,15 +19,17 @@ const GUIDE: &str = "\"A node does not start\" in deploy/OPERATIONS.md";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StartFailure {
-    /// The host cannot use one of its two directories, for example on a read-only file system.
+    /// The host cannot use one of its two directories, for example because the file system is
+    /// read-only.
     Directory(Trouble),
-    /// The host has the settings of the node with this name, as a clone of another host does.
+    /// The host has the settings of the node with this name, as happens when it was cloned from
+    /// another host.
     OtherNode { name: String },
     /// The inventory names a new `data_dir`, but the data is still in the `previous` one.
     DataDirChanged { previous: String },
     /// The volume on which the node last ran is not mounted.
     NotMounted { mount_point: String },
-    /// The data directory holds no node, and is on another volume than when the node last ran.
+    /// The data directory holds no node, and is on a different volume than when the node last ran.
     OtherVolume { recorded: String, present: String },
     /// The data directory holds no node, but this subdirectory does.
     Nested { subdirectory: String },
@@ -37,26 +39,27 @@ pub enum StartFailure {
     MissingDirectory,
     /// The data directory is empty, although its volume is mounted: it was wiped or replaced.
     EmptyDirectory,
-    /// This part of the installation was changed or deleted.
+    /// This part of the installation was modified or deleted.
     Installation { part: &'static str },
-    /// The node has reported the error itself.
+    /// The node reported the error itself.
     Node(StartError),
 }
 
-/// What a [`StartFailure`] says about the data of the node.
+/// What a [`StartFailure`] implies about the node's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DataState {
-    /// The data is intact, or nothing shows that it is not.
+    /// The data is intact, or there is no evidence to the contrary.
     MayBeIntact,
     /// The node must not vote with this data again, and needs a rebuild.
     Lost,
-    /// The data is intact, but differs from that of other nodes. An operator must choose.
+    /// The data is intact, but has diverged from that of other nodes. An operator must choose which
+    /// to keep.
     Diverged,
 }
 
 impl StartFailure {
-    /// Returns the root cause. `None` if no problem is known, or if the host has no node that has
-    /// ever been able to start. A running node has a failure if it could not start again.
+    /// Returns the root cause, or `None` if no problem is known or the host has never had a node
+    /// that could start. A running node has a failure if it would be unable to restart.
     pub fn of(host: &Host, facts: &Facts) -> Option<StartFailure> {
         if let Some(trouble) = facts.troubles.iter().find(|it| diagnosis::prevents_start(it)) {
             return Some(StartFailure::Directory(trouble.clone()));
@@ -97,32 +100,32 @@ impl StartFailure {
         }
     }
 
-    /// Returns whether the account of the node can neither use its files nor move them aside.
+    /// Returns whether the node's account can neither use its files nor move them aside.
     pub fn is_access_denied(&self) -> bool {
         matches!(self.reason(), Some(Reason::Permissions | Reason::ReadOnly))
     }
 
-    /// Returns the sentence that names the node and the cause.
+    /// Returns a sentence that names the node and the cause.
     pub fn headline(&self, host: &Host) -> Message {
         message!(&host.name, " cannot start: ", self.cause(host)).about(&host.name)
     }
 
-    /// Says what is wrong, as a clause that can follow "n1 cannot start: ".
+    /// Describes the problem in a clause that can follow "n1 cannot start: ".
     pub fn cause(&self, host: &Host) -> String {
         let dir = host.data_dir.display();
         match self {
             StartFailure::Directory(trouble) => diagnosis::of(host, trouble).cause,
             StartFailure::OtherNode { name } => {
-                format!("the settings and the data on its host belong to another node, {name}")
+                format!("the settings and data on its host belong to another node, {name}")
             }
             StartFailure::DataDirChanged { previous } => {
-                format!("its data is in {previous}, but the inventory names {dir}")
+                format!("its data is in {previous}, but the inventory specifies {dir}")
             }
             StartFailure::NotMounted { mount_point } => {
                 format!("the volume that holds {dir} is not mounted at {mount_point}")
             }
             StartFailure::OtherVolume { recorded, present } => format!(
-                "{dir} holds no data, and is on the volume mounted at {present}, but the node last \
+                "{dir} holds no data and is on the volume mounted at {present}, but the node last \
                  ran on the volume mounted at {recorded}"
             ),
             StartFailure::Nested { subdirectory } => {
@@ -137,7 +140,7 @@ impl StartFailure {
                 format!("{dir} holds no data, although its volume is mounted")
             }
             StartFailure::Installation { part } => {
-                format!("its {part} was changed or deleted after the installation")
+                format!("its {part} was modified or deleted after installation")
             }
             StartFailure::Node(StartError { reason, message }) => {
                 format!("{} ({message})", summary(*reason))
@@ -145,33 +148,34 @@ impl StartFailure {
         }
     }
 
-    /// Says what to do. `facts` are those for which [`StartFailure::of`] has returned this failure.
+    /// Describes the repair. `facts` must be the facts for which [`StartFailure::of`] returned this
+    /// failure.
     pub fn repair(&self, host: &Host, facts: &Facts) -> Message {
         let (name, dir) = (&host.name, host.data_dir.display());
         let then_start = || message!(", then run ", Verb::Start.on(name));
-        let if_gone = format!(". If the data is gone for good, see {GUIDE}");
+        let if_gone = format!(". If the data is permanently lost, see {GUIDE}");
         match self {
             StartFailure::Directory(trouble) => {
                 message!(diagnosis::of(host, trouble).remedy, ". Then run ", Verb::Start.on(name))
             }
             StartFailure::OtherNode { .. } => message!(
-                "correct the address of {name} in the inventory",
+                "fix the address of {name} in the inventory",
                 then_start(),
                 ". If the host is a clone, see {GUIDE}"
             ),
             StartFailure::DataDirChanged { .. } => message!(
-                "write the previous data_dir into the inventory. To move the data instead, ",
+                "restore the previous data_dir in the inventory. To move the data instead, run ",
                 Verb::Up.on(name),
-                " shows the steps"
+                " to see the steps"
             ),
             StartFailure::NotMounted { .. } => message!("mount the volume", then_start(), if_gone),
             StartFailure::OtherVolume { .. } => message!(
-                "put the previous mounts and symbolic links back, or move the data to {dir}",
+                "restore the previous mounts and symbolic links, or move the data to {dir}",
                 then_start(),
                 if_gone
             ),
             StartFailure::Nested { .. } => message!(
-                "if that is the newest data of {name}, move its files up into {dir}",
+                "if that is the latest data of {name}, move its files up into {dir}",
                 then_start(),
                 if_gone
             ),
@@ -181,21 +185,22 @@ impl StartFailure {
                 if_gone
             ),
             StartFailure::MissingDirectory | StartFailure::EmptyDirectory => {
-                message!("if the data was only moved, move it back. Otherwise ", rebuild(name))
+                message!("if the data was only moved, move it back. Otherwise, ", rebuild(name))
             }
             StartFailure::Installation { .. } => message!(Verb::Up.on(name), " updates the host"),
             StartFailure::Node(error) => repair_of(error.reason, host, facts),
         }
     }
 
-    /// Returns the error of a command that cannot continue. `doing` is its headline.
+    /// Returns the error for a command that cannot continue, with `doing` as the headline.
     pub fn error(&self, kind: Kind, doing: &str, host: &Host, facts: &Facts) -> Error {
         let error = Error::new(kind, doing).on(&*host.name).because(self.cause(host));
         error.hint(self.repair(host, facts))
     }
 }
 
-/// Finds out why the data directory holds no node, or may hold only a stale copy below a mount point.
+/// Determines why the data directory holds no node, or why it may hold only a stale copy underneath
+/// a mount point.
 fn of_location(facts: &Facts) -> Option<StartFailure> {
     // With a journal but no identity file, the node itself reports a corrupt data directory.
     let holds_no_node = matches!(facts.data, Data::Blank | Data::Unread { .. })
@@ -211,7 +216,8 @@ fn of_location(facts: &Facts) -> Option<StartFailure> {
     })
 }
 
-/// Reports a data directory that belongs to another account. The node may not even see its files.
+/// Reports a data directory that belongs to another account. The node may not even be able to list
+/// its files.
 fn of_owner(facts: &Facts) -> Option<StartFailure> {
     let is_about_owner = |trouble: &Trouble| {
         trouble.folder == Folder::Data
@@ -219,8 +225,7 @@ fn of_owner(facts: &Facts) -> Option<StartFailure> {
     };
     let is_usable = facts.identity().is_some() && facts.start_error.is_none();
     (facts.troubles.iter().any(is_about_owner) && !is_usable).then(|| {
-        let message =
-            "the account of the node does not own the data directory, or cannot write to it";
+        let message = "the node's account does not own the data directory, or cannot write to it";
         StartFailure::Node(StartError::new(Reason::Permissions, message))
     })
 }
@@ -238,16 +243,16 @@ fn summary(reason: Reason) -> &'static str {
         Reason::ReadOnly => "a file system is read-only",
         Reason::DiskFull => "its disk is full",
         Reason::Corrupt => "its data is corrupt",
-        Reason::Fenced => "it has forgotten votes",
+        Reason::Fenced => "it is fenced because its data directory is stale",
         Reason::Foreign => "the files in its data directory belong to another node",
         Reason::Diverged => "it has diverged",
         Reason::ReplayMismatch => "its release cannot replay the journal",
-        Reason::UnsupportedFormat => "its data needs another release",
+        Reason::UnsupportedFormat => "its data requires a different release",
         Reason::Removed => "it was removed from the cluster",
         Reason::PortInUse => "a port is in use",
         Reason::AddressUnavailable => "its host does not have the listen address",
         Reason::Settings => "its settings are invalid",
-        Reason::Other => "it has reported an error",
+        Reason::Other => "it reported an error",
     }
 }
 
@@ -255,7 +260,7 @@ fn repair_of(reason: Reason, host: &Host, facts: &Facts) -> Message {
     let (name, dir) = (&host.name, host.data_dir.display());
     let then_start = message!(", then run ", Verb::Start.on(name));
     match reason {
-        // The slash lets both commands follow a data_dir that is a symbolic link.
+        // The trailing slash makes both commands follow a data_dir that is a symbolic link.
         Reason::Permissions => message!(
             format!(
                 "run `chown -hR {}: {dir}/ && chmod -R u+rwX,go= {dir}/` as root on the host",
@@ -264,11 +269,13 @@ fn repair_of(reason: Reason, host: &Host, facts: &Facts) -> Message {
             then_start
         ),
         Reason::ReadOnly => message!("mount it read-write", then_start),
-        Reason::DiskFull => message!("free space or inodes on the disk of {dir}", then_start),
+        Reason::DiskFull => {
+            message!("free up space or inodes on the disk that holds {dir}", then_start)
+        }
         Reason::Corrupt => rebuild(name),
         Reason::Fenced => message!(
-            "if {name} has not served from this directory, you can put the newest one back. \
-             Otherwise ",
+            "if {name} has not served requests from this directory, you can put the latest data \
+             directory back. Otherwise, ",
             rebuild(name)
         ),
         Reason::Foreign => message!(
@@ -278,7 +285,7 @@ fn repair_of(reason: Reason, host: &Host, facts: &Facts) -> Message {
         ),
         Reason::Diverged => message!("keep {dir}, and see {GUIDE}"),
         Reason::ReplayMismatch | Reason::UnsupportedFormat => message!(
-            "install the release that last ran on this data, with its own ",
+            "install the release that last ran on this data, using that release's ",
             Verb::Up.on(name)
         ),
         Reason::PortInUse => message!(
@@ -286,17 +293,17 @@ fn repair_of(reason: Reason, host: &Host, facts: &Facts) -> Message {
             then_start,
             ". ",
             Verb::Check.on(name),
-            " names the process"
+            " identifies the process"
         ),
         Reason::AddressUnavailable => message!(
-            "give the host its address again",
+            "restore the host's address",
             then_start,
-            ". If the address has changed, correct the inventory, and run ",
+            ". If the address has changed, update the inventory and run ",
             Command::from(Verb::Up)
         ),
-        Reason::Settings => message!(Verb::Up.on(name), " writes them again"),
+        Reason::Settings => message!(Verb::Up.on(name), " rewrites them"),
         Reason::Unformatted | Reason::Removed | Reason::Other => {
-            message!(Verb::Logs.on(name), " shows more. Correct the cause", then_start)
+            message!(Verb::Logs.on(name), " shows details. Fix the cause", then_start)
         }
     }
 }
@@ -305,8 +312,8 @@ fn rebuild(name: &str) -> Message {
     message!(Verb::MemberRebuild.with(name), " copies the data from the other nodes")
 }
 
-/// Returns the account of the node for a command that root runs. A host must not choose its words,
-/// so the name comes from the inventory.
+/// Returns the node's account name for use in a command that root will run. The name comes from the
+/// inventory, because a host must not be able to influence such a command.
 fn account<'a>(host: &'a Host, facts: &Facts) -> &'a str {
     match host.ssh.user.as_deref() {
         _ if facts.user == "root" || facts.user == NODE_ACCOUNT => NODE_ACCOUNT,

@@ -1,9 +1,9 @@
-//! Finds a command that has begun but has not finished. After such a command, the state of the nodes
-//! suggests a wrong next step: `up` would undo a rollback, `start` cannot finish an installation or a
-//! restore, and `member add` would keep the member that is being replaced. Only the audit log of a host
-//! shows which command has run.
+//! Detects a command that started but did not finish, using a host's audit log, which is the only
+//! record of which command ran. After such a command, the state of the nodes alone would suggest
+//! the wrong next step: `up` would undo a rollback, `start` cannot finish an installation or a
+//! restore, and `member add` would keep the member that is being replaced.
 //!
-//! An attacker may control the host. So the hints contain no word of its audit log.
+//! The host may be compromised, so the hints never include text from its audit log.
 
 use api::messages::{Command, Message, Verb};
 
@@ -13,20 +13,21 @@ use crate::learn::facts;
 use crate::reach::audit::{self, Entry};
 use crate::reach::fleet::Member;
 
-/// Number of commands that are read from the end of the audit log.
+/// Number of commands to read from the end of the audit log.
 const COMMANDS: usize = 50;
 
-/// Returns the hint for an interrupted `rollback`. Call this function only if the nodes run
+/// Returns the hint for an interrupted `rollback`. Call this only if the nodes are running
 /// different releases.
 pub async fn rollback(member: &Member) -> Result<Option<String>> {
-    let hint = "a `rollback` has begun, but has not finished. If it no longer runs, `paxosctl \
-                rollback` finishes it. If you had selected nodes, select them again";
+    let hint = "a `rollback` started but has not finished. If it is no longer running, run \
+                `paxosctl rollback` to finish it. If you selected specific nodes, select the same \
+                ones again";
     let entries = audit::read(member, COMMANDS).await?;
     Ok(last_unfinished(&entries, Audited::Rollback).map(|_| hint.to_owned()))
 }
 
-/// Returns the hint for an interrupted `member replace`. Call this function only if the role of this
-/// node differs from the inventory.
+/// Returns the hint for an interrupted `member replace`. Call this only if the node's role differs
+/// from the one in the inventory.
 pub async fn replacement(member: &Member) -> Result<Option<String>> {
     let entries = audit::read(member, COMMANDS).await?;
     let last = entries.iter().rfind(|entry| {
@@ -44,15 +45,15 @@ pub async fn replacement(member: &Member) -> Result<Option<String>> {
     let command = Command::from(verb);
     let again = Message::from(verb.with(arguments));
     Ok(Some(format!(
-        "a `{command}` has begun, but has not finished. If it no longer runs, the same \
-         {again} finishes it. Do this before any other step"
+        "a `{command}` started but has not finished. If it is no longer running, repeat the same \
+         {again} to finish it before you do anything else"
     )))
 }
 
-/// Returns the hint for an interrupted `up`, if it has not started the node of this host yet.
+/// Returns the hint for an interrupted `up` that has not yet started this host's node.
 pub async fn up(member: &Member) -> Result<Option<String>> {
-    let hint = "an `up` has begun, but has not finished. If it no longer runs, `paxosctl up` \
-                finishes it";
+    let hint = "an `up` started but has not finished. If it is no longer running, run \
+                `paxosctl up` to finish it";
     let entries = audit::read(member, COMMANDS).await?;
     let last = entries.iter().rfind(|entry| Audited::of(entry) != Audited::User);
     if !last.is_some_and(|last| Audited::of(last) == Audited::Up && last.result != audit::OK) {
@@ -63,28 +64,28 @@ pub async fn up(member: &Member) -> Result<Option<String>> {
     Ok(awaits_start.then(|| hint.to_owned()))
 }
 
-/// Returns a hint if an interrupted `restore` or `recover` has left this node unstarted. Changes
+/// Returns a hint if a `restore` or `recover` was interrupted before it started this node. Changes
 /// nothing.
 pub async fn restore(member: &Member) -> Result<Option<String>> {
     let entries = audit::read(member, COMMANDS).await?;
     let Some(entry) = last_unfinished(&entries, Audited::Restore) else { return Ok(None) };
-    // The node may have started although the command has failed. Then it has newer data than the
-    // backup, and must not be restored again.
+    // The node may have started even though the command failed. In that case its data is newer than
+    // the backup, and it must not be restored again.
     let found = facts::read(member).await?;
     let has_unloaded_backup = found.backup.as_deref().is_some_and(is_of_restore);
     let option = if sets_aside(entry) { " --set-aside" } else { "" };
-    // A node cannot start without `members.toml`, and removes the backup at its first start.
+    // A node cannot start without `members.toml`, and deletes the backup on first startup.
     let awaits_start = has_unloaded_backup || !found.files.contains_key("members.toml");
     Ok(awaits_start.then(|| {
         format!(
-            "a `restore` or `recover` has begun, but has not finished. If it no longer runs, \
-             `paxosctl restore{option} FILE` finishes it. FILE is the same backup as before, or the \
-             file that `recover` has written"
+            "a `restore` or `recover` started but has not finished. If it is no longer running, \
+             run `paxosctl restore{option} FILE` to finish it. FILE is the same backup as before, \
+             or the file that `recover` wrote"
         )
     }))
 }
 
-/// The command of an entry. The audit log stores it as the user types it.
+/// The command that an audit log entry records. The log stores it as the user typed it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Audited {
     Up,
@@ -118,8 +119,8 @@ fn sets_aside(restore: &Entry) -> bool {
     restore.what.split(' ').nth(1) == Some("--set-aside")
 }
 
-/// Returns the newest entry of `verb` that has not succeeded. Returns `None` if a later command has
-/// chosen the release or the data of the nodes since.
+/// Returns the newest entry for `verb` that did not succeed, or `None` if a later command has since
+/// set the nodes' release or data.
 fn last_unfinished(entries: &[Entry], verb: Audited) -> Option<&Entry> {
     for entry in entries.iter().rev() {
         let command = Audited::of(entry);
@@ -133,7 +134,8 @@ fn last_unfinished(entries: &[Entry], verb: Audited) -> Option<&Entry> {
         } else if command == verb {
             return Some(entry);
         } else if verb == Audited::Rollback && command == Audited::Up {
-            // A failed `up` counts after a rollback, because it may have installed a release.
+            // Even a failed `up` supersedes an earlier rollback, because it may have installed a
+            // release.
             return None;
         }
     }

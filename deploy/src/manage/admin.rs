@@ -1,5 +1,5 @@
-//! Requests to the admin sockets of nodes. Changes go to the leader. The leader may change, and
-//! answers may get lost, so a change is requested again until the state of the cluster shows it.
+//! Requests to the nodes' admin sockets. Changes are sent to the leader. Because the leader may
+//! change and responses may be lost, a change is retried until the cluster state reflects it.
 
 use std::time::{Duration, Instant};
 
@@ -15,25 +15,25 @@ use crate::learn::cluster_state;
 use crate::reach::fleet::{Fleet, Member};
 use crate::reach::ssh::excerpt;
 
-/// Time limit for an answer. It is longer than the node's own limit of ten seconds, so that the
-/// node can still report its error.
+/// Timeout for a response. It exceeds the node's own timeout of ten seconds, so that the node can
+/// still report its error.
 pub(crate) const ANSWER_WITHIN: Duration = Duration::from_secs(15);
-/// Maximum time for which a refused request is repeated.
+/// How long a rejected request is retried.
 const REFUSED_FOR: Duration = Duration::from_secs(10);
 /// Maximum time to wait for a leader. An election usually takes less than a second.
 const LEADERLESS_FOR: Duration = Duration::from_secs(20);
-/// Exit code of `paxos-node admin` if the node has refused the request, and a retry would not help.
+/// Exit code of `paxos-node admin` if the node rejected the request and a retry would not help.
 const EXIT_REFUSED: i32 = 3;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     pub said: String,
-    /// True if the node would refuse the same request again.
+    /// True if the node would reject a retry as well.
     pub is_final: bool,
 }
 
 impl Refusal {
-    /// Reads the output of `paxos-node admin`. Returns `None` if the request has succeeded.
+    /// Parses the output of `paxos-node admin`. Returns `None` if the request succeeded.
     pub(crate) fn of(output: &Output) -> Option<Refusal> {
         if output.status == 0 {
             return None;
@@ -44,14 +44,17 @@ impl Refusal {
     }
 }
 
-/// Sends a command to a node's admin socket. Returns `Ok(Err(refusal))` if the node refuses it.
+/// Sends a command to a node's admin socket. Returns `Ok(Err(refusal))` if the node rejects it.
 pub async fn request(member: &Member, request: &Request) -> Result<Result<Value, Refusal>> {
     let words = request.operands();
     let doing = format!("send `{}` to the node", words[..words.len().min(2)].join(" "));
-    // The request may contain names and addresses from another host. None may act as an option.
+    // The request may contain names and addresses from another host. They must not be interpreted
+    // as options.
     if let Some(word) = words.iter().find(|word| word.starts_with('-') && **word != "-") {
-        let cause =
-            format!("a host has sent the name or address {word:?}, which would be an option");
+        let cause = format!(
+            "a host reported the name or address {word:?}, which would be interpreted as an \
+                 option"
+        );
         return Err(member.session.error(Kind::Guard, &doing).because(cause));
     }
     let request = AskNode { arguments: request.arguments(), seconds: ANSWER_WITHIN.as_secs() };
@@ -59,12 +62,12 @@ pub async fn request(member: &Member, request: &Request) -> Result<Result<Value,
     if let Some(refusal) = Refusal::of(&output) {
         return Ok(Err(refusal));
     }
-    // `Member::parse` would cut the list of members, which is one long text.
+    // `Member::parse` would truncate the member list, which is a single long string.
     let answer = serde_json::from_str(&output.stdout).map(Ok);
     answer.map_err(|cause| member.session.error(Kind::Remote, &doing).because(cause))
 }
 
-/// Waits until a node leads, and returns its host and its status.
+/// Waits until there is a leader, and returns its host and status.
 pub async fn await_leader(fleet: &Fleet, doing: &str) -> Result<(Member, NodeStatus)> {
     let poll = cluster_state::poll(LEADERLESS_FOR);
     loop {
@@ -78,8 +81,8 @@ pub async fn await_leader(fleet: &Fleet, doing: &str) -> Result<(Member, NodeSta
     }
 }
 
-/// Sends `change` to the leader until `is_done` accepts the leader's
-/// configuration. If the leader accepts the command, it must show the change within `shown_within`.
+/// Sends `change` to the leader, retrying until its configuration satisfies `is_done`. Once the
+/// leader accepts the command, the change must become visible within `shown_within`.
 pub async fn change(
     fleet: &Fleet,
     shown_within: Duration,
@@ -95,22 +98,24 @@ pub async fn change(
         if is_done(&status.configuration) && !status.configuration.change_under_way {
             return Ok(status);
         }
-        // This check comes after `is_done`, because an earlier request may have succeeded although
-        // its answer was lost. The leader then refuses the repeated request.
+        // This check comes after `is_done`, because an earlier request may have succeeded even
+        // though its response was lost. In that case the leader rejects the retry.
         if let Some((since, refusal)) = &refusal
             && (refusal.is_final || since.elapsed() > REFUSED_FOR)
         {
             return Err(leader
                 .session
                 .error(Kind::Guard, doing)
-                .because(format!("the leader refuses this change: {}", refusal.said))
+                .because(format!("the leader rejected this change: {}", refusal.said))
                 .hint("`paxosctl status -o wide` shows the current state"));
         }
         if first_accepted.is_some_and(|at| at.elapsed() > shown_within) {
             return Err(leader
                 .session
                 .error(Kind::Unknown, doing)
-                .because("the leader has accepted this change, but does not show it")
+                .because(
+                    "the leader accepted this change, but its configuration does not reflect it",
+                )
                 .hint("`paxosctl status -o wide` shows the current state"));
         }
         let Err(new_refusal) = request(&leader, &change).await? else {
@@ -118,7 +123,7 @@ pub async fn change(
             refusal = None;
             continue;
         };
-        // Try again, because the cause of the refusal may be temporary, such as a concurrent change
+        // Retry, because the cause of the rejection may be transient, such as a concurrent change
         // or a new leader.
         let since = refusal.map_or_else(Instant::now, |(since, _)| since);
         refusal = Some((since, new_refusal));
@@ -126,14 +131,14 @@ pub async fn change(
     }
 }
 
-/// Asks the leader for the current membership, in the form of `members.toml`.
+/// Fetches the current membership from the leader, in `members.toml` format.
 pub async fn members(leader: &Member) -> Result<Members> {
     let doing = "read the membership from the leader";
     let error = || leader.session.error(Kind::Remote, doing);
     let answer = request(leader, &Request::ExportMembers).await?;
     let answer = answer.map_err(|refusal| error().because(refusal.said))?;
     let text = answer["members_toml"].as_str().unwrap_or_default();
-    // The error quotes parts of the answer, and an attacker may control the host.
+    // Sanitize the error, because it quotes parts of the response and the host may be compromised.
     let members = Members::parse_later(text, "members.toml");
     members.map_err(|problems| error().because(harmless_text(&problems.to_string())))
 }
@@ -142,13 +147,14 @@ pub async fn members(leader: &Member) -> Result<Members> {
 pub struct Transfer {
     pub from: String,
     pub to: String,
-    /// Duration of the transfer in ms, as the former leader measured it. `None` if no leader
+    /// Duration of the transfer in ms, as measured by the previous leader. `None` if no leader
     /// reported it.
     pub took_ms: Option<u64>,
 }
 
-/// Transfers leadership to the node `to`, or else to a node that the leader chooses. Does nothing if
-/// `to` leads already. Without `to`, does nothing if `away_from` names a node that does not lead.
+/// Transfers leadership to the node `to`, or to a node of the leader's choice if `to` is `None`.
+/// Does nothing if `to` is already the leader, or if `to` is `None` and `away_from` names a node
+/// that is not the leader.
 pub async fn transfer_leadership(
     fleet: &Fleet,
     to: Option<u32>,
@@ -179,7 +185,7 @@ pub async fn transfer_leadership(
                     return Ok(Transfer { from, to: to.unwrap_or_default(), took_ms });
                 }
                 Refusal {
-                    said: "the wanted node has not become the leader".into(),
+                    said: "the requested node did not become the leader".into(),
                     is_final: false,
                 }
             }
@@ -187,8 +193,9 @@ pub async fn transfer_leadership(
         };
         if refusal.is_final || !poll.next_try().await {
             let error = leader.session.error(Kind::Guard, doing).because(refusal.said);
-            return Err(error
-                .hint("the same node still leads; `paxosctl status -o wide` shows the members"));
+            return Err(
+                error.hint("the leader is unchanged; `paxosctl status -o wide` shows the members")
+            );
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Creates backups: a node writes a snapshot, and this module copies it to this machine.
+//! Takes backups: a node writes a snapshot, which is then downloaded to this machine.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -19,11 +19,11 @@ use crate::progress::Progress;
 use crate::reach::diagnosis;
 use crate::reach::fleet::{Fleet, Member};
 
-/// Pause between two requests for the progress of a snapshot. It doubles up to `PAUSE_MAX`, because
-/// the node writes each request into its log file.
+/// Initial interval between polls for snapshot progress. It doubles up to `PAUSE_MAX`, because the
+/// node logs every request.
 const PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
-/// Maximum time until a new leader serves requests.
+/// Maximum time to wait for a new leader to start serving requests.
 const READY_WITHIN: Duration = Duration::from_secs(10);
 const STALLED_AFTER: Duration = Duration::from_secs(60);
 
@@ -40,8 +40,8 @@ pub struct Copied {
     pub digest: String,
 }
 
-/// Writes a backup to `out`, with every write that was acknowledged before the call. The snapshot
-/// comes from a follower if possible, so that the leader has less work.
+/// Writes a backup to `out` that includes every write acknowledged before the call. The snapshot is
+/// taken on a follower if possible, to reduce the load on the leader.
 pub async fn take(
     inventory: &hosts::Inventory,
     fleet: &Fleet,
@@ -74,8 +74,8 @@ pub async fn take(
         .collect();
     followers.sort_by_key(|(_, other)| other.applied_slot);
     let sources = followers.into_iter().rev().map(|(member, _)| member).chain([leader]);
-    // If the files of all nodes were changed, use the leader anyway: a doubtful backup is better
-    // than none.
+    // If the installation was modified on every node, use the leader anyway: a questionable backup
+    // is better than none.
     let source = first_unchanged(sources, &found, progress).unwrap_or(leader);
     let mut attempt = 1;
     loop {
@@ -88,12 +88,12 @@ pub async fn take(
             show_progress(done, all);
         };
         let received = source.session.download(doing, arguments, out, &on_received).await;
-        // Do not try again if `out` already has data, because the data would then be there twice.
-        // `out` may be a pipe, so this function cannot remove the data.
+        // Do not retry once `out` has received data, because that data would be duplicated. `out`
+        // may be a pipe, so it cannot be truncated.
         let may_retry = attempt < ATTEMPTS && !has_data.load(Ordering::Relaxed);
         match received {
             Err(error) if error.kind == Kind::Remote && may_retry => {
-                progress.step(&source.host.name, format!("trying again after this error: {error}"));
+                progress.step(&source.host.name, format!("retrying after an error: {error}"));
                 attempt += 1;
             }
             received => return copied(doing, source, received?),
@@ -101,8 +101,8 @@ pub async fn take(
     }
 }
 
-/// Returns the first host whose node is unchanged since `up` has installed it. Warns of each host
-/// that it skips.
+/// Returns the first host whose node has not been modified since `up` installed it. Warns about
+/// each host that it skips.
 fn first_unchanged<'a>(
     members: impl Iterator<Item = &'a Member>,
     found: &AllFacts,
@@ -111,14 +111,13 @@ fn first_unchanged<'a>(
     for member in members {
         let part = found.get(&member.host.id).and_then(Facts::changed_part);
         let Some(part) = part else { return Some(member) };
-        let text =
-            format!("warning: the node {part} was changed or deleted after its installation");
+        let text = format!("warning: the node {part} was modified or deleted after installation");
         progress.step(&member.host.name, text);
     }
     None
 }
 
-/// Returns the description of a copied snapshot.
+/// Builds the metadata for a downloaded snapshot.
 pub(crate) fn copied(
     doing: &str,
     source: &Member,
@@ -127,13 +126,14 @@ pub(crate) fn copied(
     Ok(Copied { node: source.host.name.clone(), facts: source.parse(doing, &head)?, digest })
 }
 
-/// Returns the first log slot that is not chosen yet. All acknowledged writes are in lower slots. A
-/// new leader does not know yet which entries are chosen, so first wait until it serves requests.
+/// Returns the first log slot that is not yet chosen. All acknowledged writes are in lower slots. A
+/// new leader does not yet know which entries are chosen, so this first waits until it is serving
+/// requests.
 async fn acknowledged_below(leader: &Member, doing: &str) -> Result<u64> {
     let error = |kind| leader.session.error(kind, doing);
     let poll = Poll::within(READY_WITHIN, PAUSE);
     loop {
-        // Ask the admin socket, because the status page may show an older state.
+        // Query the admin socket, because the status endpoint may be out of date.
         let answer = admin::request(leader, &Request::Status).await?;
         let answer = answer.map_err(|refusal| error(Kind::Remote).because(refusal.said))?;
         let status: NodeStatus = leader.parse(doing, &answer.to_string())?;
@@ -142,17 +142,17 @@ async fn acknowledged_below(leader: &Member, doing: &str) -> Result<u64> {
         }
         if !poll.next_try().await {
             return Err(error(Kind::Unavailable)
-                .because("this node led the cluster, but does not serve requests now")
+                .because("this node was the leader, but is not serving requests now")
                 .hint(
                     "run the command again when the cluster has a leader; `paxosctl status` shows \
-                     which node leads",
+                     the current leader",
                 ));
         }
     }
 }
 
-/// Asks a node for a snapshot of all slots before `below`, and waits until it is complete. Returns
-/// the first slot after the snapshot, which may be higher than `below`.
+/// Requests a snapshot of all slots before `below` from a node, and waits until it is complete.
+/// Returns the first slot after the snapshot, which may be higher than `below`.
 async fn snapshot(source: &Member, below: u64, progress: &Progress) -> Result<u64> {
     let error = || source.session.error(Kind::Remote, "write a snapshot");
     let name = &source.host.name;
@@ -175,7 +175,7 @@ async fn snapshot(source: &Member, below: u64, progress: &Progress) -> Result<u6
             Err(refusal) if refusal.is_final => {
                 return Err(error()
                     .because(refusal.said)
-                    .hint("`paxosctl logs` shows the log file of the node"));
+                    .hint("`paxosctl logs` shows the node's log file"));
             }
             Err(refusal) => (0, refusal.said),
         };
@@ -186,7 +186,7 @@ async fn snapshot(source: &Member, below: u64, progress: &Progress) -> Result<u6
         if progressed_at.elapsed() > STALLED_AFTER {
             return Err(error()
                 .because(why_unfinished)
-                .because(format!("there was no progress for {STALLED_AFTER:?}"))
+                .because(format!("no progress for {STALLED_AFTER:?}"))
                 .hint(message!(Verb::Logs.on(name), " shows the reason")));
         }
         tokio::time::sleep(pause).await;

@@ -1,5 +1,5 @@
-//! Collects information that helps to find the cause of a problem. A bundle can be sent to other
-//! people. So it contains no data of clients, no private keys, and no passwords or their digests.
+//! Collects a support bundle of diagnostic information. Bundles are meant to be shared, so they
+//! contain no client data, private keys, passwords or password digests.
 
 use paxos_host::bundle::ITEMS;
 use paxos_host::protocol::{Output, ReadItem};
@@ -7,7 +7,8 @@ use paxos_host::protocol::{Output, ReadItem};
 use crate::artifacts::certificates::hide_private_keys;
 use crate::reach::fleet::{Fleet, Member};
 
-/// Maximum length of all items of one host together. A hostile host ignores the limit of an item.
+/// Maximum total size of one host's items. It is enforced here because a compromised host could
+/// ignore the per-item limit.
 const HOST_BYTES_MAX: usize = 32 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,10 +21,11 @@ pub struct Item {
 }
 
 impl Item {
-    /// Keeps the output of a command only if it fits into `bytes_left`, and subtracts its length.
+    /// Keeps a command's output only if it fits into `bytes_left`, and deducts its length from that
+    /// budget.
     fn within(bytes_left: &mut usize, name: String, output: Output) -> Item {
         let Some(left) = bytes_left.checked_sub(output.stdout.len() + output.stderr.len()) else {
-            let problem = format!("the host sent more than {} MiB in all", HOST_BYTES_MAX >> 20);
+            let problem = format!("the host sent more than {} MiB in total", HOST_BYTES_MAX >> 20);
             return Item { name, text: String::new(), problem: Some(problem) };
         };
         *bytes_left = left;
@@ -37,7 +39,8 @@ pub async fn collect(fleet: &Fleet) -> Vec<Item> {
     hosts.into_iter().flat_map(|(_, items)| items).collect()
 }
 
-/// Reads all items of the bundle from one host. An unreadable item has the error in place of a text.
+/// Reads all bundle items from one host. An item that cannot be read holds the error instead of its
+/// contents.
 async fn collect_one(member: &Member) -> Vec<Item> {
     let (mut items, mut bytes_left) = (Vec::new(), HOST_BYTES_MAX);
     for (file, _) in ITEMS {

@@ -1,9 +1,10 @@
-//! Finds out whether members of a former cluster still run, although the operator considers them
-//! lost. Otherwise, `recover` and `restore` could start a second cluster.
+//! Checks whether members of the previous cluster are still running even though the operator
+//! considers them lost. Without this check, `recover` and `restore` could start a second cluster
+//! next to the first.
 //!
-//! A network failure may hide running members from this machine, so all connected hosts try to
-//! reach them too. The answer from the HTTP port of a member shows whether a node of the former
-//! cluster runs there.
+//! A network partition may hide running members from this machine, so all connected hosts try to
+//! reach them too. The response from a member's HTTP port shows whether a node of the previous
+//! cluster is running there.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,16 +20,17 @@ use crate::learn::preflight::connect_from_here;
 use crate::plan::newest_configuration;
 use crate::reach::fleet::{Fleet, Member};
 
-/// Hosts name the addresses of former members, and each address costs a thread on all hosts.
+/// The addresses of previous members come from untrusted hosts, and probing each one costs a thread
+/// on every host.
 const ADDRESSES_MAX: usize = 100;
 
-/// A member of the former cluster that the operator considers lost.
+/// A member of the previous cluster that the operator considers lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostMember {
     pub name: String,
-    /// Address of the member's HTTP pages, as host:port.
+    /// The member's HTTP address, as host:port.
     pub http: String,
-    /// The member's addresses for peers and for clients, each as host:port.
+    /// The member's peer and client addresses, each as host:port.
     pub others: Vec<String>,
 }
 
@@ -43,15 +45,15 @@ impl LostMember {
     }
 }
 
-/// Data that identifies nodes of the former cluster. An address alone does not, because another
-/// program may use it now.
+/// Identifies the nodes of the previous cluster. An address alone is not enough, because another
+/// process may be using it now.
 #[derive(Clone, Debug, Default)]
 pub struct FormerCluster {
-    /// The cluster uuid and the node id of each formatted data folder.
+    /// The cluster UUID and node id of each formatted data directory.
     disks: BTreeSet<(String, u32)>,
     /// The peer addresses of the hosts in the inventory.
     peers: BTreeSet<String>,
-    /// The cluster uuid in the backup that is restored.
+    /// The cluster UUID of the backup that is being restored.
     in_backup: Option<String>,
 }
 
@@ -65,13 +67,13 @@ impl FormerCluster {
         }
     }
 
-    /// Returns whether `status` comes from a former member whose host is not in the inventory.
+    /// Returns whether `status` comes from a previous member whose host is not in the inventory.
     fn is_outside_member(&self, status: &NodeStatus) -> bool {
         let is_inside = self.disks.contains(&(status.cluster_uuid.clone(), status.id));
         let has_same_uuid = self.disks.iter().any(|(uuid, _)| *uuid == status.cluster_uuid);
-        // After an interrupted `restore`, the hosts may have another cluster uuid. So compare the
-        // addresses too: a node that lists a host of the inventory as another member belongs to the
-        // former cluster.
+        // After an interrupted `restore`, the hosts may have a different cluster UUID, so compare
+        // addresses too: a node that lists one of the inventory's hosts as a fellow member belongs
+        // to the previous cluster.
         let mut others = status.configuration.members.iter().filter(|other| other.id != status.id);
         let is_in_backup = self.in_backup.as_ref() == Some(&status.cluster_uuid);
         !is_inside
@@ -80,12 +82,12 @@ impl FormerCluster {
                 || others.any(|other| self.peers.contains(&other.peer)))
     }
 
-    /// Finds out which program has sent this HTTP answer to a request for `/status`.
+    /// Identifies the sender of an HTTP response to a `/status` request.
     fn recognise(&self, answer: &str) -> Program {
         let mut headers = [httparse::EMPTY_HEADER; 100];
         let mut head = httparse::Response::new(&mut headers);
         let parsed = head.parse(answer.as_bytes());
-        // A node sends its status page with this content type.
+        // A node serves `/status` with this content type.
         let is_json = head.headers.iter().any(|it| it.value.starts_with(b"application/json"));
         match (parsed, head.code) {
             (Err(httparse::Error::Version), _) => Program::Other,
@@ -97,8 +99,8 @@ impl FormerCluster {
                 }
             }
             (Ok(Complete(_)), Some(200)) => Program::Other,
-            // The head is incomplete, the node does not allow this machine to read the page, or the
-            // node is still reading its journal.
+            // The headers are incomplete, the node denies this machine access to the endpoint, or
+            // the node is still replaying its journal.
             (_, None | Some(200 | 403 | 500..)) => Program::Unknown,
             (_, Some(_)) => Program::Other,
         }
@@ -108,24 +110,24 @@ impl FormerCluster {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Program {
     Member,
-    /// Another program uses the port, so the member does not run.
+    /// Another process is using the port, so the member is not running.
     Other,
     Unknown,
 }
 
-/// The result of an attempt to connect. A timeout gives no report, because a dead host and a
-/// network failure look the same.
+/// The result of a connection attempt. A timeout produces no report, because a dead host is
+/// indistinguishable from a network failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Report {
     by: String,
     address: String,
-    /// The page `/status`, or an empty text for ports without pages. `None` if the connection was
-    /// refused, so no program listens at the address.
+    /// The response from `/status`, or an empty string for non-HTTP ports. `None` if the connection
+    /// was refused, meaning that nothing is listening at the address.
     answer: Option<String>,
 }
 
-/// Returns the former members whose data is on no host of the inventory. Takes the list of members
-/// from a running node, or else from the inventories that `up` has saved on the hosts.
+/// Returns the previous members whose data is not on any host in the inventory. The member list
+/// comes from a running node, or else from the inventories that `up` saved on the hosts.
 pub fn without_data(facts: &AllFacts) -> Vec<LostMember> {
     let has_data = |id| facts.values().any(|facts| facts.identity().is_some_and(|i| i.id == id));
     match newest_configuration(facts) {
@@ -137,7 +139,7 @@ pub fn without_data(facts: &AllFacts) -> Vec<LostMember> {
     }
 }
 
-/// Returns the members of the former cluster whose hosts are not in the inventory.
+/// Returns the members of the previous cluster whose hosts are not in the inventory.
 pub fn outside(inventory: &Inventory, facts: &AllFacts) -> Vec<LostMember> {
     let ids_on_disks: BTreeSet<u32> =
         facts.values().filter_map(|f| Some(f.identity()?.id)).collect();
@@ -147,8 +149,8 @@ pub fn outside(inventory: &Inventory, facts: &AllFacts) -> Vec<LostMember> {
     former_hosts(facts, |host| !is_inside(host))
 }
 
-/// Returns the hosts that `which` accepts, from the inventories that `up` has saved on the hosts.
-/// The copy on the host of a removed node may be outdated, so it is ignored.
+/// Returns the hosts that match `which`, from the inventories that `up` saved on the hosts. The
+/// copy on a removed node's host may be outdated, so it is ignored.
 fn former_hosts(facts: &AllFacts, which: impl Fn(&Host) -> bool) -> Vec<LostMember> {
     let copies = facts.values().filter(|facts| !facts.is_removed);
     let saved_hosts = copies.flat_map(|facts| hosts::hosts_of_copy(&facts.former_inventory));
@@ -159,10 +161,11 @@ fn former_hosts(facts: &AllFacts, which: impl Fn(&Host) -> bool) -> Vec<LostMemb
     lost.collect::<BTreeMap<u32, LostMember>>().into_values().collect()
 }
 
-/// Tries to reach the members `lost` from all connected hosts and from this machine. Returns an
-/// error if a member runs. Also returns an error if an unknown program uses the address of a
-/// member, unless the operator has named this member in `stopped`. Otherwise, returns the names of
-/// the members that may still run.
+/// Tries to reach the `lost` members from all connected hosts and from this machine, and returns
+/// the names of those that may still be running.
+///
+/// Fails if a member is running. Also fails if an unidentified process is listening at a member's
+/// address, unless the operator listed that member in `stopped`.
 pub async fn refuse_living(
     fleet: &Fleet,
     lost: &[LostMember],
@@ -171,7 +174,7 @@ pub async fn refuse_living(
     doing: &str,
     hint: &str,
 ) -> Result<Vec<String>> {
-    // The value is true for an HTTP port, where the status page is read too.
+    // The value is true for HTTP ports, where `/status` is fetched as well.
     let http_ports = lost.iter().map(|member| (member.http.clone(), true));
     let others = lost.iter().flat_map(|member| member.others.iter().cloned());
     let addresses: BTreeMap<String, bool> =
@@ -181,14 +184,17 @@ pub async fn refuse_living(
     }
     if addresses.len() > ADDRESSES_MAX {
         return Err(Error::new(Kind::Guard, doing)
-            .because(format!("the hosts name {} addresses of former members", addresses.len()))
-            .because("no cluster is that large, so an attacker may have changed a host")
-            .hint("check inventory.toml on each host, and leave this host out of the inventory"));
+            .because(format!("the hosts report {} addresses of previous members", addresses.len()))
+            .because("no cluster is that large, so a host may have been tampered with")
+            .hint(
+                "check inventory.toml on each host, and remove the affected host from the \
+                 inventory",
+            ));
     }
     let target = |(address, reads_status)| Target { address, attempts: 1, reads_status };
     let targets: Vec<Target> = addresses.into_iter().map(target).collect();
     let ask = async |member: Member| {
-        member.ask("look for nodes that still run", Connect(targets.clone())).await
+        member.ask("look for nodes that are still running", Connect(targets.clone())).await
     };
     let (from_hosts, from_here) =
         tokio::join!(fleet.all(|_| true, ask), connect_from_here(targets.clone()));
@@ -202,17 +208,18 @@ pub async fn refuse_living(
         let Report { by, address, .. } = report;
         let error = Error::new(Kind::Guard, doing).on(name);
         if program == Program::Member {
-            let cause = format!("this member is not lost: {by} reaches it at {address}");
+            let cause = format!("this member is not lost: {by} can reach it at {address}");
             return error.because(cause).hint(hint);
         }
-        error.because(format!("{by} reaches an unknown program at {address}")).hint(format!(
-            "this program may be the node {name}. If you are sure that {name} is stopped, run the \
+        error.because(format!("{by} can reach an unidentified process at {address}")).hint(format!(
+            "this process may be node {name}. If you are sure that {name} is stopped, run the \
              command again with `--stopped {name}`"
         ))
     })
 }
 
-/// Like [`refuse_living`], for the members that a backup names. Blank hosts know no other members.
+/// Like [`refuse_living`], but for the members listed in a backup. This covers blank hosts, which
+/// have no record of other members.
 pub async fn refuse_living_source(
     fleet: &Fleet,
     backup: &CheckedBackup,
@@ -225,22 +232,22 @@ pub async fn refuse_living_source(
     let lost = Vec::from_iter(
         outside.map(|it| LostMember::new(&it.name, &it.http, [&it.peer, &it.client])),
     );
-    let doing = "cannot restore a backup of a cluster that still seems to run";
-    let hint = "to replace the cluster of the backup, stop it first";
-    let drill = "to start a copy beside the cluster of the backup, add `--drill`";
+    let doing = "cannot restore a backup of a cluster that still appears to be running";
+    let hint = "to replace the cluster that the backup came from, stop it first";
+    let drill = "to start a copy alongside the original cluster, add `--drill`";
     match refuse_living(fleet, &lost, &former, stopped, doing, hint).await {
         Err(error) if error.kind == Kind::Guard => Err(error.and_hint(drill)),
         outcome => outcome,
     }
 }
 
-/// Returns the names of the members that may still run, or the report that shows a running member
-/// or an unknown program. `machines` is the number of machines that have tried to connect.
+/// Returns the names of the members that may still be running, or the report that reveals a running
+/// member or an unidentified process. `machines` is the number of machines that tried to connect.
 ///
-/// The reports of each machine are judged separately, because an address can lead to different
-/// hosts in different networks. A member is certainly down only if every machine finds that the
-/// host refuses all connections, or that another program uses the port. One refusal is not enough,
-/// because a firewall may refuse connections in place of the host.
+/// Each machine's reports are evaluated separately, because an address can refer to different hosts
+/// in different networks. A member is definitely down only if every machine finds that the host
+/// refuses all connections or that another process is using the port. A single refused connection
+/// is not enough, because it may come from a firewall rather than the host.
 fn judge<'a>(
     lost: &'a [LostMember],
     reports: &'a [Report],
@@ -270,7 +277,8 @@ fn judge<'a>(
                     unknown_program.get_or_insert((&*member.name, *report, Program::Unknown));
                 }
                 (_, Some(_)) => {}
-                // All reports are refusals. An address without a report gave no answer.
+                // All reported connections were refused. An address without a report did not
+                // respond.
                 (_, None) => {
                     found_down_count += usize::from(reports.len() == member.addresses().count())
                 }
@@ -283,7 +291,7 @@ fn judge<'a>(
     unknown_program.map_or(Ok(may_run), Err)
 }
 
-/// Returns a report for each target that has accepted or refused the connection from the machine `by`.
+/// Returns a report for each target that accepted or refused the connection from the machine `by`.
 fn to_reports(by: &str, targets: &[Target], connections: &[Connection]) -> Vec<Report> {
     let report = |(target, connection): (&Target, &Connection)| {
         let answer = match connection {
@@ -319,7 +327,7 @@ mod tests {
         NodeStatus { cluster_uuid: uuid.to_owned(), id, ..NodeStatus::default() }
     }
 
-    /// The answer of a node with this status, as it arrives.
+    /// Returns the raw HTTP response of a node with this status.
     fn page(status: &NodeStatus) -> String {
         let status = serde_json::to_string(status).unwrap();
         format!("HTTP/1.1 200 OK\r\ncontent-type: application/json\r\n\r\n{status}")
@@ -351,24 +359,24 @@ mod tests {
         reports.extend(["a:1", "a:2"].map(|address| report("n5", address, None)));
         assert_eq!(judge(&reports, &[]).unwrap(), ["n2"]);
         assert_eq!(judge(&reports[1..], &[]).unwrap(), ["n1", "n2"]);
-        // A program accepts connections at an address of n2. It may be n2 or another program.
+        // Some process accepts connections at one of n2's addresses. It may or may not be n2.
         reports.push(report("n5", "b:2", Some("")));
         assert_eq!(judge(&reports, &[]).unwrap_err(), ("n2".to_owned(), Program::Unknown));
         let stopped = &["n2".to_owned()];
         assert!(judge(&reports, stopped).unwrap().is_empty());
-        // The operator says that n2 does not run, but it does.
+        // The operator says that n2 is stopped, but it is running.
         reports.push(report("n5", "b:1", Some(&page(&status("c0", 2)))));
         assert_eq!(judge(&reports, stopped).unwrap_err(), ("n2".to_owned(), Program::Member));
     }
 
-    /// Another program may use the address of a lost member. This must not stop `recover` and
+    /// Another process may be using a lost member's address. This must not block `recover` or
     /// `restore`.
     #[test]
     fn other_programs_are_no_members() {
         let recognised = |answer: &str| former().recognise(answer);
         assert_eq!(recognised(&page(&status("c0", 1))), Program::Member);
         assert_eq!(recognised(&page(&status("d1", 1))), Program::Other);
-        // This node runs on a host of the inventory, so it is not the lost member.
+        // This node runs on a host in the inventory, so it is not the lost member.
         assert_eq!(recognised(&page(&status("c0", 5))), Program::Other);
         for other in ["SSH-2.0-OpenSSH_9.6", "-ERR unknown command", "HTTP/1.1 404 Not Found"] {
             assert_eq!(recognised(other), Program::Other, "{other}");
@@ -380,8 +388,8 @@ mod tests {
         {
             assert_eq!(recognised(unknown), Program::Unknown, "{unknown}");
         }
-        // The hosts have a new cluster uuid after an interrupted `restore`. But this node lists the
-        // address of such a host as a member, so it belongs to the former cluster.
+        // The hosts have a new cluster UUID after an interrupted `restore`. This node lists one of
+        // their addresses as a member, so it belongs to the previous cluster.
         let [name, client, http] = ["n4", "", ""].map(str::to_owned);
         let peer = "10.0.0.4:7380".to_owned();
         let member = Member { id: 4, name, role: MemberRole::Voter, peer, client, http };

@@ -1,5 +1,5 @@
-//! Combines the disks of stopped nodes into one backup. The module `survivor` of the node explains
-//! the rules.
+//! Merges the surviving disks of stopped nodes into one backup, for `paxosctl recover`. The node's
+//! `survivor` module explains the rules.
 
 use std::path::Path;
 
@@ -18,27 +18,30 @@ use crate::reach::fleet::{Fleet, Member};
 
 const READ_SECONDS_MAX: u64 = 3600;
 
-/// Returns the arguments for the command `backup` of the node's program.
+/// Returns the arguments for the node binary's `backup` command.
 fn backup(words: &[&str]) -> Vec<String> {
     ["backup"].iter().chain(words).map(|word| (*word).to_owned()).collect()
 }
 
-/// Reads the disks of the nodes `ids`. An outvoted node gives an error, unless it is in `trusted`.
+/// Reads the disks of the nodes `ids`. A diverged node yields an error unless it is in `trusted`.
 pub async fn survey(fleet: &Fleet, ids: &[u32], trusted: &[u32]) -> Vec<(Member, Result<Survey>)> {
     let read = async |member: Member| {
         let mut arguments = backup(&["survey"]);
         if trusted.contains(&member.host.id) {
             arguments.push("--even-if-outvoted".to_owned());
         }
-        member.ask_node("read the data of the stopped node", arguments, READ_SECONDS_MAX).await
+        member.ask_node("read the stopped node's data", arguments, READ_SECONDS_MAX).await
     };
     fleet.each(|host| ids.contains(&host.id), read).await
 }
 
-/// Returns the members whose disks are lost. It is an error if a majority of the voters still has
-/// its data, because the cluster can then continue. A voter with a damaged disk does not count for
-/// this majority, because its node may refuse to start. Neither do the nodes `refusing`, which have
-/// already refused their data: the files of a fenced node are whole.
+/// Returns the members whose disks are lost. Fails if a majority of the voters still have their
+/// data, because the cluster can then continue without recovery.
+///
+/// A voter with a corrupt disk does not count toward this majority, because its node may refuse to
+/// start, which would leave the cluster unable to either start or recover. Neither do the nodes in
+/// `refusing`, which have already refused to start on their data. They must be listed explicitly,
+/// because a fenced node's files are intact.
 pub fn lost(disks: &[(u32, &Survey)], refusing: &[u32]) -> Result<Vec<LostMember>> {
     let newest = disks.iter().max_by_key(|(_, survey)| survey.configuration);
     let (_, newest) = newest.expect("at least one disk was read");
@@ -57,9 +60,9 @@ pub fn lost(disks: &[(u32, &Survey)], refusing: &[u32]) -> Result<Vec<LostMember
                 voters.len()
             ))
             .hint(format!(
-                "`paxosctl start -n {}` starts these voters; `paxosctl member replace` replaces the \
-                 voters that have lost their data. If the voters stop because their data differs, \
-                 `paxosctl recover --from NODE` keeps the data of one node",
+                "start these voters with `paxosctl start -n {}`, and replace the voters that lost \
+                 their data with `paxosctl member replace`. If the voters stop because their data \
+                 has diverged, `paxosctl recover --from NODE` keeps the data of one node",
                 intact_voters.join(",")
             )));
     }
@@ -67,8 +70,9 @@ pub fn lost(disks: &[(u32, &Survey)], refusing: &[u32]) -> Result<Vec<LostMember
     Ok(lost.map(|m| LostMember::new(&m.name, &m.http, [&m.peer, &m.client])).collect())
 }
 
-/// Combines the data of the stopped nodes into a backup. The host with the newest snapshot does the
-/// work. It gets the log entries of the other nodes through the folder `local` on this machine.
+/// Merges the data of the stopped nodes into a backup. The host with the newest snapshot does the
+/// work. The other nodes' log entries are relayed to it through the directory `local` on this
+/// machine.
 pub async fn merge(
     found: &[(Member, Survey)],
     local: &Path,
@@ -76,15 +80,15 @@ pub async fn merge(
     progress: &Progress,
 ) -> Result<(Copied, Merged)> {
     let newest = found.iter().max_by_key(|(_, survey)| (survey.snapshot_below, survey.last_slot));
-    let (base, survey) = newest.expect("the caller has found at least one disk with data");
-    base.ask("create a temporary folder", ClearRecovery { keeps_folder: true }).await?;
+    let (base, survey) = newest.expect("the caller found at least one disk with data");
+    base.ask("create a temporary directory", ClearRecovery { keeps_folder: true }).await?;
     let merged = merge_on((base, survey), found, local, out, progress).await;
-    // The folder holds the data of clients, so remove it after an error too.
+    // The directory holds client data, so remove it even after an error.
     if let Err(error) =
-        base.ask("remove the temporary folder", ClearRecovery { keeps_folder: false }).await
+        base.ask("remove the temporary directory", ClearRecovery { keeps_folder: false }).await
     {
         let folder = base.host.data_dir.join(layout::RECOVERY).display().to_string();
-        let text = format!("delete {folder} yourself, because it holds data of clients: {error}");
+        let text = format!("delete {folder} manually, because it holds client data: {error}");
         progress.step(&base.host.name, text);
     }
     merged
@@ -105,7 +109,7 @@ async fn merge_on(
         copy_log((member, base), survey.snapshot_below, local, progress).await?;
         arguments.push(in_data_dir(&layout::recovered_log(member.host.id)));
     }
-    let doing = "combine the data of the disks";
+    let doing = "merge the data from the disks";
     progress.step(&base.host.name, doing);
     let merged: Merged = base.ask_node(doing, arguments, READ_SECONDS_MAX).await?;
     let doing = "copy the recovered data";
@@ -115,7 +119,7 @@ async fn merge_on(
     Ok((copied(doing, base, received)?, merged))
 }
 
-/// Copies the log of a stopped node, beginning with the slot `from`, to another host.
+/// Copies a stopped node's log to another host, starting at slot `from`.
 async fn copy_log(
     (member, to): (&Member, &Member),
     from: u64,
@@ -161,8 +165,8 @@ mod tests {
         }
     }
 
-    /// A node whose disk is damaged does not start. If `lost` counted it for the majority,
-    /// `recover` would refuse to work, although the cluster cannot start either.
+    /// A request in a slot that a recorded state hash covers has already been applied, so it must
+    /// not be skipped.
     #[test]
     fn request_under_a_recorded_hash_cannot_be_skipped() {
         let disks = [Survey { confirmed_slot: 0, ..disk(None) }, disk(None)];
@@ -176,7 +180,12 @@ mod tests {
     fn damaged_disks_are_no_majority() {
         let (whole, damaged) = (disk(None), disk(Some("bad checksum")));
         let refused = lost(&[(2, &whole), (3, &whole)], &[]).unwrap_err();
-        assert!(refused.advice().to_string().starts_with("`paxosctl start -n n2,n3`"));
+        assert!(
+            refused
+                .advice()
+                .to_string()
+                .starts_with("start these voters with `paxosctl start -n n2,n3`")
+        );
         assert!(lost(&[(2, &whole), (3, &whole)], &[2]).is_ok(), "n2 is fenced");
         let lost = lost(&[(2, &damaged), (3, &whole)], &[]).unwrap();
         let names: Vec<&str> = lost.iter().map(|member| member.name.as_str()).collect();

@@ -1,9 +1,10 @@
-//! Reads and changes the users of a cluster, which are in its replicated log.
+//! Reads and changes a cluster's users, which are stored in its replicated log.
 //!
-//! Each request goes to all nodes at once, and counts when two of them give the same answer. So no
-//! change waits for a dead host, and one hostile host can neither block a change nor pretend it.
-//! A change takes effect only once, because it names the revision of the list that it is based on.
-//! For the same reason, it needs no operator lock.
+//! Each request is sent to all nodes in parallel, and completes when two of them give the same
+//! response. A change therefore never waits for a dead host, and a single compromised host can
+//! neither block a change nor fake one. A change takes effect at most once, because it specifies
+//! the revision of the user list that it is based on. For the same reason, it needs no operator
+//! lock.
 
 mod change;
 mod connections;
@@ -25,27 +26,27 @@ pub use change::Change;
 pub use connections::Connections;
 pub use on_host::HostNode;
 
-/// The number of nodes that must give the same answer.
+/// The number of nodes that must give the same response.
 const WITNESSES: usize = 2;
 const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(200);
 
-/// The way to one node. After an error of the kind [`Kind::Unavailable`], the node is asked again.
+/// Access to one node. Requests that fail with [`Kind::Unavailable`] are retried.
 pub trait Node {
     fn name(&self) -> &str;
 
     fn cluster_uuid(&self) -> impl Future<Output = Result<String>>;
 
-    /// Whether the node certainly does not run, and so has no connections.
+    /// Returns true if the node is definitely not running, and therefore has no connections.
     fn is_stopped(&self) -> impl Future<Output = bool>;
 
-    /// Runs the node's program with these arguments.
+    /// Runs the node binary with these arguments.
     fn run(&self, arguments: Vec<String>) -> impl Future<Output = Result<Output>>;
 }
 
 #[derive(Debug)]
 pub struct Nodes<N> {
     pub all: Vec<N>,
-    /// After this time, a request is not repeated any more.
+    /// How long a request is retried.
     pub patience: Duration,
 }
 
@@ -56,11 +57,11 @@ pub struct Users {
     pub list: UserList,
 }
 
-/// The end of a change, according to one node.
+/// The outcome of a change, according to one node.
 #[derive(PartialEq, Eq)]
 enum Verdict {
     Done,
-    /// Another operator has changed the same user.
+    /// Another operator changed the same user.
     Conflict,
     Refused(String),
 }
@@ -73,7 +74,7 @@ impl<N: Node> Nodes<N> {
         self.agree("cannot read the users, so nothing was changed", read).await
     }
 
-    /// Makes a change that was planned for `users`. After an error of the kind [`Kind::Unknown`], the
+    /// Applies a change that was planned against `users`. After a [`Kind::Unknown`] error, the
     /// change may have taken effect, or may still do so.
     pub async fn change(&self, users: &Users, change: &Change) -> Result<()> {
         let doing = format!("cannot {change}");
@@ -87,7 +88,7 @@ impl<N: Node> Nodes<N> {
             Ok(Verdict::Done) => Ok(()),
             Ok(Verdict::Refused(said)) => Err(Error::usage(doing).because(said)),
             Ok(Verdict::Conflict) => Err(Error::new(Kind::Outdated, doing)
-                .because("another operator has changed this user at the same time")
+                .because("another operator changed this user concurrently")
                 .hint("`paxosctl user list` shows the users")),
             Err(error) => Err(Error { causes: error.causes, ..change.unknown_outcome() }),
         }
@@ -97,7 +98,7 @@ impl<N: Node> Nodes<N> {
         WITNESSES.min(self.all.len())
     }
 
-    /// Asks each node again and again, until enough of them have given the same answer.
+    /// Queries all nodes repeatedly until enough of them have given the same response.
     async fn agree<T: Eq>(&self, doing: &str, ask: impl AsyncFn(&N) -> Result<T>) -> Result<T> {
         let began = Instant::now();
         let ask_after = async |pause: Duration, index: usize| {
@@ -128,8 +129,8 @@ impl<N: Node> Nodes<N> {
         Err(self.no_agreement(doing, answers.into_values().map(Result::err).collect()))
     }
 
-    /// Returns the error for too few equal answers, with one cause for each node.
-    /// `errors` has the last error of each node, or `None` if the node has answered.
+    /// Returns the error for too few matching responses, with one cause per node. `errors` holds
+    /// each node's last error, or `None` if the node responded.
     fn no_agreement(&self, doing: &str, errors: Vec<Option<Error>>) -> Error {
         let answered = errors.iter().filter(|error| error.is_none()).count();
         let is_of_ssh = |error: &&Error| error.kind == Kind::Ssh;
@@ -141,35 +142,37 @@ impl<N: Node> Nodes<N> {
                 Error { hints, ..Error::new(Kind::Ssh, doing) }
             }
             0 => Error::new(Kind::Unavailable, doing)
-                .because("the users are in the replicated log, so a majority of the nodes must work")
+                .because("users are stored in the replicated log, so a majority of the nodes must be \
+                     available")
                 .hint("`paxosctl status` shows what is wrong. A new cluster needs `paxosctl up` first"),
             _ => Error::new(if unreached > 0 { Kind::Ssh } else { Kind::Remote }, doing)
                 .because(format!(
-                    "{} must give the same answer, because one host could lie",
+                    "{} must give the same response, because a single host could be compromised",
                     counted(WITNESSES, "node")
                 ))
-                .hint("if you trust one host alone, select it with `-n NODE`"),
+                .hint("to trust a single host, select it with `-n NODE`"),
         };
         for (node, node_error) in self.all.iter().zip(errors) {
             error = match node_error {
                 Some(node_error) => {
                     error.because_on(node.name(), Error { host: None, ..node_error })
                 }
-                None => error.because_on(node.name(), "no other node confirms its answer"),
+                None => error.because_on(node.name(), "no other node confirms its response"),
             };
         }
         error
     }
 }
 
-/// Sends a change to a node, unless its list shows the end of this change already.
+/// Sends a change to a node, unless the node's user list already shows its outcome.
 async fn attempt(node: &impl Node, change: &Change) -> Result<Verdict> {
     let before = list(node).await?;
     if let Some(verdict) = judge(change, &before) {
         return Ok(verdict);
     }
     let answer = request(node, change.request(before.revision)).await?;
-    // A refusal says little, because the same change may have come first through another node.
+    // A rejection is inconclusive, because the same change may have been applied through another
+    // node first.
     let after = match &answer {
         Ok(after) => after.list.clone(),
         Err(_) => list(node).await?,
@@ -178,12 +181,14 @@ async fn attempt(node: &impl Node, change: &Change) -> Result<Verdict> {
         (Some(verdict), _) => Ok(verdict),
         (None, Err(Refusal { said, is_final: true })) => Ok(Verdict::Refused(said)),
         (None, Err(Refusal { said, .. })) => Err(Error::new(Kind::Unavailable, said)),
-        (None, Ok(_)) => Err(Error::new(Kind::Unavailable, "the node does not show the change")),
+        (None, Ok(_)) => {
+            Err(Error::new(Kind::Unavailable, "the node's user list does not reflect the change"))
+        }
     }
 }
 
-/// Returns whether `list` shows this change, or another change of the same user.
-/// Returns `None` if the user is still as before the change.
+/// Returns whether `list` reflects this change or a conflicting change to the same user. Returns
+/// `None` if the user is unchanged.
 fn judge(change: &Change, list: &UserList) -> Option<Verdict> {
     let user = list.users.iter().find(|user| user.name == change.name);
     if change.is_shown_by(user) {
@@ -201,15 +206,15 @@ async fn users_at(node: &impl Node) -> Result<UsersAtNode> {
     answer.map_err(|refusal| Error::new(Kind::Unavailable, refusal.said))
 }
 
-/// Sends a request about users. Returns `Ok(Err(refusal))` if the node refuses.
+/// Sends a user management request. Returns `Ok(Err(refusal))` if the node rejects it.
 async fn request(node: &impl Node, request: Request) -> Result<Result<UsersAtNode, Refusal>> {
     let output = node.run(request.arguments()).await?;
     if let Some(refusal) = Refusal::of(&output) {
         return Ok(Err(refusal));
     }
     serde_json::from_str(&output.stdout).map(Ok).map_err(|cause| {
-        // The error of serde quotes a text of the host.
+        // Sanitize serde's error, because it quotes text from the host.
         let cause = harmless_text(&cause.to_string());
-        Error::new(Kind::Remote, format!("the answer is invalid: {cause:.200}"))
+        Error::new(Kind::Remote, format!("the response is invalid: {cause:.200}"))
     })
 }

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::learn::facts::{AllFacts, Facts};
 
-/// The addresses of a member, each as host:port.
+/// A member's addresses, each as host:port.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Addresses {
     pub peer: String,
@@ -45,8 +45,8 @@ impl Addresses {
     }
 }
 
-/// Returns the addresses that the members use to connect to each other, by node id. If no node
-/// runs, the addresses come from the inventory that the last `up` has saved on the hosts.
+/// Returns the addresses that the members use to reach each other, by node id. If no node is
+/// running, they come from the copy of the inventory that the last `up` saved on the hosts.
 pub(super) fn known(live: Option<&Configuration>, facts: &AllFacts) -> BTreeMap<u32, Addresses> {
     let Some(live) = live else {
         let from_saved_inventory = |(id, facts): (&u32, &Facts)| {
@@ -55,7 +55,7 @@ pub(super) fn known(live: Option<&Configuration>, facts: &AllFacts) -> BTreeMap<
         };
         return facts.iter().filter_map(from_saved_inventory).collect();
     };
-    // If the address of a member is not known, do not plan to change it.
+    // Never plan an address change for a member whose addresses are unknown.
     let has_all_addresses = |member: &&Member| {
         [&member.peer, &member.client, &member.http].iter().all(|address| !address.is_empty())
     };
@@ -65,9 +65,10 @@ pub(super) fn known(live: Option<&Configuration>, facts: &AllFacts) -> BTreeMap<
         .collect()
 }
 
-/// If the member's addresses in the log need a correction, returns them: as they are, until the restart,
-/// and after it. An interrupted `up` may have changed the log while the node still listens on its former
-/// ports. Then the log gets these ports again until the node restarts.
+/// If the member's addresses in the log need to change, returns three sets: the ones in the log,
+/// the ones to use until the restart, and the ones to use after it. An interrupted `up` may have
+/// updated the log while the node still listens on its old ports. In that case the log is reverted
+/// to those ports until the node restarts.
 pub(super) fn change(
     host: &Host,
     known: &BTreeMap<u32, Addresses>,
@@ -83,31 +84,32 @@ pub(super) fn change(
     (in_log != wanted || until_restart != wanted).then_some([in_log, until_restart, wanted])
 }
 
-/// Returns whether the node must listen on IPv6, but its process accepts only IPv4. Then its new
-/// address is useless until it restarts.
+/// Returns whether the node must listen on IPv6 but its process accepts only IPv4. If so, its new
+/// address is unusable until it restarts.
 pub(super) fn needs_ipv6(host: &Host, facts: &Facts) -> bool {
     let is_ipv4 = |now: Addresses| !now.peer.starts_with('[');
     host.listen.is_ipv6() && listens_on(facts).is_some_and(is_ipv4)
 }
 
-/// Returns the addresses on which the node listens, according to its settings.
-/// Returns `None` if the node is down, or runs with other settings than the current ones of its host.
+/// Returns the addresses the node listens on, according to its settings. Returns `None` if the node
+/// is down or is not running with its host's current settings.
 fn listens_on(facts: &Facts) -> Option<Addresses> {
     let is_current = Some(&facts.process.as_ref()?.deployment) == facts.current.as_ref();
     let file: toml::Table = toml::from_str(&facts.settings).ok().filter(|_| is_current)?;
     let address = |key: &str| {
-        // The port goes to the leader, so a host must not send another text.
+        // The port is passed on to the leader, so parse the value instead of trusting an arbitrary
+        // string from the host.
         let address: SocketAddr = file.get("listen")?.get(key)?.as_str()?.parse().ok()?;
         Some(address.to_string())
     };
     Some(Addresses { peer: address("peer")?, client: address("client")?, http: address("http")? })
 }
 
-/// Returns the plan line for new addresses. The log has `from`. It gets `now` until the restart of the
-/// node, and `to` after it.
+/// Returns the plan line for an address change. The log currently has `from`; it will have `now`
+/// until the node restarts, and `to` afterward.
 pub(super) fn show(from: &Addresses, now: &Addresses, to: &Addresses) -> String {
     let (what, to) = match from == to {
-        true => ("write the former ports into the log until the node restarts", now),
+        true => ("restore the previous ports in the log until the node restarts", now),
         false => ("change the addresses in the log", to),
     };
     let pairs = [

@@ -1,4 +1,4 @@
-//! Plans the settings with which the hosts send backups. No node restarts for them.
+//! Plans changes to the hosts' backup settings. These never restart a node.
 
 use api::format::duration;
 use api::messages::Message;
@@ -11,14 +11,15 @@ use crate::digest;
 use crate::error::Result;
 use crate::learn::facts::{AllFacts, Facts};
 
-/// Returns the step that gives a host the backup settings of the inventory, if it has others.
+/// Returns the step that applies the inventory's backup settings to a host, if its settings differ.
 pub(super) fn step(inventory: &Inventory, facts: &Facts) -> Result<Option<Step>> {
     let installed = &facts.backup_job;
     let Some(backup) = &inventory.backup else {
         return Ok((*installed != BackupDigests::default()).then_some(Step::StopBackups));
     };
     let environment_digest = match backup_job::environment(backup)? {
-        // The command would fail without its variables. The plan gets a note instead.
+        // The backup command would fail without its environment variables, so the plan gets a note
+        // instead of a step.
         BackupEnvironment::Keep if installed.environment.is_none() => return Ok(None),
         BackupEnvironment::Keep => installed.environment.clone(),
         BackupEnvironment::Remove => None,
@@ -34,15 +35,16 @@ pub(super) fn step(inventory: &Inventory, facts: &Facts) -> Result<Option<Step>>
     }))
 }
 
-/// Lets a host try its new settings first. After a failed test, the host still has the settings of
-/// this test, so the next plan tries again.
+/// Adds a test backup before the host gets its new settings. After a failed test, the host is left
+/// with the test's settings, so the next plan retries.
 pub(super) fn add_test(host: &mut HostPlan) {
     if host.votes && host.steps.iter().any(|step| matches!(step, Step::SetUpBackups { .. })) {
         host.steps.push(Step::TryBackup);
     }
 }
 
-/// Names the voters that lack the variables for the backup command, if this machine lacks them too.
+/// Returns a note listing the voters that are missing the backup command's environment variables,
+/// if this machine does not have them either.
 pub(super) fn note(inventory: &Inventory, facts: &AllFacts) -> Option<Message> {
     let backup @ Backup { environment: Some(path), .. } = inventory.backup.as_ref()? else {
         return None;
@@ -54,7 +56,7 @@ pub(super) fn note(inventory: &Inventory, facts: &AllFacts) -> Option<Message> {
     let is_missing_here = matches!(backup_job::environment(backup), Ok(BackupEnvironment::Keep));
     (is_missing_here && !names.is_empty()).then(|| {
         format!(
-            "backups are not set up on {}, because this machine cannot read {}: run `paxosctl up` \
+            "backups are not set up on {} because this machine cannot read {}: run `paxosctl up` \
              on a machine that has this file",
             names.join(", "),
             path.display()

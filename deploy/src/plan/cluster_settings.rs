@@ -1,5 +1,5 @@
-//! Plans changes of the lease length and the assumed clock drift. The leader decides whether a change is
-//! allowed.
+//! Plans changes to the lease duration and the assumed clock drift. The leader decides whether a
+//! change is allowed.
 
 use api::messages::{Message, message};
 
@@ -9,11 +9,10 @@ use crate::learn::facts::{self, AllFacts};
 
 pub use super::new_settings::ClusterSettings;
 
-/// The smallest `drift_percent` with safe leases if NTP adjusts the speed of the clocks (PITFALLS
-/// 117).
+/// The smallest `drift_percent` at which leases are safe while NTP slews the clocks (PITFALLS 117).
 const DRIFT_PERCENT_OF_NTP: u32 = 20;
 
-/// Returns the plan that changes these settings. It has no steps if they are already in effect.
+/// Plans a change to these settings. The plan has no steps if they are already in effect.
 pub fn change(
     desired: &DesiredState<'_>,
     facts: &AllFacts,
@@ -49,8 +48,8 @@ fn notes(settings: ClusterSettings) -> Vec<Message> {
     let mut notes = Vec::new();
     if settings.drift_percent.is_some_and(|percent| percent < DRIFT_PERCENT_OF_NTP) {
         notes.push(message!(
-            "a clock drift below {DRIFT_PERCENT_OF_NTP} % is safe only if NTP never adjusts the speed \
-             of the clocks. Otherwise a deposed leader may serve stale reads"
+            "a clock drift below {DRIFT_PERCENT_OF_NTP} % is safe only if NTP never adjusts the \
+             clock rate. Otherwise a deposed leader may serve stale reads"
         ));
     }
     notes

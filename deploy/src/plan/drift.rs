@@ -1,4 +1,5 @@
-//! Notes about differences between the membership and the inventory. Each note says what to do.
+//! Detects drift between the inventory and the actual cluster, and reports it as notes that tell
+//! the operator what to do.
 
 use api::messages::{Message, Verb, message};
 use api::status::{Configuration, MemberRole};
@@ -9,8 +10,8 @@ use super::{Membership, membership_of, newest_configuration};
 use crate::learn::facts::AllFacts;
 use crate::reach::diagnosis;
 
-/// Returns notes for the operator about hosts that differ from the inventory: in their membership, by
-/// missing variables for backups, or by damaged files and folders.
+/// Returns notes about hosts that differ from the inventory: a different membership, missing backup
+/// environment variables, or problems with files and directories.
 pub(super) fn notes(inventory: &Inventory, facts: &AllFacts) -> Vec<Message> {
     let mut notes = match newest_configuration(facts) {
         Some(live) => notes_by_log(inventory, facts, live),
@@ -21,8 +22,8 @@ pub(super) fn notes(inventory: &Inventory, facts: &AllFacts) -> Vec<Message> {
     notes
 }
 
-/// Returns a note for each host whose installation was changed, or whose folders have a trouble. Every
-/// plan has these notes, because every command uses these files.
+/// Returns a note for each host whose installation was modified or whose directories have a
+/// problem. Every plan includes these notes, because every command uses those files.
 pub fn warnings(inventory: &Inventory, facts: &AllFacts) -> Vec<Message> {
     let mut notes = Vec::new();
     for host in &inventory.hosts {
@@ -45,7 +46,7 @@ fn notes_by_log(inventory: &Inventory, facts: &AllFacts, live: &Configuration) -
     notes.chain(unlisted_members.map(membership::not_in_inventory)).collect()
 }
 
-/// Returns a note if the host is not in the membership `live` as the inventory describes it.
+/// Returns a note if the host's entry in the membership `live` does not match the inventory.
 pub fn difference(host: &Host, live: &Configuration) -> Option<Message> {
     let wanted = match host.member_role {
         hosts::MemberRole::Voter => MemberRole::Voter,
@@ -54,7 +55,8 @@ pub fn difference(host: &Host, live: &Configuration) -> Option<Message> {
     membership::difference(&host.name, host.id, Some(wanted), live)
 }
 
-/// Returns a note for each host that is no member, judged by files because no node runs.
+/// Returns a note for each host that is not a member, based on the files on the hosts. Used when no
+/// node is running.
 fn notes_by_disks(inventory: &Inventory, facts: &AllFacts) -> Vec<Message> {
     let note = |host: &Host| {
         let (name, id) = (&host.name, host.id);

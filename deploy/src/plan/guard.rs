@@ -1,7 +1,7 @@
-//! The quorum guard. It refuses to stop or remove nodes if the remaining healthy voters would not
-//! be a quorum. A healthy voter runs, reaches the leader, has caught up and can accept proposals, as
-//! the nodes report it now. Harmless actions are allowed, for example to stop a node that is down
-//! or does not vote.
+//! The quorum guard, which refuses to stop or remove nodes if the remaining healthy voters would
+//! not form a quorum. A voter is healthy if, according to the nodes' current reports, it is
+//! running, in contact with the leader, caught up and able to accept proposals. Actions that cannot
+//! affect the quorum are allowed, such as stopping a node that is down or does not vote.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,12 +19,13 @@ pub struct Voter {
     pub state: NodeState,
 }
 
-/// Returns the voters of the newest configuration that any node reports, or else of the inventory.
+/// Returns the voters of the newest configuration that any node reports, falling back to those in
+/// the inventory.
 ///
-/// If `goal` is set, a voter has caught up when it has applied the slot `goal`. Otherwise, a voter
-/// may be `max_lag_slots` behind the highest chosen slot. The nodes are read at slightly different
-/// times, so a healthy voter can seem to lag while clients write. To avoid this, read all nodes
-/// twice. Use the highest chosen slot of the first reading as the `goal` for the second.
+/// If `goal` is set, a voter has caught up once it has applied slot `goal`. Otherwise it may lag
+/// the highest chosen slot by up to `max_lag_slots`. The nodes are polled at slightly different
+/// times, so a healthy voter can appear to lag while clients are writing. To avoid this, poll twice
+/// and pass the highest chosen slot from the first poll as the `goal` for the second.
 pub fn voters(
     hosts: &[hosts::Host],
     reports: &BTreeMap<u32, NodeReport>,
@@ -55,8 +56,8 @@ pub fn voters(
     members.into_iter().map(voter).collect()
 }
 
-/// Returns the state of each voter, according to `facts`. A voter that has caught up but runs on
-/// trial has the state [`NodeState::OnTrial`].
+/// Returns the state of each voter according to `facts`. A voter that has caught up but has an
+/// unconfirmed deployment is [`NodeState::OnTrial`].
 pub fn voters_in_facts(inventory: &hosts::Inventory, facts: &AllFacts) -> Vec<Voter> {
     let max_lag_slots = inventory.guard.max_lag_slots;
     let mut voters = voters(&inventory.hosts, &facts::by_node(facts), max_lag_slots, None);
@@ -70,9 +71,9 @@ pub fn voters_in_facts(inventory: &hosts::Inventory, facts: &AllFacts) -> Vec<Vo
     voters
 }
 
-/// Returns an error if the cluster would have no quorum of caught-up voters without `nodes`. Voters
-/// that are down may always be stopped. A voter that lags or does not answer does not count as
-/// down, because the cluster may need its vote.
+/// Fails if the cluster would have no quorum of caught-up voters without `nodes`. Voters that are
+/// down may always be stopped. A lagging or unresponsive voter does not count as down, because the
+/// cluster may need its vote.
 pub fn may_stop(voters: &[Voter], nodes: &BTreeSet<u32>) -> Result<(), String> {
     let is_selected_and_may_run = |v: &Voter| nodes.contains(&v.id) && v.state != NodeState::Down;
     if !voters.iter().any(is_selected_and_may_run) {
@@ -81,17 +82,15 @@ pub fn may_stop(voters: &[Voter], nodes: &BTreeSet<u32>) -> Result<(), String> {
     keeps_quorum(voters, nodes, 0, voters.len(), "stopping")
 }
 
-/// Returns an error if the healthy voters would be no quorum after a change of the membership. The
-/// change removes the voters `leaving`, and adds `joining` new voters, which have caught up
-/// already.
+/// Fails if the healthy voters would not form a quorum after a membership change that removes the
+/// voters in `leaving` and adds `joining` new voters that have already caught up.
 pub fn may_change(voters: &[Voter], joining: usize, leaving: &BTreeSet<u32>) -> Result<(), String> {
     let staying = voters.iter().filter(|voter| !leaving.contains(&voter.id)).count();
     keeps_quorum(voters, leaving, joining, staying + joining, "removing")
 }
 
-/// Checks that enough healthy voters remain: those outside of `nodes`, plus `joining` new ones,
-/// must be a quorum of `count` voters. `verb` says in the error what happens to `nodes`, for
-/// example "removing".
+/// Checks that the healthy voters not in `nodes`, plus `joining` new ones, form a quorum of `count`
+/// voters. `verb` names the action on `nodes` in the error message, for example "removing".
 fn keeps_quorum(
     voters: &[Voter],
     nodes: &BTreeSet<u32>,
@@ -120,12 +119,12 @@ pub struct Redundancy {
     pub caught_up: usize,
     pub voters: usize,
     pub has_leader: bool,
-    /// The voters that are not healthy, with the reason.
+    /// The unhealthy voters, each with the reason.
     pub missing: Vec<(String, String)>,
 }
 
 impl Redundancy {
-    /// Number of voters that can still fail without a loss of the quorum.
+    /// Returns how many more voters can fail without losing the quorum.
     pub fn headroom(&self) -> usize {
         let quorum = self.voters / 2 + 1;
         if self.has_leader { self.caught_up.saturating_sub(quorum) } else { 0 }
@@ -135,8 +134,8 @@ impl Redundancy {
 const REDUNDANT_WITHIN: Duration = Duration::from_secs(10);
 
 /// Returns how many voters are healthy.
-/// Waits until every voter has caught up, for at most `REDUNDANT_WITHIN`, because a dead voter
-/// never catches up.
+/// Waits for every voter to catch up, but at most `REDUNDANT_WITHIN`, because a dead voter never
+/// will.
 pub async fn redundancy(fleet: &Fleet) -> Redundancy {
     let poll = cluster_state::poll(REDUNDANT_WITHIN);
     let mut previous_chosen_slot = None;
@@ -218,8 +217,8 @@ mod tests {
             let leaving = leaving.iter().copied().collect();
             may_change(&cluster(states), joining, &leaving)
         };
-        // In a cluster of three voters, n2 is down. The guard allows the removal of n2. It refuses
-        // the removal of n1, because then only one of two voters would be healthy.
+        // n2 is down in a cluster of three voters. The guard allows removing n2, but rejects
+        // removing n1, which would leave only one of two voters healthy.
         assert_eq!(after(&[CaughtUp, Down, CaughtUp], 0, &[2]), Ok(()));
         let refused = "n2 is down; removing n1 leaves 1 caught-up voter of 2, but a quorum needs 2";
         assert_eq!(after(&[CaughtUp, Down, CaughtUp], 0, &[1]), Err(refused.to_owned()));
@@ -241,8 +240,8 @@ mod tests {
         check(&[CaughtUp, CaughtUp, CaughtUp], &[9], Ok(()));
     }
 
-    /// In a cluster of three voters, n3 is down, so every write needs the votes of both n1 and n2.
-    /// n2 lags, but a lagging node still votes. So the guard must refuse to stop n2.
+    /// n3 is down in a cluster of three voters, so every write needs the votes of both n1 and n2.
+    /// n2 is lagging but still votes, so the guard must refuse to stop it.
     #[test]
     fn lagging_voter_that_the_quorum_needs_may_not_be_stopped() {
         check(
@@ -253,8 +252,8 @@ mod tests {
         check(&[CaughtUp, Behind(4812), CaughtUp], &[2], Ok(()));
     }
 
-    /// A node that runs but does not answer `paxosctl` may still vote. So the guard must not treat
-    /// this node as a node that is down.
+    /// A node that is running but not responding to `paxosctl` may still vote, so the guard must
+    /// not treat it as down.
     #[test]
     fn silent_node_does_not_count_as_down() {
         let reports = [(1, NodeReport::Silent), (2, NodeReport::Stopped)].into_iter();
@@ -278,8 +277,8 @@ mod tests {
             ),
         );
         check(&[CaughtUp, Silent, CaughtUp], &[2], Ok(()));
-        // n2 cannot be reached, and n3 is down. n2 may still run and vote, so the guard must refuse
-        // to stop n2.
+        // n2 is unreachable and n3 is down. n2 may still be running and voting, so the guard must
+        // refuse to stop it.
         check(
             &[CaughtUp, Unasked, Down],
             &[2],

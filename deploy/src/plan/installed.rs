@@ -1,5 +1,5 @@
-//! Plans for `start`, `restart` and `rollback`. They use only the release and settings that
-//! are installed on the hosts, and need no node program on the operator's machine.
+//! Plans `start`, `restart` and `rollback`. These use only the release and settings already
+//! installed on the hosts, and need no node binary on the operator's machine.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,8 @@ use crate::learn::cluster_state::NodeReport;
 use crate::learn::facts::{AllFacts, Data, Facts, Former};
 use crate::learn::start_failure::StartFailure;
 
-/// Returns the plan that starts the stopped nodes of `hosts`. Nodes that seem frozen get a note.
+/// Plans starting the stopped nodes on `hosts`. Adds a note for each node that appears to be
+/// frozen.
 pub fn start(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Result<Plan> {
     let mut plan =
         plan(inventory, hosts, facts, Goal::Started, |host, facts| match facts.process {
@@ -30,39 +31,40 @@ pub fn start(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Result
     Ok(plan)
 }
 
-/// Returns the plan that restarts the nodes of `hosts`. Nodes that are down are only started.
+/// Plans restarting the nodes on `hosts`. Nodes that are down are simply started.
 pub fn restart(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Result<Plan> {
     let mut plan = plan(inventory, hosts, facts, Goal::Restarted, restart_steps)?;
     plan.confirm_trials_of_others(hosts, facts);
     Ok(plan)
 }
 
-/// Returns the steps that restart a process, or start it if it is down. Fails if its installed files
-/// were changed.
+/// Returns the steps that restart a process, or start it if it is down. Fails if its installed
+/// files were modified.
 pub(super) fn restart_steps(host: &Host, facts: &Facts) -> Result<Vec<Step>> {
     if facts.process.is_none() || facts.changed_part().is_some() {
         return check_installed(host, facts).map(|()| vec![Step::Start]);
     }
-    // An interrupted run may have restarted the node on trial. Confirm the trial first, because
-    // otherwise the host returns to the former release and settings.
+    // An interrupted run may have left the node's deployment unconfirmed. Confirm it first, or the
+    // host will roll back to the previous release and settings.
     let confirm = facts.supervisor.trial.as_ref().map(|_| Step::Confirm);
     let restart = Step::Restart { because: Vec::new(), keeps_clients: false };
     Ok(confirm.into_iter().chain([restart]).collect())
 }
 
-/// Returns the plan that gives the nodes of `hosts` the release and settings that they had
-/// before their last change. If only some nodes have the new release, for example after `up -n`,
-/// only these are rolled back, so that all nodes have the same release again.
+/// Plans rolling back the nodes on `hosts` to the release and settings they had before their last
+/// change. If only some nodes have the new release, for example after `up -n`, only those are
+/// rolled back, so that all nodes end up on the same release.
 pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Result<Plan> {
-    // During the trial of a rollback, the former release is the one before the rollback.
+    // While a rollback is unconfirmed, the host's previous release is the one it is rolling back
+    // from.
     let former = |host: &Host| {
         facts.get(&host.id).filter(|f| !is_rollback_on_trial(f)).and_then(rollback_target)
     };
     let versions_in_use: BTreeSet<_> = facts.values().filter_map(present).collect();
     let returns_to_version_in_use =
         |host: &Host| former(host).is_some_and(|f| versions_in_use.contains(&version_of(f)));
-    // If a selected node is on trial after an interrupted rollback, only finish that rollback. Do
-    // not take the other nodes to an even older release.
+    // If an interrupted rollback left a selected node unconfirmed, only finish that rollback. Do
+    // not move the other nodes to an even older release.
     let resumes_rollback =
         hosts.iter().any(|host| facts.get(&host.id).is_some_and(is_rollback_on_trial));
     let only_to_version_in_use =
@@ -76,29 +78,30 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
             return Ok(vec![Step::Confirm]);
         }
         let Some(former) = target(host) else {
-            // A node that is down may have the release to which the others return.
+            // A node that is down may already have the release that the others are rolling back to.
             let can_start = facts.process.is_none() && check_installed(host, facts).is_ok();
             return Ok(if can_start { vec![Step::Start] } else { Vec::new() });
         };
         let (former_own_settings, _) = split_settings(&former.text);
         let (own_settings, _) = split_settings(&facts.settings);
         if former_own_settings != own_settings {
-            return Err(Error::new(Kind::Guard, "cannot return to the former settings")
+            return Err(Error::new(Kind::Guard, "cannot roll back to the previous settings")
                 .on(&*host.name)
-                .because("the former settings have other ports or folders for this node, or another name for the cluster")
-                .hint(
-                    "write the former values into the inventory, then run `paxosctl up`",
-                ));
+                .because(
+                    "the previous settings have different ports or directories for this node, or a \
+                     different cluster name",
+                )
+                .hint("restore the previous values in the inventory, then run `paxosctl up`"));
         }
         Ok(rollback_steps(facts, former))
     })?;
     if plan.is_empty() {
-        return Err(Error::new(Kind::Guard, "cannot return to the former release")
-            .because("these hosts have no former release or settings to return to")
+        return Err(Error::new(Kind::Guard, "cannot roll back to the previous release")
+            .because("these hosts have no previous release or settings to roll back to")
             .hint(
                 "a rollback is possible only after `paxosctl up` has changed a node, and only \
-                 once. To install another release, set `binary` in the inventory to its program \
-                 and run `paxosctl up`",
+                 once. To install another release, point `binary` in the inventory at it and run \
+                 `paxosctl up`",
             ));
     }
     for host in &mut plan.hosts {
@@ -112,7 +115,7 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
         not_rolled_back.map(|host| host.name.as_str()).collect::<Vec<_>>().join(",");
     if !not_rolled_back.is_empty() {
         plan.notes.push(message!(
-            "the present release stays on {not_rolled_back}. To return to the former release there too, run \
+            "the current release stays on {not_rolled_back}. To roll back there too, run \
              `paxosctl rollback -n {not_rolled_back}`"
         ));
     }
@@ -120,7 +123,8 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
     Ok(plan)
 }
 
-/// Returns the steps that select `former`, and run it. A restart confirms its trial by itself.
+/// Returns the steps that select the previous deployment and run it. A restart confirms the
+/// deployment itself, so only a start needs a `Confirm` step.
 pub(super) fn rollback_steps(facts: &Facts, former: &Former) -> Vec<Step> {
     let (from, to) = (facts.runs().map(str::to_owned), former.deployment.release.clone());
     let deploy = Step::Deploy { from, to, activation: Activation::Rollback };
@@ -129,7 +133,7 @@ pub(super) fn rollback_steps(facts: &Facts, former: &Former) -> Vec<Step> {
             vec![
                 deploy,
                 Step::Restart {
-                    because: vec!["the former paxos-host".to_owned()],
+                    because: vec!["the previous paxos-host".to_owned()],
                     keeps_clients: false,
                 },
             ]
@@ -139,8 +143,8 @@ pub(super) fn rollback_steps(facts: &Facts, former: &Former) -> Vec<Step> {
     }
 }
 
-/// Returns an error if the nodes of `hosts` would have different releases or settings after a
-/// rollback. `target` returns the former release of a node, or `None` if the node does not change.
+/// Fails if the nodes on `hosts` would have different releases or settings after a rollback.
+/// `target` returns the release that a node rolls back to, or `None` if the node does not change.
 fn same_version<'a>(
     hosts: &[&Host],
     facts: &'a AllFacts,
@@ -153,7 +157,7 @@ fn same_version<'a>(
         let Some(after) = former.or_else(|| present(found)) else { continue };
         let (first_host, first) = expected.get_or_insert((host, after.clone()));
         if *first != after {
-            return Err(Error::new(Kind::Guard, "cannot return all nodes to the same release")
+            return Err(Error::new(Kind::Guard, "cannot roll back all nodes to the same release")
                 .on(&*host.name)
                 .because(format!(
                     "the nodes would have different releases or settings: {} on {}, {} on {}",
@@ -161,19 +165,19 @@ fn same_version<'a>(
                 ))
                 .hint(
                     "select the nodes to roll back with `-n`. To install another release on the \
-                     other nodes, set `binary` in the inventory to its program and run `paxosctl up`",
+                     other nodes, point `binary` in the inventory at it and run `paxosctl up`",
                 ));
         }
     }
     Ok(())
 }
 
-/// Returns whether an interrupted rollback has left the node on trial.
+/// Returns whether an interrupted command left a rollback unconfirmed on the node.
 pub(super) fn is_rollback_on_trial(facts: &Facts) -> bool {
     facts.supervisor.trial.as_ref().is_some_and(|trial| trial.is_rollback)
 }
 
-/// Returns the present [`Version`] of a node.
+/// Returns a node's current [`Version`].
 fn present(facts: &Facts) -> Option<Version> {
     Some(version(facts.runs()?, &facts.current.as_ref()?.watcher, &facts.settings))
 }
@@ -195,9 +199,9 @@ fn version(release: &str, watcher: &str, settings: &str) -> Version {
     Version { release: release.to_owned(), watcher: watcher.to_owned(), settings }
 }
 
-/// Splits `node.toml` into the settings of this node, such as its ports, and the settings that all
-/// nodes share.
-/// The own settings are those before the first table, and the table `[listen]`.
+/// Splits `node.toml` into node-specific settings, such as ports, and the settings that all nodes
+/// share.
+/// The node-specific settings are those before the first table, plus the `[listen]` table.
 fn split_settings(settings: &str) -> (String, String) {
     let mut is_in_own_section = true;
     settings.lines().partition(|line| {
@@ -208,15 +212,16 @@ fn split_settings(settings: &str) -> (String, String) {
     })
 }
 
-/// Returns the release and settings to which a rollback would return. `None` if the node uses
-/// them already, or if the release is no longer on the host.
+/// Returns the release and settings that a rollback would restore. Returns `None` if the node
+/// already uses them, or if the release is no longer on the host.
 pub(super) fn rollback_target(facts: &Facts) -> Option<&Former> {
     let former = facts.former.as_ref()?;
     let is_present = facts.current.as_ref() == Some(&former.deployment);
     (!is_present && facts.releases.contains(&former.deployment.release)).then_some(former)
 }
 
-/// Fails unless the host has all that a start needs: unchanged program and settings, watcher and data.
+/// Fails unless the host has everything needed to start: an unmodified binary and settings, the
+/// agent, and the data.
 pub(super) fn check_installed(host: &Host, facts: &Facts) -> Result<()> {
     let up = || Verb::Up.on(&host.name);
     let role = host.role();
@@ -228,9 +233,10 @@ pub(super) fn check_installed(host: &Host, facts: &Facts) -> Result<()> {
     };
     if is_prepared(facts) && !facts.files.contains_key("members.toml") {
         return Err(error("a `restore` or `recover` was interrupted on this host")
-            .hint("run the interrupted command again; `paxosctl status` names it"));
+            .hint("run the interrupted command again; `paxosctl status` shows which one"));
     }
-    // With other failures the node may try, so that one broken node does not keep the others down.
+    // For any other failure, let the node try to start, so that one broken node does not keep the
+    // others down.
     if let Some(failure) = StartFailure::of(host, facts)
         && (matches!(facts.data, Data::Blank | Data::NotNow { .. })
             || matches!(failure, StartFailure::OtherNode { .. }))
@@ -242,29 +248,31 @@ pub(super) fn check_installed(host: &Host, facts: &Facts) -> Result<()> {
     }
     if let Some(part) = facts.changed_part() {
         return Err(error(&format!(
-            "the {role} {part} was changed or deleted after its installation"
+            "the {role} {part} was modified or deleted after installation"
         )));
     }
     if facts.supervisor.setup.is_none() {
-        return Err(error(&format!("the watcher that runs the {role} is missing on this host")));
+        return Err(error(&format!("the agent that runs the {role} is missing on this host")));
     }
     if !facts.has_data_dir_of(host) {
-        return Err(error("the settings on this host name another data_dir than the inventory"));
+        return Err(error(
+            "the data_dir in this host's settings differs from the one in the inventory",
+        ));
     }
     if facts.data == Data::Blank {
-        let cause = format!("{} holds no data of a {role}", host.data_dir.display());
+        let cause = format!("{} contains no {role} data", host.data_dir.display());
         return Err(error(&cause).hint(message!(
             "if the data is on a disk that is not mounted, mount it and run the command again. If \
              the {role} is new or has lost its disk, ",
             up(),
-            " says what to do"
+            " explains what to do"
         )));
     }
     Ok(())
 }
 
-/// Returns a plan with `steps` for the selected members. The plan also contains all other running
-/// nodes, because the health checks need them.
+/// Returns a plan with `steps` for the selected members. It also includes all other running nodes,
+/// because the health checks need them.
 pub(super) fn plan(
     inventory: &Inventory,
     selected: &[&Host],

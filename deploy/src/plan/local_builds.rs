@@ -1,11 +1,11 @@
-//! Keeps development builds of the node and of `paxos-host` off real hosts.
+//! Prevents development builds of the node and of `paxos-host` from being installed on real hosts.
 
 use super::{Plan, Step};
 use crate::error::{Error, Result};
 use crate::learn::facts::AllFacts;
 
 impl Plan {
-    /// Fails if the plan installs a debug build, or a dynamically linked one, on another machine.
+    /// Fails if the plan installs a debug or dynamically linked build on another machine.
     pub fn reject_local_builds(&self, facts: &AllFacts) -> Result<()> {
         let installs =
             |step: &Step| matches!(step, Step::Upload { .. } | Step::SetUpSupervisor { .. });
@@ -20,8 +20,9 @@ impl Plan {
                     .on(&*host.name)
                     .because(&*local_only.defect)
                     .hint(
-                        "use `make ssh_up HOSTS=FILE` or a package, or the `paxosctl` of `make compile \
-                         PROFILE=release`. If the inventory has `binary`, it must name a release build too",
+                        "use `make ssh_up HOSTS=FILE`, a package, or the `paxosctl` built by \
+                         `make compile PROFILE=release`. If the inventory sets `binary`, it must \
+                         also point to a release build",
                     );
                 errors.push(error);
             }

@@ -1,10 +1,11 @@
-//! Plans that change the membership. A plan has only the steps that are still missing, so the same
-//! command finishes an interrupted change. Only the log says which nodes are members.
+//! Plans membership changes. A plan contains only the steps that have not been done yet, so
+//! rerunning a command finishes an interrupted change. The log is the sole authority on which nodes
+//! are members.
 //!
-//! - *A disk is formatted once, and an id is used once.* A member that lost its disk comes back
-//!   under a new id.
-//! - *Only harmful changes are refused.* A learner may always be added while there is a leader. A
-//!   voter may be removed when a quorum of the other voters has caught up.
+//! - *A disk is formatted once, and an id is used once.* A member that lost its disk rejoins under
+//!   a new id.
+//! - *Only unsafe changes are rejected.* A learner may always be added while there is a leader. A
+//!   voter may be removed once a quorum of the other voters has caught up.
 
 mod rebuild;
 
@@ -63,7 +64,7 @@ pub fn add(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Result<P
 }
 
 pub fn promote(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Result<Plan> {
-    let planner = MembershipPlanner::new(desired, facts, format!("make {name} a voter"))?;
+    let planner = MembershipPlanner::new(desired, facts, format!("promote {name} to voter"))?;
     let host = planner.host(name)?;
     if planner.live.member(host.id).is_none() {
         return Err(planner
@@ -90,13 +91,13 @@ pub fn remove(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Resul
     Ok(planner.plan(vec![host_plan], Some(departing)))
 }
 
-/// Returns the plan that replaces a voter with a host of the inventory, in one log entry.
+/// Plans replacing a voter with a host from the inventory, in a single log entry.
 pub fn replace(desired: &DesiredState<'_>, facts: &AllFacts, old: &str, new: &str) -> Result<Plan> {
     let planner = MembershipPlanner::new(desired, facts, format!("replace {old} with {new}"))?;
     replacement(&planner, old, new)
 }
 
-/// Plans that the host `new` joins the cluster, and takes the vote of the member `old`.
+/// Plans for the host `new` to join the cluster and replace the member `old` as a voter.
 fn replacement(planner: &MembershipPlanner<'_>, old: &str, new: &str) -> Result<Plan> {
     let host = planner.host(new)?;
     planner.refuse_learner(host, Verb::MemberReplace.with(old).with(new))?;
@@ -112,7 +113,7 @@ fn replacement(planner: &MembershipPlanner<'_>, old: &str, new: &str) -> Result<
     let mut new_host = planner.plan_join(host)?;
     let new_is_voter = planner.live.is_voter(host.id);
     if departing.is_voter && new_is_voter {
-        let cause = format!("{new} and {old} are both voters already");
+        let cause = format!("{new} and {old} are both already voters");
         return Err(planner.error(Kind::Usage, new, cause).hint(format!(
             "to remove {old} without a replacement, run `paxosctl member remove {old}`"
         )));
@@ -124,7 +125,8 @@ fn replacement(planner: &MembershipPlanner<'_>, old: &str, new: &str) -> Result<
         let (old, old_name) = (departing.id, departing.name.clone());
         new_host.steps.push(Step::ReplaceVoter { old, old_name });
     } else if !new_is_voter {
-        // An earlier run has already removed the old voter, so only the new node must be promoted.
+        // An earlier run already removed the old voter, so all that remains is to promote the new
+        // node.
         new_host.steps.push(Step::Promote);
     }
     let old_host = planner.last_steps(&departing, false);
@@ -145,21 +147,20 @@ impl<'a> MembershipPlanner<'a> {
         Error::new(kind, format!("cannot {}", self.doing)).on(host).because(cause)
     }
 
-    /// Returns the host with this name. If the inventory has no such host, the error shows the
-    /// lines to add.
+    /// Returns the host with this name. If it is not in the inventory, the error shows the lines to
+    /// add.
     fn host(&self, name: &str) -> Result<&'a Host> {
         let inventory = self.desired.inventory;
         inventory.host(name).ok_or_else(|| {
             let id = free_id(inventory, self.facts);
-            let cause = format!("{} has no [[host]] with the name {name}", inventory.origin);
+            let cause = format!("{} has no [[host]] named {name}", inventory.origin);
             self.error(Kind::Usage, name, cause).hint(format!(
                 "add these lines to the inventory, then run the command again:\n\n[[host]]\nname = \"{name}\"\nid = {id}                        # never used before\naddress = \"ADDRESS OF {name}\"   # for ssh\nrole = \"voter\"                # or \"learner\""
             ))
         })
     }
 
-    /// Returns an error if the host is a learner in the inventory, because `command` would make it
-    /// a voter.
+    /// Fails if the inventory lists the host as a learner, because `command` would make it a voter.
     fn refuse_learner(&self, host: &Host, command: Command) -> Result<()> {
         if host.votes() {
             return Ok(());
@@ -167,15 +168,15 @@ impl<'a> MembershipPlanner<'a> {
         let name = &host.name;
         let cause = format!("{name} is a learner in {}", self.desired.inventory.origin);
         Err(self.error(Kind::Usage, name, cause).hint(message!(
-            "the command takes the role from the inventory: write role = \"voter\" for {name} \
-             there, then run ",
+            "the command takes the role from the inventory: set role = \"voter\" for {name} there, \
+             then run ",
             command,
             " again"
         )))
     }
 
-    /// Returns an error if another member has the same name or address as this host. Ignores the
-    /// member with the id `leaves`, because the host replaces it.
+    /// Fails if another member has the same name or address as this host. Ignores the member with
+    /// id `leaves`, which the host replaces.
     fn refuse_taken(&self, host: &Host, leaves: Option<u32>) -> Result<()> {
         let (name, id) = (&host.name, host.id);
         let (peer, client) = (host.peer_endpoint(), host.client_endpoint());
@@ -191,7 +192,7 @@ impl<'a> MembershipPlanner<'a> {
                 must_differ.iter().find(|(_, own, theirs)| own == theirs)
             {
                 let cause = format!(
-                    "{name} (id {id}) has the same {what} as the member {} (id {}): {value}",
+                    "{name} (id {id}) has the same {what} as member {} (id {}): {value}",
                     other.name, other.id
                 );
                 return Err(self.error(Kind::Guard, name, cause).hint(format!(
@@ -203,14 +204,15 @@ impl<'a> MembershipPlanner<'a> {
         Ok(())
     }
 
-    /// Finds the member to remove by its name in the log or the inventory, or by an id such as `3`.
-    /// `3` and `n3` also find a member that an interrupted command has removed.
-    /// It never finds the id `new`, which belongs to the successor of the member.
+    /// Finds the member to remove, by its name in the log or the inventory, or by an id such as
+    /// `3`. Both `3` and `n3` also match a member that an interrupted command already removed.
+    /// Never matches the id `new`, which belongs to the member's replacement.
     fn departing(&self, name: &str, new: Option<u32>) -> Result<DepartingMember> {
         let live = self.live;
         let is_not_new = |id: &u32| Some(*id) != new;
         let inventory = self.desired.inventory;
-        // A hostile node could give its own name to another host, so that this host is removed.
+        // A malicious node could attach its own name to another host, so that the other host is
+        // removed instead.
         let fits_inventory = |id: &u32| match (inventory.host(name), inventory.host_by_id(*id)) {
             (Some(named), Some(host)) => named.id == host.id,
             _ => true,
@@ -220,19 +222,21 @@ impl<'a> MembershipPlanner<'a> {
         let by_inventory = || inventory.host(name).map(|host| host.id).filter(is_not_new);
         let parse_id = |text: &str| text.parse::<u32>().ok().filter(is_not_new);
         let by_number = || {
-            // `n3` selects no current member by its id, because the member 3 may have another name.
+            // `n3` never selects a current member by id, because member 3 may have a different
+            // name.
             let member = parse_id(name).filter(|id| live.member(*id).is_some());
             let removed = parse_id(name.strip_prefix('n').unwrap_or(name));
             member.or(removed.filter(|id| live.removed.contains(id)))
         };
-        // A hostile node could invent a member whose name is its own id, so that it stays a member.
+        // A malicious node could avoid removal by inventing a member whose name is the malicious
+        // node's id.
         if inventory.host(name).is_none()
             && let Some((id, host)) =
                 by_log.zip(parse_id(name).and_then(|it| inventory.host_by_id(it)))
             && id != host.id
         {
             let other = &host.name;
-            let cause = format!("{name} is the id of {other}, and the name of the member {id}");
+            let cause = format!("{name} is both the id of {other} and the name of member {id}");
             let hint =
                 format!("run the command again with `{other}` or `{id}` instead of `{name}`");
             return Err(self.error(Kind::Usage, name, cause).hint(hint));
@@ -240,7 +244,7 @@ impl<'a> MembershipPlanner<'a> {
         let Some(id) = by_log.or_else(by_inventory).or_else(by_number) else {
             let members = live.members.iter().map(|m| format!("{} (id {})", m.name, m.id));
             let members = members.collect::<Vec<_>>().join(", ");
-            let cause = format!("the cluster has no member with the name {name}");
+            let cause = format!("the cluster has no member named {name}");
             return Err(self
                 .error(Kind::Usage, name, cause)
                 .hint(format!("the members are {members}")));
@@ -248,7 +252,7 @@ impl<'a> MembershipPlanner<'a> {
         let member = live.member(id);
         if member.is_none() && !live.removed.contains(&id) {
             let cause = format!("{name} (id {id}) was never a member of the cluster");
-            let hint = format!("delete the [[host]] of {name} from the inventory");
+            let hint = format!("delete the [[host]] entry for {name} from the inventory");
             return Err(self.error(Kind::Usage, name, cause).hint(hint));
         }
         Ok(DepartingMember {
@@ -259,15 +263,15 @@ impl<'a> MembershipPlanner<'a> {
         })
     }
 
-    /// Returns an error if the cluster would lose its quorum when `departing` leaves and `joining`
-    /// new voters are added.
+    /// Fails if the cluster would lose its quorum when `departing` leaves and `joining` new voters
+    /// are added.
     fn check_quorum(&self, departing: &DepartingMember, joining: usize) -> Result<()> {
         let voters = guard::voters_in_facts(self.desired.inventory, self.facts);
         guard::may_change(&voters, joining, &BTreeSet::from([departing.id]))
             .map_err(|refusal| self.error(Kind::Guard, &departing.name, refusal))
     }
 
-    /// Returns the plan that makes the host a member, and also a voter if the inventory says so.
+    /// Plans adding the host as a member, and promoting it if the inventory lists it as a voter.
     fn admit(&self, host: &Host) -> Result<Plan> {
         self.refuse_taken(host, None)?;
         let mut plan = self.plan_join(host)?;
@@ -277,13 +281,13 @@ impl<'a> MembershipPlanner<'a> {
         Ok(self.plan(vec![plan], None))
     }
 
-    /// Returns the missing steps. After them, the host is a member, and its node runs and has
-    /// caught up.
+    /// Returns the steps still needed for the host to be a member whose node is running and caught
+    /// up.
     fn plan_join(&self, host: &Host) -> Result<HostPlan> {
         let facts = self
             .facts
             .get(&host.id)
-            .ok_or_else(|| self.error(Kind::Ssh, &host.name, "ssh does not reach the host"))?;
+            .ok_or_else(|| self.error(Kind::Ssh, &host.name, "the host is unreachable over ssh"))?;
         let is_member = self.live.member(host.id).is_some();
         separate_machines(self.desired.inventory, self.facts)?;
         usable_folders(&[host], self.facts)?;
@@ -297,8 +301,8 @@ impl<'a> MembershipPlanner<'a> {
         let cluster = Cluster { uuid: &self.leader.cluster_uuid, is_running: true };
         let mut plan = host_plan(self.desired, host, &new_node, Some(cluster))?;
         if new_node.process.is_some() {
-            // Only finish an interrupted run. The release and settings of a running node are changed
-            // by `up`.
+            // Only finish an interrupted run. Changing a running node's release and settings is
+            // left to `up`.
             let is_first_backup_setup = |step: &Step| {
                 matches!(step, Step::SetUpBackups { .. }) && new_node.backup_job.settings.is_none()
             };
@@ -320,14 +324,14 @@ impl<'a> MembershipPlanner<'a> {
         Ok(plan)
     }
 
-    /// Returns the pid of a former node that still runs on this host, under another id.
+    /// Returns the pid of a previous node that is still running on this host under a different id.
     fn former_process(&self, host: &Host, facts: &Facts) -> Result<Option<u32>> {
         let Some(process) = &facts.process else { return Ok(None) };
         let has_id_of_host = match &facts.status {
             Some(status) => status.id == host.id,
-            // The node does not answer, so its files must show its id. It has the id of this host
-            // if its `node.toml` matches the inventory, or if the data folder has an identity.
-            // `refuse_data` has already checked the id in the identity.
+            // The node is not responding, so infer its id from its files. It has this host's id if
+            // its `node.toml` matches the inventory, or if the data directory has an identity,
+            // whose id `refuse_data` has already checked.
             None => {
                 let uuid = &self.leader.cluster_uuid;
                 let wanted = render::node_toml(self.desired.inventory, host, uuid)?;
@@ -355,34 +359,31 @@ impl<'a> MembershipPlanner<'a> {
             return Ok(());
         }
         let free = free_id(self.desired.inventory, self.facts);
-        let cause =
-            format!("id {id} belonged to a member that was removed, and is never used again");
-        let hint = format!("give the host an id that was never used, such as `id = {free}`");
+        let cause = format!("id {id} belonged to a removed member and cannot be reused");
+        let hint = format!("give the host an id that has never been used, such as `id = {free}`");
         Err(self.error(Kind::Usage, &host.name, cause).hint(hint))
     }
 
-    /// Returns an error if the data folder holds data that this node must not use, or if a member
-    /// has lost its data.
+    /// Fails if the data directory holds data that this node must not use, or if a member has lost
+    /// its data.
     fn refuse_data(&self, host: &Host, facts: &Facts, is_member: bool) -> Result<()> {
         let (name, id, data_dir) = (&host.name, host.id, host.data_dir.display());
         let uuid = &self.leader.cluster_uuid;
         let backup = facts.backup.as_ref().filter(|_| !is_member);
         let (cause, hint) = match (&facts.data, backup) {
-            // Without this error, the new member would begin with the data of the backup.
+            // Otherwise the new member would start with the backup's data.
             (_, Some(backup)) => (
-                format!(
-                    "{data_dir} contains the file {backup}, which an interrupted `restore` has left"
-                ),
+                format!("{data_dir} contains the file {backup}, left by an interrupted `restore`"),
                 format!(
                     "if this file is not needed, remove it with `paxosctl exec -n {name} --as-node \
                      -- 'rm {data_dir}/{}'`, then run the command again",
-                    // The host chooses the name, which could lead to another folder.
+                    // The name comes from the host and could point into another directory.
                     if crate::layout::is_of_restore(backup) { backup } else { "FILE" }
                 ),
             ),
             (Data::Blank, _) if is_member => (
                 format!(
-                    "id {id} is a member, but {data_dir} holds no data of this node. With an \
+                    "id {id} is a member, but {data_dir} holds no data for this node. With an \
                      empty disk, the node could vote twice"
                 ),
                 repair_of_empty_disk(host, facts).to_string(),
@@ -391,7 +392,7 @@ impl<'a> MembershipPlanner<'a> {
                 let is_ours = identity.cluster_uuid == *uuid;
                 let hint = match self.live.member(identity.id).filter(|_| is_ours) {
                     Some(former) => format!(
-                        "this is the data of {0}, a member of this cluster: {OTHER_FOLDER}. To \
+                        "this data belongs to {0}, a member of this cluster: {OTHER_FOLDER}. To \
                          replace {0} with the new node, first run `paxosctl member remove {0}`",
                         former.name
                     ),
@@ -418,8 +419,8 @@ impl<'a> MembershipPlanner<'a> {
         Err(self.error(Kind::Guard, name, cause).hint(hint))
     }
 
-    /// Returns the remaining steps for the member that leaves. If `by_itself` is true, no other
-    /// node replaces this member, so the plan needs a separate step to remove it.
+    /// Returns the remaining steps for the departing member. If `by_itself` is true, no other node
+    /// replaces it, so the plan needs a separate step to remove it.
     fn last_steps(&self, departing: &DepartingMember, by_itself: bool) -> HostPlan {
         let mut steps = Vec::new();
         if by_itself && departing.is_member {
@@ -441,8 +442,8 @@ impl<'a> MembershipPlanner<'a> {
         }
     }
 
-    /// Returns a warning if other members will not learn of the removal at once. For such a member,
-    /// the removed one still counts for a quorum, so it cannot tell forged entries from real ones.
+    /// Returns a warning if some members will not see the removal immediately. Such a member still
+    /// counts the removed node toward a quorum, so it cannot tell forged entries from real ones.
     fn missed_removal(&self, departing: &DepartingMember) -> Option<String> {
         let follows_leader = |id: u32| {
             let status = self.facts.get(&id).and_then(|facts| facts.status.as_ref());
@@ -454,21 +455,20 @@ impl<'a> MembershipPlanner<'a> {
         let name = &departing.name;
         (!names.is_empty()).then(|| {
             format!(
-                "{names} may miss this change, and will trust the key of {name} until it has caught \
-                 up: if this key may be stolen, first close the peer port of {names} to all hosts \
-                 but the remaining members"
+                "{names} may miss this change and keep trusting the key of {name} until caught up: \
+                 if that key may have been stolen, first restrict the peer port of {names} to the \
+                 remaining members"
             )
         })
     }
 
-    /// Returns the notes for the operator in a plan that changes members. `leaves` is the removed
-    /// member.
+    /// Returns the notes for a membership change. `leaves` is the member being removed.
     fn notes(&self, leaves: Option<&DepartingMember>) -> Vec<Message> {
         let mut notes = Vec::new();
         if let Some(departing) = leaves {
             if departing.is_voter && departing.id == self.leader.id {
                 let name = &departing.name;
-                let note = format!("{name} is the leader, so it first transfers its leadership");
+                let note = format!("{name} is the leader, so it will transfer leadership first");
                 notes.push(Message::from(note));
             }
             notes.extend(self.missed_removal(departing).map(Message::from));
@@ -478,7 +478,7 @@ impl<'a> MembershipPlanner<'a> {
         notes
     }
 
-    /// Completes the steps of `hosts` to a plan, which names the voters before and after the change.
+    /// Builds a plan from the steps of `hosts`, listing the voters before and after the change.
     fn plan(&self, mut hosts: Vec<HostPlan>, leaves: Option<DepartingMember>) -> Plan {
         let inventory = self.desired.inventory;
         let mut voters: BTreeMap<u32, String> =
@@ -495,7 +495,7 @@ impl<'a> MembershipPlanner<'a> {
             }
         }
         let notes = self.notes(leaves.as_ref());
-        // Copy the inventory to all members, so that it does not exist on one machine only.
+        // Copy the inventory to all members, so that the only copy is not on a single machine.
         for host in &inventory.hosts {
             if let Some(facts) = self.facts.get(&host.id)
                 && !facts.files.is_empty()

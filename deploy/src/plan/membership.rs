@@ -1,5 +1,5 @@
-//! Finds out whether a host is a member. The answer comes from the log, or from the files on the
-//! hosts if no node runs.
+//! Determines whether a host is a member, from the log or, if no node is running, from the files on
+//! the hosts.
 
 use api::status::{self, Configuration};
 
@@ -10,7 +10,7 @@ pub enum Membership {
     Member,
     /// The host is in the inventory but is not a member. `member add` can add it.
     Newcomer,
-    /// The node was a member and was removed. Its id is never used again.
+    /// The node was a member and was removed. Its id is never reused.
     Removed,
 }
 
@@ -18,19 +18,19 @@ pub fn newest_configuration(facts: &AllFacts) -> Option<&Configuration> {
     status::newest_configuration(facts::statuses(facts))
 }
 
-/// Returns whether any host has a list of members, which `up` writes right before the first start.
+/// Returns whether any host has a member list, which `up` writes right before the first start.
 pub(super) fn has_members(facts: &AllFacts) -> bool {
     facts.values().any(|facts| facts.files.contains_key("members.toml"))
 }
 
-/// Returns whether the cluster has ever started. Before that, all hosts of the inventory count as
+/// Returns whether the cluster has ever started. Until then, all hosts in the inventory count as
 /// members.
 pub(super) fn has_started(facts: &AllFacts) -> bool {
     has_members(facts) || facts.values().any(|facts| facts.process.is_some())
 }
 
-/// Returns whether host `id` is a member. If no node reports the membership, a host that cannot be
-/// reached counts as a member. This is harmless, because the plan has no steps for such a host.
+/// Returns whether host `id` is a member. If no node reports the membership, an unreachable host
+/// counts as a member. This is safe because the plan has no steps for such a host.
 pub fn membership_of(id: u32, facts: &AllFacts) -> Membership {
     let found = facts.get(&id);
     let disk_says_removed = found.is_some_and(|f| f.is_removed && may_hold_data_of(f, id));

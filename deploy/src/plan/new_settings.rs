@@ -5,7 +5,7 @@ use std::fmt;
 use api::status::Configuration;
 use serde::Serialize;
 
-/// The settings to change. `None` means that a setting stays as it is.
+/// The settings to change. `None` leaves a setting unchanged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct ClusterSettings {
     pub lease_ms: Option<u64>,

@@ -1,5 +1,6 @@
-//! From what an operator asks to plans. An [`Operation`] runs in [`Stage`]s, and a stage has [`Group`]s of
-//! hosts. [`Request::draft`] finds the steps of a group, and [`Request::review`] its refusals and risks.
+//! Turns an operator's request into plans. An [`Operation`] runs in [`Stage`]s, and each stage has
+//! [`Group`]s of hosts. [`Request::draft`] computes a group's steps, and [`Request::review`]
+//! rejects the draft or adds its risks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +17,7 @@ use crate::plan::guard;
 
 #[derive(Clone, Copy, Debug)]
 pub enum Operation<'a> {
-    /// `saved_pins` has the digests in the file of `--plan`.
+    /// `saved_pins` holds the digests from the `--plan` file.
     Up {
         saved_pins: Option<&'a BTreeMap<String, String>>,
     },
@@ -46,7 +47,7 @@ pub enum Operation<'a> {
     },
 }
 
-/// The texts are the names of nodes.
+/// A `member` subcommand. The strings are node names.
 #[derive(Clone, Copy, Debug)]
 pub enum MemberChange<'a> {
     Add(&'a str),
@@ -57,12 +58,13 @@ pub enum MemberChange<'a> {
     Settings(ClusterSettings),
 }
 
-/// The stages in their order. So the cluster never waits for a gateway.
+/// The stages, in execution order. Nodes come first so that the cluster never waits for a gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// A failure ends the operation.
+    /// A failure aborts the operation.
     Nodes,
-    /// A failure concerns only its host. But a failed restart also cancels the further restarts.
+    /// A failure affects only its own host, except that a failed restart also cancels the remaining
+    /// restarts.
     Services,
 }
 
@@ -74,26 +76,27 @@ pub enum Group<'a> {
     Service(&'a Host),
 }
 
-/// An operation, with all that its plans depend on besides the facts of the hosts.
+/// An operation, with every input to its plans other than the hosts' facts.
 #[derive(Clone)]
 pub struct Request<'a> {
     pub operation: Operation<'a>,
     pub desired: DesiredState<'a>,
-    /// Hosts of any role.
+    /// The selected hosts, of any role.
     pub selected: Vec<&'a Host>,
-    /// True after `-n` or `-l`.
+    /// True if `-n` or `-l` was given.
     pub has_selection: bool,
-    /// The names behind `-n`.
+    /// The names passed to `-n`.
     pub named: &'a [String],
-    /// The [`crate::reach::audit::operator`].
+    /// Who is running the command. See [`crate::reach::audit::operator`].
     pub operator: String,
-    /// True if the operator's machine knows that this cluster was created.
+    /// True if the operator's machine has a record that this cluster was created.
     pub is_recorded: bool,
     pub is_dry_run: bool,
 }
 
 impl Operation<'_> {
-    /// Returns true if the services get the addresses of the members, and their other reloaded settings.
+    /// Returns whether the operation sends services the member addresses and their other reloadable
+    /// settings.
     pub fn sends_members(self) -> bool {
         matches!(self, Self::Up { .. } | Self::Reload | Self::Member(_) | Self::Restore { .. })
     }
@@ -104,7 +107,8 @@ impl<'a> Request<'a> {
         self.selected.iter().copied().filter(|host| host.is_node()).collect()
     }
 
-    /// Returns the groups that get a plan in this stage: all nodes together, or each service alone.
+    /// Returns the groups that get a plan in this stage: all nodes together, or each service
+    /// separately.
     pub fn groups(&self, stage: Stage) -> Vec<Group<'a>> {
         match stage {
             Stage::Nodes if !self.selected_nodes().is_empty() => vec![Group::Nodes],
@@ -126,17 +130,18 @@ impl<'a> Request<'a> {
             Up { .. } | Reload | Start | Restart | Stop { .. } | Destroy => true,
             // A gateway works with nodes of any release.
             RollBack => self.has_selection,
-            // The inventory of a drill may still list the gateways of the real cluster.
+            // The inventory for a restore drill may still list the real cluster's gateways.
             Restore { is_drill: true, .. } => false,
             // After a dry run, there are no new members to send.
             Member(_) | Restore { .. } => !self.is_dry_run,
-            // The machines of gateways belong to other programs.
+            // Gateway machines belong to the applications that run on them.
             Reboot { .. } => false,
             Finish | Skip { .. } => false,
         }
     }
 
-    /// Returns the steps for a group. `facts` has its hosts. It lacks the nodes that could not be read.
+    /// Computes the steps for a group. `facts` covers the group's hosts, except for nodes that
+    /// could not be read.
     pub fn draft(&self, group: Group<'_>, facts: &AllFacts) -> Result<Plan> {
         if let Group::Service(host) = group {
             return service::plan(self, host, facts);
@@ -179,7 +184,8 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// Refuses a draft that must not run. Otherwise adds its risks, which are the questions for the operator.
+    /// Rejects a draft that must not run. Otherwise adds its risks, which the operator is prompted
+    /// to allow.
     pub fn review(&self, group: Group<'_>, mut plan: Plan, facts: &AllFacts) -> Result<Plan> {
         let inventory = self.desired.inventory;
         plan.reject_local_builds(facts)?;
@@ -204,7 +210,7 @@ impl<'a> Request<'a> {
         Ok(plan)
     }
 
-    /// Returns the risks of a plan for the nodes that leaves existing data behind.
+    /// Returns the risks of a node plan that abandons existing data.
     fn data_risks(&self, plan: &Plan, facts: &AllFacts) -> Vec<Risk> {
         let source = match self.operation {
             Operation::Member(MemberChange::Rebuild(_)) => Source::Peers,
@@ -218,7 +224,7 @@ impl<'a> Request<'a> {
         if self.has_selection { Goal::Held } else { Goal::Stopped }
     }
 
-    /// Refuses a plan for the nodes that would harm the log or the quorum.
+    /// Rejects a node plan that would endanger the log or the quorum.
     fn guard_cluster(&self, plan: &Plan, facts: &AllFacts) -> Result<()> {
         match self.operation {
             Operation::Up { saved_pins } => {
@@ -245,13 +251,13 @@ impl<'a> Request<'a> {
     }
 }
 
-/// Fails if the inputs of `plan` differ from `saved_pins`, their digests in a saved plan.
+/// Fails if the inputs of `plan` no longer match `saved_pins`, the digests from a saved plan.
 fn refuse_outdated(plan: &Plan, saved_pins: &BTreeMap<String, String>) -> Result<()> {
     let changes = plan.changes_since(saved_pins).join(", ");
     if changes.is_empty() {
         return Ok(());
     }
     Err(Error::new(Kind::Guard, "cannot execute the saved plan")
-        .because(format!("these items have changed since the plan was made: {changes}"))
-        .hint("nothing was done; `paxosctl up --dry-run --out FILE` makes a new plan"))
+        .because(format!("these inputs have changed since the plan was made: {changes}"))
+        .hint("nothing was done; `paxosctl up --dry-run --out FILE` creates a new plan"))
 }

@@ -1,5 +1,5 @@
-//! Protects a cluster from an outdated inventory: a plan names each change, and finds the changes
-//! of other operators that it would undo. See [`crate::learn::history`].
+//! Protects a cluster from an outdated inventory. A plan lists every change it makes, and detects
+//! changes by other operators that it would undo. See [`crate::learn::history`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,14 +11,14 @@ use crate::learn::facts::AllFacts;
 use crate::learn::history::Author;
 use crate::role::settings::RECEIVERS;
 
-/// The values of a node before and after a plan.
+/// A node's settings and release before and after a plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Transition {
     present: Values,
     wanted: Values,
 }
 
-/// Changes of settings that are the same on these hosts.
+/// Setting changes that are identical on all of these hosts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct NamedChanges {
     pub hosts: Vec<String>,
@@ -44,8 +44,8 @@ impl Transition {
     }
 }
 
-/// Adds the step that records the change in the history of the host, for a plan that installs the
-/// `node.toml` and the release of the inventory.
+/// Adds the step that records the change in the host's history, for a plan that installs the
+/// inventory's `node.toml` and release.
 pub(super) fn record_update(plan: &mut HostPlan, facts: &AllFacts) {
     let found = &facts[&plan.id];
     let release = plan.release.as_ref().map(|release| release.name()).or(found.runs());
@@ -53,7 +53,7 @@ pub(super) fn record_update(plan: &mut HostPlan, facts: &AllFacts) {
     record(plan, found.values.clone().with_release(found.runs()), wanted, facts);
 }
 
-/// Like [`record_update`], for a plan that returns to the former release and settings.
+/// Like [`record_update`], for a plan that rolls back to the previous release and settings.
 pub(super) fn record_rollback(plan: &mut HostPlan, facts: &AllFacts) {
     let found = &facts[&plan.id];
     let Some(former) = found.former.as_ref().filter(|_| plan.goes_back()) else { return };
@@ -62,13 +62,13 @@ pub(super) fn record_rollback(plan: &mut HostPlan, facts: &AllFacts) {
     record(plan, present, wanted, facts);
 }
 
-/// Stores the change from `present` to `wanted` in the plan. If they differ, adds the step that writes
-/// this change into the history of the host.
+/// Stores the transition between the two sets of values in the plan. If they differ, adds the step
+/// that records the change in the host's history.
 fn record(plan: &mut HostPlan, present: Values, wanted: Values, facts: &AllFacts) {
     let current = facts[&plan.id].current.as_ref();
     let present = present.with_watcher_of(current);
     let wanted = wanted.with_watcher_of(plan.deployment.as_ref().or(current));
-    // A new node changes nothing, even if the files of a former node are on its host.
+    // A new node does not count as a change, even if a previous node's files are still on its host.
     if present.is_same_node(&wanted) {
         plan.transition = Transition { present, wanted };
     }
@@ -79,8 +79,8 @@ fn record(plan: &mut HostPlan, present: Values, wanted: Values, facts: &AllFacts
 }
 
 impl Plan {
-    /// Finds the changes that this plan would undo and that `operator` has not made, and stores them in
-    /// [`Plan::undone`]. Call this after [`Plan::limit_to`].
+    /// Finds the changes by anyone other than `operator` that this plan would undo, and stores them
+    /// in [`Plan::undone`]. Call this after [`Plan::limit_to`].
     pub fn find_undone(&mut self, operator: &str, facts: &AllFacts) {
         let operator = Text::from(operator);
         let mut undone: BTreeMap<&Author, BTreeSet<Difference>> = BTreeMap::new();
@@ -100,8 +100,8 @@ impl Plan {
         self.undone = undone.iter().map(describe).collect();
     }
 
-    /// Returns the changes of settings, each once with all its hosts. The steps name the
-    /// releases.
+    /// Returns each setting change once, with all the hosts it applies to. Release changes are
+    /// omitted because the steps show them.
     pub fn named_changes(&self) -> Vec<NamedChanges> {
         let mut hosts_of: BTreeMap<Difference, Vec<String>> = BTreeMap::new();
         for host in &self.hosts {
@@ -118,7 +118,7 @@ impl Plan {
         groups.into_iter().map(|(hosts, changes)| NamedChanges { hosts, changes }).collect()
     }
 
-    /// Returns whether this plan changes a value that `shown` has not named.
+    /// Returns whether this plan changes a value that `shown` did not list.
     pub(super) fn changes_more_than(&self, shown: &Plan) -> bool {
         let has_only_shown_changes = |host: &HostPlan| {
             let shown_host = shown.hosts.iter().find(|it| it.id == host.id);

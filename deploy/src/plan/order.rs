@@ -2,10 +2,11 @@
 
 use super::Step;
 
-/// Defines [`position`] from a list of patterns. The compiler checks that the list has each step once.
+/// Defines [`position`] from a list of patterns. The compiler checks that each step appears exactly
+/// once.
 macro_rules! execution_order {
     ($($step:pat,)+) => {
-        /// Returns the position of a step in the order of execution.
+        /// Returns a step's position in the execution order.
         pub(super) fn position(step: &Step) -> usize {
             match step {
                 $($step => {})+
@@ -22,7 +23,7 @@ execution_order! {
     Step::Upload { .. },
     Step::SetAside,
     Step::Record,
-    // Stop nodes, and work on their data.
+    // Stop nodes and modify their data.
     Step::Stop,
     Step::StopFormer { .. },
     Step::SetAsideFormer,
@@ -34,7 +35,7 @@ execution_order! {
     Step::WriteAlertSecrets,
     Step::WriteAccess { reloads: false },
     Step::WriteAccess { reloads: true },
-    // New nodes are prepared completely before any of them starts.
+    // Prepare all new nodes completely before starting any of them.
     Step::CopyBackup(_),
     Step::Format,
     Step::AddLearner,

@@ -16,20 +16,20 @@ use crate::learn::machine;
 use crate::learn::start_failure::{DataState, StartFailure};
 use crate::reach::diagnosis;
 
-/// Returns an error if two nodes on the same machine would use the same port or folder.
+/// Fails if two nodes on the same machine would use the same port or directory.
 pub(super) fn separate_machines(inventory: &Inventory, facts: &AllFacts) -> Result<()> {
     let hosts = inventory.hosts.iter();
     let machines: Vec<_> =
         hosts.filter_map(|host| Some((host, &facts.get(&host.id)?.machine))).collect();
     let Some((host, why)) = machine::find_conflict(&machines) else { return Ok(()) };
-    Err(Error::new(Kind::Guard, "two hosts of the inventory are the same machine")
+    Err(Error::new(Kind::Guard, "two hosts in the inventory are the same machine")
         .on(&*host.name)
         .because(why)
-        .hint("nothing was changed; correct the address of this host in the inventory"))
+        .hint("nothing was changed; correct this host's address in the inventory"))
 }
 
-/// Returns an error if a node is down and a disk with its folders is not usable, for example
-/// because it is mounted read-only.
+/// Fails if a node is down and a disk that holds its directories is unusable, for example because
+/// it is mounted read-only.
 pub(super) fn usable_folders(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
     for host in hosts {
         let Some(found) = facts.get(&host.id).filter(|facts| facts.process.is_none()) else {
@@ -49,7 +49,7 @@ pub(super) fn is_prepared(found: &Facts) -> bool {
     found.backup.as_deref().is_some_and(layout::is_of_restore)
 }
 
-/// Returns an error if a `restore` was interrupted, because some nodes would start without data.
+/// Fails if a `restore` was interrupted, because some nodes would start without data.
 pub(super) fn no_unfinished_restore(inventory: &Inventory, facts: &AllFacts) -> Result<()> {
     let backup_name_on =
         |host: &Host| facts.get(&host.id).and_then(|facts| facts.backup.as_deref());
@@ -64,13 +64,13 @@ pub(super) fn no_unfinished_restore(inventory: &Inventory, facts: &AllFacts) -> 
         .on(&*host.name)
         .because(
             "an earlier `paxosctl restore` or `paxosctl recover` was interrupted before this host \
-             had received the backup",
+             received the backup",
         )
         .hint("run the interrupted `restore` or `recover` again"))
 }
 
-/// Returns an error if a host of a new cluster could not be read, because the first list of members
-/// needs the identity of every disk.
+/// Fails if a host of a new cluster could not be read, because the initial member list needs the
+/// identity of every disk.
 pub(super) fn all_hosts_for_new_cluster(inventory: &Inventory, facts: &AllFacts) -> Result<()> {
     if has_members(facts) {
         return Ok(());
@@ -80,34 +80,34 @@ pub(super) fn all_hosts_for_new_cluster(inventory: &Inventory, facts: &AllFacts)
     Err(Error::new(Kind::Guard, "cannot start a new cluster")
         .on(&*host.name)
         .because(
-            "the state of this host cannot be read, and a new cluster can start only when all its \
-             hosts are reachable",
+            "this host's state cannot be read, and a new cluster can start only when all its hosts \
+             are reachable",
         )
         .hint(
-            "start or repair the host. If the cluster has run before, this host may hold its last \
-             data. Only if the cluster is new, you can remove the host from the inventory, and add it \
-             later with `paxosctl member add`",
+            "start or repair the host. If the cluster has run before, this host may hold the last \
+             copy of its data. If, and only if, the cluster is new, you can remove the host from \
+             the inventory and add it later with `paxosctl member add`",
         ))
 }
 
-/// Returns an error if a `destroy` was interrupted. A wipe first marks all hosts with a file,
-/// and removes these files last.
+/// Fails if a `destroy` was interrupted. A wipe first writes a marker file to every host, and
+/// removes the markers last.
 pub(super) fn no_unfinished_wipe(inventory: &Inventory, facts: &AllFacts) -> Result<()> {
     let marked =
         |host: &&Host| facts.get(&host.id).is_some_and(|facts| facts.files.contains_key("wiping"));
     let Some(host) = inventory.hosts.iter().find(marked) else { return Ok(()) };
-    Err(Error::new(Kind::Guard, "cannot start a cluster whose data is only partly removed")
+    Err(Error::new(Kind::Guard, "cannot start a cluster whose data was partially removed")
         .on(&*host.name)
-        .because("this host says that an earlier `paxosctl destroy` was interrupted")
+        .because("this host reports that an earlier `paxosctl destroy` was interrupted")
         .hint(format!(
-            "only if you know that this is true, run `paxosctl destroy` again to remove the remaining \
-             data; then `paxosctl up` starts a new cluster. Otherwise an attacker may have created the \
-             file {}/wiping: see deploy/SECURITY.md",
+            "only if you are certain that this is true, run `paxosctl destroy` again to remove the \
+             remaining data; then `paxosctl up` starts a new cluster. Otherwise an attacker may \
+             have created the file {}/wiping: see deploy/SECURITY.md",
             host.deploy_dir.display()
         )))
 }
 
-/// Returns an error if a host has data that cannot be read, because it may be the only copy.
+/// Fails if a host has unreadable data, because it may be the only copy.
 pub(super) fn readable_data(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
     for host in hosts {
         if let Some(found) = facts.get(&host.id)
@@ -120,7 +120,7 @@ pub(super) fn readable_data(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
             let doing = format!("cannot read {}", host.data_dir.display());
             return Err(failure.error(Kind::Guard, &doing, host, found));
         }
-        // If the folder has the wrong owner, this is the cause.
+        // If the directory has the wrong owner, report that as the cause.
         let found = facts.get(&host.id).filter(|found| matches!(found.data, Data::NotNow { .. }));
         if let Some(trouble) = found.and_then(|found| found.troubles.last()) {
             return Err(diagnosis::of(host, trouble).refusal());
@@ -128,21 +128,23 @@ pub(super) fn readable_data(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
         let (name, data_dir) = (&host.name, host.data_dir.display());
         let (cause, hint) = match facts.get(&host.id).map(|facts| &facts.data) {
             Some(Data::NotNow { why }) => (why.clone(), TRY_LATER.to_owned()),
-            // The cluster has started before. Perhaps the disk with the node's data is not mounted.
+            // The cluster has started before, so the disk with the node's data may just be
+            // unmounted.
             Some(Data::Unread { files }) if has_members(facts) => (
                 unknown_files(*files, host),
                 format!(
-                    "nothing was changed. Check that the disk of {data_dir} is mounted. If another \
-                     command is changing this host (`paxosctl debug lock show` shows it), run this \
-                     command again later"
+                    "nothing was changed. Check that the disk for {data_dir} is mounted. If \
+                     another command is changing this host (`paxosctl debug lock show` shows it), \
+                     run this command again later"
                 ),
             ),
             Some(Data::Unread { files }) => (unknown_files(*files, host), move_data_away(host)),
             Some(Data::Broken { said }) => (
                 said.clone(),
                 format!(
-                    "nothing was changed. `paxosctl check -n {name}` lets a running node repair its \
-                     files. A node that is down repairs them in `paxosctl start -n {name}`"
+                    "nothing was changed. If the node is running, `paxosctl check -n {name}` makes \
+                     it repair its files. If it is down, it repairs them during \
+                     `paxosctl start -n {name}`"
                 ),
             ),
             _ => continue,
@@ -157,18 +159,19 @@ pub(super) fn readable_data(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
 
 pub(super) fn unknown_files(files: u64, host: &Host) -> String {
     format!(
-        "{} contains {files} files, and the host has no paxos-node program that can read them",
+        "{} contains {files} files, and the host has no paxos-node binary that can read them",
         host.data_dir.display()
     )
 }
 
-pub(super) const TRY_LATER: &str = "nothing was changed. Another command may be changing this host: \
-     `paxosctl debug lock show` shows it. Run this command again when the other command has ended";
+pub(super) const TRY_LATER: &str = "nothing was changed. Another command may be changing this \
+     host: `paxosctl debug lock show` shows it. Run this command again once the other command has \
+     finished";
 
-/// The hint for data that may belong to another node. This data must stay where it is.
-pub(super) const OTHER_FOLDER: &str = "choose another data_dir for this node in the inventory";
+/// The hint for data that may belong to another node and must stay where it is.
+pub(super) const OTHER_FOLDER: &str = "choose a different data_dir for this node in the inventory";
 
-/// The hint for files that no node needs. Never use it for the data of a member.
+/// The hint for files that no node needs. Never use it for a member's data.
 pub(super) fn move_data_away(host: &Host) -> String {
     format!(
         "if this data is not needed, move it away with {}, then run the command again",
@@ -176,7 +179,8 @@ pub(super) fn move_data_away(host: &Host) -> String {
     )
 }
 
-/// Returns a command that moves all files of the data folder into a subfolder, which nodes ignore.
+/// Returns a command that moves all files in the data directory into a subdirectory, which nodes
+/// ignore.
 fn set_aside_command(host: &Host) -> String {
     format!(
         "`paxosctl exec -n {} --as-node -- 'cd {} && set -- ./* && mv \"$@\" \"$(mktemp -d \
@@ -186,7 +190,7 @@ fn set_aside_command(host: &Host) -> String {
     )
 }
 
-/// Returns an error if a host has the data of another node of the inventory.
+/// Fails if the node id on a host's disk differs from the host's id in the inventory.
 pub(super) fn own_data(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
     let mut disks = disks(hosts, facts);
     let Some((host, identity)) = disks.find(|(host, identity)| identity.id != host.id) else {
@@ -206,10 +210,10 @@ pub(super) fn own_data(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
             swapped_with.name, host.name
         ),
         (true, None) => OTHER_FOLDER.to_owned(),
-        // This host was formatted for another node, because the inventory had a wrong address.
-        (false, _) => "no node of this cluster has started yet, so no data can be lost. `paxosctl \
-                       destroy` removes what the interrupted `up` has left; then run `paxosctl \
-                       up` again"
+        // This host was formatted for another node because of a wrong address in the inventory.
+        (false, _) => "no node of this cluster has started yet, so no data can be lost. Run \
+                       `paxosctl destroy` to remove what the interrupted `up` left behind, then \
+                       run `paxosctl up` again"
             .to_owned(),
     }))
 }
@@ -226,9 +230,9 @@ fn unusable(host: &Host, cause: String) -> Error {
     Error::new(Kind::Guard, doing).on(&*host.name).because(cause)
 }
 
-/// Returns the cluster uuid that all formatted hosts share, or `None` if no host is formatted. At
-/// least one of these hosts must have a file that `paxosctl` has written for this inventory.
-/// Otherwise this is an error, because the data may belong to another cluster.
+/// Returns the cluster uuid that all formatted hosts share, or `None` if no host is formatted.
+/// Fails unless at least one of those hosts has a file that `paxosctl` wrote for this inventory,
+/// because otherwise the data may belong to another cluster.
 pub(super) fn one_cluster(hosts: &[&Host], facts: &AllFacts) -> Result<Option<String>> {
     let mut disks = disks(hosts, facts);
     let Some((host, Identity { cluster_uuid, .. })) = disks.next() else { return Ok(None) };
@@ -249,18 +253,19 @@ pub(super) fn one_cluster(hosts: &[&Host], facts: &AllFacts) -> Result<Option<St
     }
     let (name, deploy_dir) = (&host.name, host.deploy_dir.display());
     let cause = format!(
-        "the data belongs to cluster {cluster_uuid}, but no file in {deploy_dir} and no other host \
-         shows that this is the cluster of the inventory"
+        "the data belongs to cluster {cluster_uuid}, but nothing in {deploy_dir} or on any other \
+         host confirms that this is the inventory's cluster"
     );
     Err(unusable(host, cause).hint(format!(
-        "if this is the data of {name}, confirm it with `paxosctl exec -n {name} -- 'mkdir -p \
-         {deploy_dir} && touch {deploy_dir}/inventory.toml'`, with sudo if your login needs it. Then run \
-         the command again. If it is other data, {OTHER_FOLDER}"
+        "if this data belongs to {name}, confirm it with `paxosctl exec -n {name} -- 'mkdir -p \
+         {deploy_dir} && touch {deploy_dir}/inventory.toml'`, with sudo if your login needs it. \
+         Then run the command again. Otherwise, {OTHER_FOLDER}"
     )))
 }
 
-/// Returns an error if a host knows its cluster under another name. The operator confirms a `destroy`
-/// with the name in the inventory, but a copied inventory may still list the hosts of its original.
+/// Fails if a host has a different cluster name than the inventory. The operator confirms a
+/// `destroy` with the name in the inventory, but a copied inventory may still list the original's
+/// hosts.
 pub(super) fn same_name(inventory: &Inventory, facts: &AllFacts) -> Result<()> {
     let name = &inventory.cluster.name;
     for host in &inventory.hosts {
@@ -278,8 +283,8 @@ pub(super) fn same_name(inventory: &Inventory, facts: &AllFacts) -> Result<()> {
     Ok(())
 }
 
-/// Returns an error if the data of a node is still in its former `data_dir`. A copy in the new
-/// folder does not help, because it may lack the last promises of the node.
+/// Fails if a node's data is still in its previous `data_dir`. A copy in the new directory is not
+/// enough, because it may be missing the node's latest promises.
 pub(super) fn data_is_not_elsewhere(members: &[&Host], facts: &AllFacts) -> Result<()> {
     for host in members {
         let Some(facts) = facts.get(&host.id) else { continue };
@@ -287,24 +292,24 @@ pub(super) fn data_is_not_elsewhere(members: &[&Host], facts: &AllFacts) -> Resu
         let (name, new) = (&host.name, host.data_dir.display());
         let how_to_empty = match facts.data {
             Data::Blank => String::new(),
-            _ => format!("Empty the new folder with {}. ", set_aside_command(host)),
+            _ => format!("Empty the new directory with {}. ", set_aside_command(host)),
         };
-        return Err(Error::new(Kind::Guard, "cannot change data_dir of a node with data")
+        return Err(Error::new(Kind::Guard, "cannot change the data_dir of a node that has data")
             .on(&**name)
-            .because(format!("the data of the node is still in {old}, not in {new}"))
+            .because(format!("the node's data is still in {old}, not in {new}"))
             .hint(format!(
-                "stop the node with `paxosctl stop -n {name}`. If {new} is missing, create it as root, \
-                 and give it to the account of the node. {how_to_empty}Move the data with \
-                 `paxosctl exec --within 1h -n {name} --as-node -- 'cp -a OLD/. {new} && sync && rm \
-                 OLD/identity'`, where OLD is the former data_dir of your inventory. Then run \
-                 `paxosctl up -n {name}`, and delete OLD"
+                "stop the node with `paxosctl stop -n {name}`. If {new} is missing, create it as \
+                 root and make the node's account its owner. {how_to_empty}Move the data with \
+                 `paxosctl exec --within 1h -n {name} --as-node -- 'cp -a OLD/. {new} && sync && \
+                 rm OLD/identity'`, where OLD is the previous data_dir from your inventory. Then \
+                 run `paxosctl up -n {name}`, and delete OLD"
             )));
     }
     Ok(())
 }
 
-/// Returns an error if a member has a blank disk although the cluster has started before. Until the
-/// first `up` has written a list of members, blank disks are no error.
+/// Fails if a member has a blank disk although the cluster has started before. Blank disks are
+/// expected until the first `up` has written a member list.
 pub(super) fn no_lost_disk(
     inventory: &Inventory,
     members: &[&Host],
@@ -321,9 +326,9 @@ pub(super) fn no_lost_disk(
     let Some(lost) = members.iter().copied().find(is_blank) else { return Ok(()) };
     let is_member =
         facts::statuses(facts).any(|status| status.configuration.member(lost.id).is_some());
-    let doing = "cannot start a node of an existing cluster with an empty data folder";
+    let doing = "cannot start a node of an existing cluster with an empty data directory";
     let mut error = Error::new(Kind::Guard, doing).on(&*lost.name).because(format!(
-        "{} holds no data of this node, but the cluster already exists: {} is a member",
+        "{} holds no data for this node, but the cluster already exists: {} is a member",
         lost.data_dir.display(),
         started_host.name
     ));
@@ -344,8 +349,8 @@ pub(super) fn no_lost_disk(
     Err(lost_cluster::explain(error, inventory, facts))
 }
 
-/// Returns an error if the data folder of a running node is gone or damaged, because the node could
-/// not start again.
+/// Fails if a running node's data directory is missing or corrupt, because the node would not be
+/// able to restart.
 pub(super) fn can_start_again(host: &Host, facts: &AllFacts) -> Result<()> {
     let Some(found) = facts.get(&host.id) else { return Ok(()) };
     if let Data::Broken { .. } = found.data {
@@ -357,7 +362,7 @@ pub(super) fn can_start_again(host: &Host, facts: &AllFacts) -> Result<()> {
         return Err(failure.error(Kind::Guard, "cannot restart the node", host, found));
     }
     let is_blank = found.data == Data::Blank && found.data_left_in.is_none();
-    // The node also notices a lost journal, but a frozen node reports nothing.
+    // A lost journal is detected only through the node's status, and a frozen node reports none.
     if !is_blank && !found.status.as_ref().is_some_and(|status| status.has_lost_data) {
         return Ok(());
     }
@@ -365,16 +370,17 @@ pub(super) fn can_start_again(host: &Host, facts: &AllFacts) -> Result<()> {
     Err(Error::new(Kind::Guard, "cannot restart the node")
         .on(&*host.name)
         .because(format!(
-            "its data is no longer in {data_dir}, so the node could not start again; it still runs"
+            "its data is no longer in {data_dir}, so the node would not be able to start again; it \
+             is still running"
         ))
         .hint(repair_of_empty_disk(host, found)))
 }
 
-/// Returns the next step for a member whose data directory holds no node.
+/// Returns the hint for a member whose data directory holds no node data.
 pub(super) fn repair_of_empty_disk(host: &Host, facts: &Facts) -> Message {
     match StartFailure::of(host, facts) {
         Some(failure) => failure.repair(host, facts),
-        // The host has no trace of a node, as after a new installation of its operating system.
+        // The host has no trace of a node, as after an operating system reinstall.
         None => format!(
             "if the data is on a disk that is not mounted, mount it and run the command again. If it is \
              lost, `paxosctl member rebuild {}` copies it from the other nodes",
@@ -384,7 +390,7 @@ pub(super) fn repair_of_empty_disk(host: &Host, facts: &Facts) -> Message {
     }
 }
 
-/// Returns an id that was never used, as far as the reachable hosts know.
+/// Returns an id that has never been used, as far as the reachable hosts know.
 pub(super) fn free_id(inventory: &Inventory, facts: &AllFacts) -> u32 {
     let by_log = facts::statuses(facts).flat_map(|NodeStatus { configuration, .. }| {
         let members = configuration.members.iter().map(|member| member.id);
@@ -395,12 +401,12 @@ pub(super) fn free_id(inventory: &Inventory, facts: &AllFacts) -> u32 {
     used.max().unwrap_or(0).saturating_add(1)
 }
 
-/// Returns whether the supervisor that starts the node must be installed. Returns an error if the host
-/// does not support the settings of the inventory.
+/// Returns whether the supervisor that starts the node must be installed. Fails if the host does
+/// not support the inventory's settings.
 pub(super) fn needs_setup(inventory: &Inventory, host: &Host, facts: &Facts) -> Result<bool> {
     let supervisor = &facts.supervisor;
     let refused = |cause: &str, hint: Message| {
-        Err(Error::usage("this host does not support a setting of the inventory")
+        Err(Error::usage("this host does not support a setting in the inventory")
             .on(&*host.name)
             .because(cause)
             .hint(hint))
@@ -411,19 +417,21 @@ pub(super) fn needs_setup(inventory: &Inventory, host: &Host, facts: &Facts) -> 
         return match facts.init.as_str() {
             "systemd" => refused(
                 &format!(
-                    "supervisor = \"systemd\", but {account} may not start services on this host"
+                    "supervisor = \"systemd\", but {account} is not allowed to start services on \
+                     this host"
                 ),
                 diagnosis::allow_services(host),
             ),
             init => refused(
                 &format!("supervisor = \"systemd\", but this host runs {init} instead of systemd"),
-                "write supervisor = \"auto\" in the inventory".into(),
+                "set supervisor = \"auto\" in the inventory".into(),
             ),
         };
     }
     if host.limits.memory_max.is_some() && !supervisor.limits_memory {
         return refused(
-            "memory_max needs a systemd that can limit the memory of the node; this host has none",
+            "memory_max requires a systemd that can limit the node's memory, and this host does \
+             not have one",
             "remove memory_max from the inventory. To limit the data instead, set store_bytes_max in \
              the settings"
                 .into(),
@@ -433,10 +441,10 @@ pub(super) fn needs_setup(inventory: &Inventory, host: &Host, facts: &Facts) -> 
         && !supervisor.is_outdated
         && !supervisor.is_changed
         && !supervisor.has_lost_boot_entry;
-    // After an interrupted `stop`, a running node can be marked as stopped. Its host would not
-    // start this node again after a crash, so the supervisor must be installed again.
+    // An interrupted `stop` can leave a running node marked as stopped. Its host would not restart
+    // it after a crash, so the supervisor must be reinstalled.
     let is_watched = !supervisor.is_stopped || facts.process.is_none();
-    // The setup records the volume, to which the data may have been moved on purpose.
+    // The data may have been moved to another volume on purpose. The setup records the new volume.
     let has_moved = facts.process.is_some()
         && facts.identity().is_some()
         && matches!(facts.data_volume, Volume::Other { .. });

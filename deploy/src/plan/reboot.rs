@@ -1,4 +1,4 @@
-//! Plans `restart --reboot`. It refuses before the first reboot if any node would not come back.
+//! Plans `restart --reboot`. Fails before the first reboot if any node would not come back up.
 
 use api::messages::{Verb, message};
 use hosts::{Host, Inventory};
@@ -11,7 +11,7 @@ use crate::learn::facts::{AllFacts, Facts};
 use crate::learn::machine::goes_down_with;
 use crate::reach::diagnosis;
 
-/// Returns the plan that reboots the machines of `hosts`. `paxosctl` runs on the machine `own`.
+/// Plans rebooting the machines of `hosts`. `own` is the machine that `paxosctl` is running on.
 pub fn reboot(
     inventory: &Inventory,
     hosts: &[&Host],
@@ -20,7 +20,7 @@ pub fn reboot(
 ) -> Result<Plan> {
     let mut plan = installed::plan(inventory, hosts, facts, Goal::Restarted, |host, found| {
         if goes_down_with(own, &found.machine) {
-            return Err(refusal(host, "paxosctl runs on this machine")
+            return Err(refusal(host, "paxosctl is running on this machine")
                 .hint("run the command on another machine, or select the other hosts with `-n`"));
         }
         let reboot = Step::Reboot { machine: machine_of(host, inventory, hosts, facts)? };
@@ -38,8 +38,7 @@ pub fn reboot(
     for host in plan.hosts.iter_mut().filter(|host| stays_stopped(&facts[&host.id])) {
         host.stays_out = true;
         let name = &host.name;
-        plan.notes
-            .push(message!("an operator has stopped {name}, so it stays stopped").about(name));
+        plan.notes.push(message!("an operator stopped {name}, so it stays stopped").about(name));
     }
     plan.confirm_trials_of_others(hosts, facts);
     Ok(plan)
@@ -49,7 +48,8 @@ fn stays_stopped(found: &Facts) -> bool {
     found.process.is_none() && found.supervisor.is_stopped
 }
 
-/// Returns the lowest id of the hosts on the machine of `host`. All of them must be selected.
+/// Returns the lowest id among the hosts that share a machine with `host`. Fails unless all of them
+/// are selected.
 fn machine_of(
     host: &Host,
     inventory: &Inventory,
@@ -62,7 +62,7 @@ fn machine_of(
         let Some(found) = found else { continue };
         if !goes_down_with(machine, &found.machine) {
             return Err(refusal(host, &format!("{} runs in a container on this host", other.name))
-                .hint("stop both nodes with `paxosctl stop`, and reboot this host by hand"));
+                .hint("stop both nodes with `paxosctl stop`, and reboot this host manually"));
         }
         if selected.iter().all(|it| it.id != other.id) {
             return Err(refusal(host, &format!("{} is on the same machine", other.name))
@@ -73,20 +73,20 @@ fn machine_of(
     Ok(lowest)
 }
 
-/// Fails unless the host would start its node by itself after a reboot.
+/// Fails unless the host would start its node automatically after a reboot.
 fn starts_at_boot(host: &Host, found: &Facts) -> Result<()> {
     if let Some(trouble) = found.troubles.iter().find(|it| diagnosis::prevents_start(it)) {
         return Err(diagnosis::of(host, trouble).refusal());
     }
     check_installed(host, found)?;
     let (name, supervisor) = (&host.name, &found.supervisor);
-    let error = refusal(host, "nothing would start the node after the boot");
+    let error = refusal(host, "nothing would start the node after the reboot");
     if supervisor.offered == Boot::None {
-        return Err(error.hint(message!(Verb::Check.on(name), " says what the host needs")));
+        return Err(error.hint(message!(Verb::Check.on(name), " shows what the host needs")));
     }
     // An interrupted `stop` can leave a running node marked as stopped.
     if supervisor.boot != supervisor.offered || supervisor.is_stopped {
-        return Err(error.hint(message!(Verb::Up.on(name), " repairs this")));
+        return Err(error.hint(message!(Verb::Up.on(name), " fixes this")));
     }
     Ok(())
 }

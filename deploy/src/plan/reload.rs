@@ -1,11 +1,12 @@
-//! Plans `up --no-restart`: the nodes get only the settings that they reload, such as certificates.
+//! Plans `up --no-restart`, which applies only the settings that nodes can reload, such as
+//! certificates.
 
 use super::{Goal, Plan, Step, operators};
 use crate::error::{Error, Result};
 use crate::learn::facts::AllFacts;
 
 impl Plan {
-    /// Removes all steps of a plan for `up` that start a node, or take effect only with a start.
+    /// Removes every step from an `up` plan that starts a node or takes effect only on startup.
     pub fn limit_to_reloads(&mut self, facts: &AllFacts) -> Result<()> {
         self.goal = Goal::Reloaded;
         self.unfinished_store_version = None;
@@ -16,7 +17,7 @@ impl Plan {
                 return Err(Error::usage("cannot change only the settings that need no restart")
                     .on(&*host.name)
                     .because("the node is not installed, or the inventory changes its addresses")
-                    .hint("leave out `--no-restart`, or select the other nodes with `-n`"));
+                    .hint("omit `--no-restart`, or select the other nodes with `-n`"));
             }
             let changes_access =
                 host.steps.iter().any(|step| matches!(step, Step::WriteAccess { .. }));

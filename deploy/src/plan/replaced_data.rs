@@ -1,6 +1,6 @@
 //! Guards the commands that give a node a new data directory: `member rebuild`, `recover` and
-//! `restore`. If the node is down only because its data is inaccessible, they must not continue
-//! until the operator has overridden this finding.
+//! `restore`. If the node is down only because its data is inaccessible, they do not proceed
+//! without an explicit override from the operator.
 
 use api::messages::{Message, message};
 use hosts::{Host, Inventory};
@@ -10,7 +10,7 @@ use crate::error::{Error, Kind, Result};
 use crate::learn::facts::{AllFacts, Facts};
 use crate::learn::start_failure::{DataState, StartFailure};
 
-/// Where the data of the new node comes from.
+/// Where the new node's data comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Source {
     /// `member rebuild`: from a quorum, which has all acknowledged writes.
@@ -21,8 +21,8 @@ pub(super) enum Source {
     Backup,
 }
 
-/// Returns one risk for each host on which `plan` formats a new node although the data of the
-/// previous one may be intact.
+/// Returns one risk for each host on which `plan` formats a new node although the previous node's
+/// data may be intact.
 pub(super) fn risks(
     plan: &Plan,
     source: Source,
@@ -63,8 +63,8 @@ pub(super) fn risk(host: &Host, facts: &Facts, source: Source) -> Option<Risk> {
     Some(kind.risk(effect, format!("to keep the data of {}: {remedy}", host.name)))
 }
 
-/// Fails if the account of a node cannot access its own files. No option overrides this, because the
-/// same account has to read these files or move them aside.
+/// Fails if a node's account cannot access its own files. No option overrides this, because the
+/// same account has to read those files or move them aside.
 pub(super) fn refuse_inaccessible(doing: &str, hosts: &[&Host], facts: &AllFacts) -> Result<()> {
     let mut errors = Vec::new();
     for host in hosts {

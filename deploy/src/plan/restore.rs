@@ -1,5 +1,5 @@
-//! Plans `restore`: a new cluster whose nodes all begin with the data of a backup. The new cluster
-//! has its own uuid and identities, so a node of the former cluster can never join it.
+//! Plans `restore`, which creates a new cluster whose nodes all start from a backup. The new
+//! cluster has its own uuid and identities, so a node from the old cluster can never join it.
 
 use std::collections::BTreeSet;
 
@@ -19,8 +19,8 @@ use crate::learn::differences::Values;
 use crate::learn::facts::{self, AllFacts, Data, Facts, Identity};
 use crate::learn::start_failure::{DataState, StartFailure};
 
-/// Returns the plan for `restore`. Existing data on the hosts is an error, unless `set_aside` is
-/// true: then the plan moves this data into another folder.
+/// Plans `restore`. Existing data on the hosts is an error unless `set_aside` is true, in which
+/// case the plan moves it to another directory.
 pub fn restore(
     desired: &DesiredState<'_>,
     facts: &AllFacts,
@@ -43,8 +43,8 @@ pub fn restore(
             let name = file.name();
             let note = message!(
                 "nodes have already started from this backup. They keep their newer data, and the \
-                 backup is not loaded again. To load it again, first delete {name} in the data \
-                 folders"
+                 backup is not loaded again. To load it again, first delete {name} from the data \
+                 directories"
             );
             plan.notes.push(note);
         }
@@ -59,23 +59,23 @@ pub fn restore(
         if found.process.is_some() {
             return Err(Error::new(Kind::Guard, "cannot start a new cluster from a backup")
                 .on(&*host.name)
-                .because("a node runs on this host")
+                .because("a node is running on this host")
                 .hint(
-                    "if an earlier `restore` has started this node, run `paxosctl up` to start the other \
-                     nodes too. Otherwise stop the cluster with `paxosctl stop --all` first",
+                    "if an earlier `restore` started this node, run `paxosctl up` to start the \
+                     other nodes too. Otherwise stop the cluster with `paxosctl stop --all` first",
                 ));
         }
         let has_node_state = found.data != Data::Blank || found.files.contains_key("members.toml");
-        // True if files of a former node would prevent the start of the new node.
+        // True if files left by a previous node would prevent the new node from starting.
         let has_leftovers = found.files.contains_key("wiping")
             || found.data_left_in.is_some()
             || found.backup.as_deref().is_some_and(|name| !is_of_restore(name));
-        // True if an interrupted run has already copied the same backup.
+        // True if an interrupted run already copied the same backup.
         let has_backup = found.backup == Some(file.name());
         if set_aside && (has_node_state || has_leftovers) {
             if let Some(folder) = &found.data_left_in {
                 let name = &host.name;
-                notes.push(message!("the former data of {name} stays in {folder}").about(name));
+                notes.push(message!("the old data of {name} stays in {folder}").about(name));
             }
             set_aside_ids.push(host.id);
             *found = without_data(found);
@@ -98,7 +98,7 @@ pub fn restore(
     Ok(plan)
 }
 
-/// Plans like `up`, but tries no backup. After a disaster, the storage may be out of order too.
+/// Like `up`, but without the test backup. After a disaster, the backup storage may be down too.
 fn up_without_backup(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
     let mut plan = up(desired, facts)?;
     for host in &mut plan.hosts {
@@ -107,17 +107,17 @@ fn up_without_backup(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Pla
     Ok(plan)
 }
 
-/// Returns the plan that stops the remaining nodes, so that `recover` can read their disks. It also
-/// installs missing node programs. If the new cluster could not start later, this function returns
-/// an error now, before any node is stopped. The risks of the plan name the nodes whose data may
-/// be intact, although they cannot start.
+/// Plans stopping the remaining nodes so that `recover` can read their disks, and installing any
+/// missing node binaries. If the new cluster would be unable to start later, this fails now, before
+/// any node is stopped. The plan's risks list the nodes that cannot start but whose data may be
+/// intact.
 pub fn read_disks(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
     let holders = data_holders(desired.inventory, facts)?;
     let mut stopped = facts.clone();
     for found in stopped.values_mut() {
         (found.process, found.status) = (None, None);
     }
-    // Plan the later restore with a dummy backup, only to get its errors.
+    // Plan the later restore with a dummy backup, just to surface its errors early.
     let file = BackupFile { digest: "0".repeat(64), ..BackupFile::default() };
     restore(desired, &stopped, &file, true)?.refuse_troubles(desired.inventory, facts)?;
     let mut plan = stop(desired.inventory, &holders, facts, Quorum::MayBeLost, false)?;
@@ -151,7 +151,7 @@ pub fn read_disks(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> 
 }
 
 /// Returns whether an interrupted `restore` or `recover` must be finished, because it has already
-/// moved data of this host away, or has started other nodes of the new cluster.
+/// set this host's data aside or started other nodes of the new cluster.
 fn has_to_be_finished(found: &Facts, facts: &AllFacts) -> bool {
     let has_set_aside = backup_of(found).is_some_and(|name| found.replaced_by.contains(name));
     let any_has_started = || facts.values().any(|other| has_started(other, found));
@@ -164,19 +164,19 @@ fn has_started(other: &Facts, ready: &Facts) -> bool {
     !is_prepared(other) && uuid(other).is_some() && uuid(other) == uuid(ready)
 }
 
-/// Returns the name of the backup for this host, even if it was not copied completely.
+/// Returns the name of this host's backup, even if the copy is incomplete.
 fn backup_of(found: &Facts) -> Option<&String> {
     found.missing_backup.as_ref().or(found.backup.as_ref())
 }
 
-/// If a `restore` or `recover` has to be finished, returns the [`BackupFile::name`] of its backup.
+/// If a `restore` or `recover` is unfinished, returns the [`BackupFile::name`] of its backup.
 pub fn interrupted_restore(facts: &AllFacts) -> Option<&str> {
     let unfinished = facts.values().filter(|found| has_to_be_finished(found, facts));
     let names: BTreeSet<&str> = unfinished.filter_map(backup_of).map(String::as_str).collect();
     names.first().copied().filter(|_| names.len() == 1)
 }
 
-/// Returns the hosts whose disks `recover` reads. Fails if a recovery is needless or unsafe.
+/// Returns the hosts whose disks `recover` reads. Fails if recovery is unnecessary or unsafe.
 fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'a Host>> {
     const DOING: &str = "cannot recover the cluster";
     let mut statuses = facts::statuses(facts);
@@ -193,8 +193,8 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
         let Some(found) = facts.get(&host.id).filter(|found| !found.is_removed) else { continue };
         let refused = |cause: &str| Error::new(Kind::Guard, DOING).on(&*host.name).because(cause);
         if found.process.is_some() && (is_prepared(found) || found.data == Data::Blank) {
-            let cause =
-                "a node runs on this host, but its data folder holds no data of the cluster";
+            let cause = "a node is running on this host, but its data directory holds no data from the \
+                 cluster";
             return Err(refused(cause).hint(format!(
                 "nothing was changed. If the node is still loading a backup, wait until `paxosctl status` \
                  shows a leader. Otherwise stop it with `paxosctl stop -n {} --accept-quorum-loss`, then \
@@ -218,8 +218,8 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
         if let Some(folder) = &found.data_left_in {
             let cause = format!("its data is in {folder}, not in {}", host.data_dir.display());
             return Err(refused(&cause).hint(
-                "nothing was changed. Write the former data_dir of this host into the inventory, \
-                 then run `paxosctl recover` again",
+                "nothing was changed. Restore this host's previous data_dir in the inventory, then \
+                 run `paxosctl recover` again",
             ));
         }
         if let Some(failure @ StartFailure::OtherNode { .. }) = StartFailure::of(host, found) {
@@ -240,7 +240,7 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
                         identity.cluster_uuid
                     );
                     return Err(refused(&cause).hint(
-                        "nothing was changed. Remove the hosts with the data of the older cluster \
+                        "nothing was changed. Remove the hosts that hold the older cluster's data \
                          from the inventory, then run `paxosctl recover` again",
                     ));
                 }
@@ -250,7 +250,7 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
                         "the data belongs to node id {held}, but the inventory says id {stated}"
                     );
                     return Err(refused(&cause).hint(format!(
-                        "nothing was changed. Write `id = {held}` for this host in the inventory, \
+                        "nothing was changed. Set `id = {held}` for this host in the inventory, \
                          then run `paxosctl recover` again"
                     )));
                 }
@@ -268,13 +268,13 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
             error = refused(&failure.cause(host)).hint(failure.repair(host, found));
         }
         return Err(error.and_hint(format!(
-            "nothing was changed. This disk may hold the last writes: run the command again when its \
-             data can be read. Otherwise, {remedy}"
+            "nothing was changed. This disk may hold the latest writes: run the command again once \
+             its data can be read. Otherwise, {remedy}"
         )));
     }
     if holders.is_empty() {
         let error = Error::new(Kind::Guard, DOING)
-            .because("no host of the inventory holds data of the cluster");
+            .because("no host in the inventory holds data from the cluster");
         let repairs = replaced_data::repairs(inventory, facts);
         if repairs.is_empty() {
             let restore = lost_cluster::restore_command(facts);
@@ -287,7 +287,7 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
 
 const IF_LOST: &str = "if the data is lost permanently, remove the host from the inventory";
 
-/// Returns the state that the host will have after its data was moved away.
+/// Returns the host's facts as they will be after its data is set aside.
 fn without_data(found: &Facts) -> Facts {
     let mut files = found.files.clone();
     files.retain(|name, _| name == "inventory.toml");
@@ -306,7 +306,7 @@ fn without_data(found: &Facts) -> Facts {
     }
 }
 
-/// Returns the error that refuses a restore, because the host has data or belongs to a cluster.
+/// Returns the error for a restore onto a host that already has data or belongs to a cluster.
 fn holds_data(host: &Host, found: &Facts) -> Error {
     let data_dir = host.data_dir.display();
     let what = match &found.data {
@@ -322,8 +322,8 @@ fn holds_data(host: &Host, found: &Facts) -> Error {
         .on(&*host.name)
         .because(what)
         .hint(
-            "to move this data into the folder data_dir/replaced-TIME and start the new cluster, \
-             add `--set-aside`. If an earlier `restore` has already started some nodes, run \
+            "to move this data into the directory data_dir/replaced-TIME and start the new \
+             cluster, add `--set-aside`. If an earlier `restore` already started some nodes, run \
              `paxosctl up` to start the others",
         )
 }

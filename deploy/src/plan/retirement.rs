@@ -1,5 +1,5 @@
-//! Decides whether the process of a gateway can *retire* at an update: it then keeps its clients, while a
-//! new process takes the new ones.
+//! Decides whether a gateway process can *drain* during an upgrade: it keeps serving its existing
+//! clients while a new process accepts new connections.
 
 use hosts::Host;
 
@@ -8,14 +8,16 @@ use crate::error::Result;
 use crate::learn::differences::Values;
 use crate::learn::facts::Facts;
 
-/// Each retired process may use as much memory as the current one. A rollback may add one more, so that the
-/// last update can be undone.
+/// The maximum number of draining processes, each of which may use as much memory as the current
+/// one. A rollback may add one more, so that the last upgrade can always be undone.
 const RETIRED_MAX: usize = 2;
-/// The marker of a program names only its store versions. Release 0.2 has this one, and shares no ports.
+/// The store version of release 0.2, which cannot share ports. A binary's marker lists only its
+/// store versions, so this is how 0.2 is recognized.
 const STORE_VERSION_OF_0_2: u32 = 2;
 
-/// Plans `up` for a service. A running gateway keeps its watcher, because all its processes would end with
-/// it. The new watcher comes with the next `up` that stops or starts the gateway anyway.
+/// Plans `up` for a service. A running gateway keeps its current agent, because replacing the agent
+/// would terminate all of its processes. The new agent is installed by the next `up` that stops or
+/// starts the gateway anyway.
 pub(super) fn plan_up(desired: &DesiredState<'_>, host: &Host, facts: &Facts) -> Result<HostPlan> {
     if let Some(process) = &facts.process
         && facts.supervisor.can_start_beside
@@ -33,7 +35,8 @@ pub(super) fn plan_up(desired: &DesiredState<'_>, host: &Host, facts: &Facts) ->
     up::host_plan(desired, host, facts, None)
 }
 
-/// Lets the restart in the plan of an update or a rollback keep the clients, or returns why it cannot.
+/// Makes the restart in an upgrade or rollback plan keep client connections open, or returns why it
+/// cannot.
 pub(super) fn keep_clients(plan: &mut HostPlan, facts: &Facts) -> Result<(), &'static str> {
     if let Some(why) = obstacle(plan, facts) {
         return Err(why);
@@ -48,9 +51,9 @@ pub(super) fn keep_clients(plan: &mut HostPlan, facts: &Facts) -> Result<(), &'s
 
 fn obstacle(plan: &HostPlan, facts: &Facts) -> Option<&'static str> {
     let (Some(process), Some(status)) = (&facts.process, &facts.service_status) else {
-        return Some("it does not answer");
+        return Some("it is not responding");
     };
-    let Some(trial) = plan.new_trial() else { return Some("its program was changed") };
+    let Some(trial) = plan.new_trial() else { return Some("its binary was modified") };
     let (old, new) = (&process.deployment, &trial.deployment);
     let (settings, versions) = match &facts.former {
         Some(former) if trial.is_rollback => (&former.text, facts.former_store_versions),
@@ -63,16 +66,16 @@ fn obstacle(plan: &HostPlan, facts: &Facts) -> Option<&'static str> {
     } else if !status.can_share_ports {
         Some("its socket in data_dir is missing")
     } else if facts.supervisor.trial.is_some() {
-        Some("another change is still on trial")
+        Some("another deployment is still unconfirmed")
     } else if facts.supervisor.retired_count >= RETIRED_MAX + usize::from(trial.is_rollback) {
-        Some("two retired processes still have clients")
+        Some("two draining processes still have clients")
     } else if changes("listen.client") || changes("listen.http") {
-        Some("its addresses change")
+        Some("its addresses are changing")
     } else if !facts.supervisor.can_start_beside
         || old.watcher != new.watcher
         || old.setup != new.setup
     {
-        Some("its service or its paxos-host changes")
+        Some("its service definition or paxos-host is changing")
     } else {
         None
     }

@@ -1,8 +1,8 @@
-//! Finds the *risks* of a plan: effects that the operator has probably not intended. An inventory may
+//! Finds the *risks* of a plan: effects that the operator probably did not intend. An inventory may
 //! be outdated or incomplete, and it does not record a `rollback` or a `stop`.
 //!
-//! A plan shows its risks, and is executed only after the operator has allowed each kind of them. A
-//! hostile host can add risks, but cannot hide those of other hosts.
+//! A plan shows its risks and runs only after the operator has allowed each kind. A malicious host
+//! can add risks, but cannot hide those of other hosts.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -19,7 +19,8 @@ use crate::learn::facts::{AllFacts, Facts};
 use crate::learn::history::Author;
 use crate::reach::diagnosis;
 
-/// The operator allows each kind separately, so a script that expects one risk takes no other.
+/// The operator allows each kind separately, so a script that expects one risk does not silently
+/// accept another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RiskKind {
     Disconnect,
@@ -63,12 +64,13 @@ pub struct Risk {
 }
 
 impl RiskKind {
-    /// Returns why a service was not started again, if this risk comes from a normal state of it. A busy or
-    /// a stopped gateway must not fail each update of the nodes.
+    /// If this risk results from a service's normal state, returns the message that explains why
+    /// its start or restart was postponed. A busy or stopped gateway must not make every node
+    /// upgrade fail.
     pub fn postponement(self) -> Option<&'static str> {
         match self {
-            RiskKind::Disconnect => Some("not restarted, because it has clients"),
-            RiskKind::UndoStop => Some("not started, because an operator has stopped it"),
+            RiskKind::Disconnect => Some("not restarted because it has clients"),
+            RiskKind::UndoStop => Some("not started because an operator stopped it"),
             _ => None,
         }
     }
@@ -79,7 +81,7 @@ impl RiskKind {
 }
 
 impl Plan {
-    /// Sets [`Plan::risks`]. `named` has the nodes that the operator has selected by their names.
+    /// Sets [`Plan::risks`]. `named` lists the nodes that the operator selected by name.
     pub fn find_risks(&mut self, inventory: &Inventory, facts: &AllFacts, named: &[String]) {
         let mut risks = Vec::from_iter(self.undone.iter().map(change_of_another_operator));
         if matches!(self.goal, Goal::Inventory | Goal::Reloaded) {
@@ -91,22 +93,23 @@ impl Plan {
             risks.extend(changed.filter_map(|host| foreign_node_risk(inventory, host, facts)));
         }
         if self.hosts.iter().any(|host| host.steps.contains(&Step::StopBackups)) {
-            let remedy = "to keep them, write [backup] into the inventory again";
-            risks.push(RiskKind::NoBackups.risk("switches the backups off", remedy));
+            let remedy = "to keep them, add [backup] back to the inventory";
+            risks.push(RiskKind::NoBackups.risk("disables backups", remedy));
         }
         for host in &self.hosts {
             risks.extend(storage_risks(inventory, host, facts));
             risks.extend(stale_copy_risk(host, facts));
         }
-        // `start` has no other purpose, and a `member` command names its node.
+        // Starting stopped nodes is the whole purpose of `start`, and a `member` command names its
+        // node explicitly.
         if matches!(self.goal, Goal::Inventory | Goal::Restarted) && self.change.is_none() {
             risks.extend(self.start_of_held_nodes(facts, named));
         }
         self.risks = risks.into_iter().collect();
     }
 
-    /// Returns a risk if the plan starts nodes that an operator has stopped, unless they are `named` by
-    /// `-n`.
+    /// Returns a risk if the plan starts nodes that an operator stopped, unless they are `named`
+    /// with `-n`.
     fn start_of_held_nodes(&self, facts: &AllFacts, named: &[String]) -> Option<Risk> {
         let (mut held, mut others) = (Vec::new(), Vec::new());
         for host in &self.hosts {
@@ -122,10 +125,10 @@ impl Plan {
         }
         let (held, others) = (held.join(","), others.join(","));
         let remedy = match others.is_empty() {
-            true => format!("`paxosctl debug audit` shows who has stopped {held}"),
+            true => format!("`paxosctl debug audit` shows who stopped {held}"),
             false => format!("to leave {held} stopped, select the other nodes with `-n {others}`"),
         };
-        let effect = format!("starts {held}, which an operator has stopped");
+        let effect = format!("starts {held}, which an operator stopped");
         Some(RiskKind::UndoStop.risk(effect, remedy))
     }
 }
@@ -133,15 +136,15 @@ impl Plan {
 fn change_of_another_operator(Undone { author, changes }: &Undone) -> Risk {
     let Author { who, when } = author;
     RiskKind::UndoOthers.risk(
-        format!("undoes what {who} has changed at {when}: {}", changes.join(", ")),
-        "your inventory or your `paxosctl` is probably outdated: get the newest one, for example \
-         with `git pull`",
+        format!("undoes what {who} changed at {when}: {}", changes.join(", ")),
+        "your inventory or your `paxosctl` is probably outdated: get the latest version, for \
+         example with `git pull`",
     )
 }
 
-/// Returns a risk if the running node has another cluster name, or a uuid that no majority shares.
-/// A copied inventory may still list a host of its original. This is only a question, because a hostile
-/// host must not be able to prevent a `stop`.
+/// Returns a risk if the running node has a different cluster name, or a uuid that is not shared by
+/// a majority. A copied inventory may still list one of the original's hosts. This is a risk rather
+/// than an error, because a malicious host must not be able to prevent a `stop`.
 fn foreign_node_risk(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) -> Option<Risk> {
     let own = facts.get(&host.id).filter(|own| own.process.is_some())?;
     let running = facts.values().filter(|found| found.process.is_some());
@@ -155,12 +158,13 @@ fn foreign_node_risk(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) -
     let other_cluster = other_name.or(other_uuid.map(String::as_str))?;
     Some(RiskKind::OtherCluster.risk(
         format!("acts on {}, whose node belongs to cluster {other_cluster}", host.name),
-        "check the name of the cluster and the addresses of the hosts in the inventory",
+        "check the cluster name and the host addresses in the inventory",
     ))
 }
 
-/// Returns a risk if the plan starts a node although the volume on which it last ran is not mounted.
-/// A majority that starts from copies below their mount points would lose acknowledged writes.
+/// Returns a risk if the plan starts a node although the volume on which it last ran is not
+/// mounted. A majority that starts from stale copies underneath their mount points would lose
+/// acknowledged writes.
 fn stale_copy_risk(plan: &HostPlan, facts: &AllFacts) -> Option<Risk> {
     let Volume::NotMounted { mount_point } = &facts.get(&plan.id)?.data_volume else { return None };
     let starts = plan.steps.contains(&Step::Start) || plan.restarts() || plan.reboots();
@@ -171,13 +175,14 @@ fn stale_copy_risk(plan: &HostPlan, facts: &AllFacts) -> Option<Risk> {
                  {mount_point}",
                 plan.name
             ),
-            "mount the volume. Continue only if you have moved the newest data off it",
+            "mount the volume. Continue only if you have moved the latest data off it",
         )
     })
 }
 
-/// Returns a risk for each volatile folder that the plan begins to use, or whose host it reboots. A node
-/// that uses such a folder already can be updated, stopped and started without a question.
+/// Returns a risk for each directory on volatile storage that the plan starts using, or whose host
+/// it reboots. A node that already uses such a directory can be upgraded, stopped and started
+/// without a prompt.
 fn storage_risks(inventory: &Inventory, plan: &HostPlan, facts: &AllFacts) -> Vec<Risk> {
     let (Some(host), Some(found)) = (plan.host(inventory), facts.get(&plan.id)) else {
         return Vec::new();
@@ -196,7 +201,7 @@ fn storage_risks(inventory: &Inventory, plan: &HostPlan, facts: &AllFacts) -> Ve
     found.volatile_folders(host).into_iter().map(risk).collect()
 }
 
-/// Returns the risks of the release and the settings that the plan gives to one host.
+/// Returns the risks of the release and settings that the plan installs on one host.
 fn installation_risks(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) -> Vec<Risk> {
     let installs = |step: &Step| matches!(step, Step::Deploy { .. } | Step::WriteAccess { .. });
     if !host.steps.iter().any(installs) {
@@ -208,7 +213,8 @@ fn installation_risks(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) 
         .with_watcher_of(host.deployment.as_ref());
     let own = &facts[&host.id];
     let mut risks = rejected_by_rollback(own, &wanted, facts);
-    // Clients expect the same of a new node as of the other members.
+    // Clients expect a new node to behave like the existing members, so compare it with all of
+    // them.
     let mut ids_to_compare = Vec::from_iter(facts.keys().filter(|id| has_served(**id, facts)));
     if has_served(host.id, facts) {
         ids_to_compare = vec![&host.id];
@@ -225,15 +231,15 @@ fn installation_risks(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) 
     risks
 }
 
-/// Returns whether clients may depend on the settings of this host, even if its node is down now.
+/// Returns whether clients may depend on this host's settings, even if its node is currently down.
 fn has_served(id: u32, facts: &AllFacts) -> bool {
     facts[&id].has_settings()
         && facts[&id].files.contains_key(layout::MEMBERS)
         && membership_of(id, facts) == Membership::Member
 }
 
-/// Returns a risk for each value in `wanted` that is new to the host `own`, and was rolled back before.
-/// A rollback on any host counts, because a change is often tried on one node only.
+/// Returns a risk for each value in `wanted` that is new to the host `own` and was previously
+/// rolled back. A rollback on any host counts, because a change is often tested on a single node.
 fn rejected_by_rollback(own: &Facts, wanted: &Values, facts: &AllFacts) -> Vec<Risk> {
     let values_of = |found: &Facts| {
         found.values.clone().with_release(found.runs()).with_watcher_of(found.current.as_ref())
@@ -254,17 +260,18 @@ fn rejected_by_rollback(own: &Facts, wanted: &Values, facts: &AllFacts) -> Vec<R
         let (what, lasting_remedy) = match (key, new) {
             (Key::Release, Some(name)) => (
                 format!("release {name}"),
-                "use the `paxosctl` of a good release, or name your own file of it as `binary`",
+                "use the `paxosctl` from a known-good release, or point `binary` at your own copy \
+                 of that release",
             ),
             (Key::Watcher, Some(name)) => {
-                (format!("paxos-host {name}"), "use the `paxosctl` of a good release")
+                (format!("paxos-host {name}"), "use the `paxosctl` from a known-good release")
             }
             (Key::Setting(name), Some(value)) => (format!("{name} = {value}"), CORRECT_SETTINGS),
             (Key::Setting(name), None) => (format!("settings without {name}"), CORRECT_SETTINGS),
             _ => return None,
         };
         Some(RiskKind::UndoRollback.risk(
-            format!("installs {what}, which {who} has rolled back at {when}"),
+            format!("installs {what}, which {who} rolled back at {when}"),
             format!(
                 "`paxosctl up --no-restart` only renews certificates and changes access settings. \
                  For other changes, {lasting_remedy}"
@@ -274,18 +281,18 @@ fn rejected_by_rollback(own: &Facts, wanted: &Values, facts: &AllFacts) -> Vec<R
     changes.iter().filter_map(risk).collect()
 }
 
-const CORRECT_SETTINGS: &str = "first write the former settings into your files";
+const CORRECT_SETTINGS: &str = "first restore the previous settings in your files";
 
-/// Returns the risks for clients that expect the present TLS settings of the host `model`, when `host`
-/// gets those of the inventory.
+/// Returns the risks to clients that expect the current TLS settings of the host `model`, when
+/// `host` gets the inventory's TLS settings.
 fn tls_risks(inventory: &Inventory, model: &Facts, host: &HostPlan) -> Vec<Risk> {
     let mut risks = Vec::new();
     let served_plain = model.tls.as_ref().is_none_or(|tls| tls.allow_plain);
     let Some(wanted) = &inventory.tls else {
         if model.tls.is_some() {
-            let remedy = "to keep TLS, write the line `tls` under [security] in the inventory";
+            let remedy = "to keep TLS, add a `tls` line under [security] in the inventory";
             risks.push(RiskKind::Lockout.risk("locks out all clients that use TLS", remedy));
-            risks.push(RiskKind::LessSecurity.risk("turns TLS off for clients", remedy));
+            risks.push(RiskKind::LessSecurity.risk("disables TLS for clients", remedy));
         }
         return risks;
     };
@@ -313,8 +320,9 @@ fn tls_risks(inventory: &Inventory, model: &Facts, host: &HostPlan) -> Vec<Risk>
     }
     if old.certificate != new.certificate && certificates::is_of_another_authority(wanted, old) {
         risks.push(RiskKind::Lockout.risk(
-            "locks out all clients that trust only the present CA",
-            "check that `tls.ca` names the CA of this cluster. Give a new CA to all clients first",
+            "locks out all clients that trust only the current CA",
+            "check that `tls.ca` points to this cluster's CA. Distribute a new CA to all clients \
+             first",
         ));
     }
     risks
@@ -323,23 +331,25 @@ fn tls_risks(inventory: &Inventory, model: &Facts, host: &HostPlan) -> Vec<Risk>
 fn rename_risk(present: &Values, new: &str) -> Option<Risk> {
     let old = present.setting("cluster").filter(|old| *old != new)?;
     Some(RiskKind::Lockout.risk(
-        format!("renames cluster {old} to {new}, and locks out Sentinel clients with the old name"),
-        "a second cluster needs other hosts, or its own ports and folders",
+        format!(
+            "renames cluster {old} to {new} and locks out Sentinel clients that use the old name"
+        ),
+        "a second cluster needs different hosts, or its own ports and directories",
     ))
 }
 
-/// Returns a risk for each change under `[security]` that lowers the protection or locks clients out.
+/// Returns a risk for each change under `[security]` that weakens security or locks out clients.
 fn security_risks(present: &Values, wanted: &Values) -> Vec<Risk> {
     let mut risks = Vec::new();
     let risky_to_leave = [
-        ("clients", "auth", RiskKind::LessSecurity, "lets clients in without a password"),
+        ("clients", "auth", RiskKind::LessSecurity, "lets clients connect without a password"),
         ("clients", "open", RiskKind::Lockout, "locks out all clients without a password"),
-        ("peers", "tls", RiskKind::LessSecurity, "turns TLS off between the nodes"),
+        ("peers", "tls", RiskKind::LessSecurity, "disables TLS between the nodes"),
     ];
     for (key, old, kind, effect) in risky_to_leave {
         let name = format!("security.{key}");
         if present.setting(&name) == Some(old) && wanted.setting(&name) != Some(old) {
-            let remedy = format!("to keep this setting, write {key} = \"{old}\" under [security]");
+            let remedy = format!("to keep this setting, set {key} = \"{old}\" under [security]");
             risks.push(kind.risk(effect, remedy));
         }
     }
@@ -357,7 +367,7 @@ fn client_port_risks(present: &Values, wanted: &Values) -> Vec<Risk> {
         ));
     }
     if old.ip() != new.ip() && !new.ip().is_unspecified() {
-        let effect = format!("locks out clients that use another address than {}", new.ip());
+        let effect = format!("locks out clients that use an address other than {}", new.ip());
         risks.push(RiskKind::Lockout.risk(effect, CORRECT_LISTEN));
     }
     risks
@@ -372,7 +382,7 @@ fn opened_ports_risk(present: &Values, wanted: &Values) -> Option<Risk> {
         Some(listen.parse::<SocketAddr>().ok()?.ip())
     };
     let (old, new) = (ip(present)?, ip(wanted)?);
-    let effect = format!("opens the ports on all addresses, instead of only {old}");
+    let effect = format!("opens the ports on all addresses instead of only {old}");
     (!old.is_unspecified() && new.is_unspecified())
         .then(|| RiskKind::LessSecurity.risk(effect, CORRECT_LISTEN))
 }

@@ -1,5 +1,5 @@
-//! The one list of steps, which the display and the executor walk. Also finds out whether the quorum
-//! allows its restarts.
+//! Flattens a plan into the single ordered list of steps that is both displayed and executed. Also
+//! predicts whether the quorum guard will allow its restarts.
 
 use std::collections::BTreeSet;
 
@@ -11,12 +11,12 @@ use crate::learn::cluster_state::NodeState;
 use crate::learn::facts::AllFacts;
 use crate::plan::guard;
 
-/// A step, and the hosts that do it at the same time.
+/// A step, and the hosts that run it concurrently.
 #[derive(Clone, Debug, Serialize)]
 pub struct Scheduled<'a> {
     #[serde(flatten)]
     pub step: &'a Step,
-    /// Empty for a step of the whole cluster.
+    /// Empty for a cluster-wide step.
     #[serde(serialize_with = "names")]
     pub hosts: Vec<&'a HostPlan>,
 }
@@ -26,8 +26,8 @@ fn names<S: Serializer>(hosts: &[&HostPlan], to: S) -> Result<S::Ok, S::Error> {
 }
 
 impl Plan {
-    /// Returns all steps in the order of their execution.
-    /// Hosts do equal steps together, but restart one by one.
+    /// Returns all steps in execution order.
+    /// Hosts run identical steps together, but restart one at a time.
     pub fn schedule(&self) -> Vec<Scheduled<'_>> {
         let mut hosts_by_step: Vec<(&Step, Vec<&HostPlan>)> = Vec::new();
         for host in &self.hosts {
@@ -41,7 +41,7 @@ impl Plan {
         if self.awaits_health() {
             hosts_by_step.push((&Step::WaitHealthy, Vec::new()));
         }
-        // Steps of one kind keep the order of their hosts.
+        // The sort is stable, so steps of the same kind stay in host order.
         hosts_by_step.sort_by_key(|(step, _)| order::position(step));
         let (mut schedule, mut restarts) = (Vec::new(), Vec::new());
         let mut restarts_index = 0;
@@ -57,8 +57,9 @@ impl Plan {
                 schedule.push(Scheduled { step, hosts });
             }
         }
-        // The leader comes last. Nodes on trial come first, because otherwise a trial could end while
-        // another node restarts. The host of a stopped node can reboot at any time.
+        // The leader goes last. Nodes with an unconfirmed deployment go first, so that they cannot
+        // roll back while another node is restarting. The host of a stopped node can reboot at any
+        // time.
         restarts.sort_by_key(|it| {
             let is_on_trial = it.hosts.iter().any(|host| host.restarts() && host.trial.is_some());
             let is_stopped = it.hosts.iter().all(|host| host.stays_out);
@@ -68,8 +69,8 @@ impl Plan {
         schedule
     }
 
-    /// Returns whether the plan needs the step [`Step::WaitHealthy`].
-    /// A restart waits for healthy nodes by itself, and a new member has its own step for this.
+    /// Returns whether the plan needs a [`Step::WaitHealthy`].
+    /// A restart does its own health check, and a new member has a separate step for this.
     fn awaits_health(&self) -> bool {
         let needs_wait = |host: &HostPlan| {
             host.steps.iter().any(|step| matches!(step, Step::Start | Step::Confirm))
@@ -78,8 +79,9 @@ impl Plan {
         self.change.is_none() && self.goal != Goal::Launched && self.hosts.iter().any(needs_wait)
     }
 
-    /// Sets `quorum_risk`, so that the summary promises no restart that the quorum guard would
-    /// refuse. The guard still decides before each restart, because a voter may recover or fail.
+    /// Sets `quorum_risk` so that the summary does not promise a restart that the quorum guard
+    /// would reject. The guard still checks before each restart, because a voter may recover or
+    /// fail in the meantime.
     pub fn foresee_quorum(&mut self, inventory: &Inventory, facts: &AllFacts) {
         let mut voters = guard::voters_in_facts(inventory, facts);
         let mut first_refusal = None;

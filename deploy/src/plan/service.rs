@@ -1,4 +1,4 @@
-//! Plans each operation for one gateway or monitor, with the steps of a node.
+//! Plans each operation for a single gateway or monitor, using the same steps as for nodes.
 
 use api::messages::message;
 use hosts::{Host, Inventory, Role};
@@ -17,7 +17,8 @@ use crate::reach::diagnosis;
 use crate::{digest, layout, role};
 
 /// Returns the plan for one gateway or monitor.
-/// The `hosts` of the request's inventory must be only the members. `all` has the facts of `host`.
+/// The `hosts` in the request's inventory must contain only members. `all` includes the facts of
+/// `host`.
 pub(super) fn plan(request: &Request<'_>, host: &Host, all: &AllFacts) -> Result<Plan> {
     let (inventory, facts) = (request.desired.inventory, &all[&host.id]);
     let is_claimed = check_deploy_dir(inventory, host, facts)?;
@@ -40,7 +41,7 @@ pub(super) fn plan(request: &Request<'_>, host: &Host, all: &AllFacts) -> Result
         }
         Operation::Restore { .. } => {
             send_access(&mut host_plan, inventory, host, all)?;
-            // A restore also undoes the `stop --all` before it.
+            // A restore also undoes the `stop --all` that preceded it.
             if facts.has_settings() && !facts.supervisor.is_held {
                 host_plan.steps.extend(start_step(host, facts)?);
             }
@@ -75,17 +76,16 @@ pub(super) fn plan(request: &Request<'_>, host: &Host, all: &AllFacts) -> Result
     };
     let problem = facts.service_status.as_ref().and_then(|status| status.problem.as_ref());
     let name = &host.name;
-    let note = |problem| message!("{name} does not work: {problem}").about(name);
+    let note = |problem| message!("{name} is not healthy: {problem}").about(name);
     let mut notes = Vec::from_iter(problem.filter(|_| host_plan.steps.is_empty()).map(note));
-    // `restart` is the way to end all connections and all retired processes.
+    // `restart` never drains: it is how an operator closes all connections and stops all draining
+    // processes.
     let is_update = host_plan.restarts() && !matches!(request.operation, Operation::Restart);
     if is_update
         && host.role() == Role::Gateway
         && let Err(why) = retirement::keep_clients(&mut host_plan, facts)
     {
-        notes.push(
-            message!("the restart of {name} ends its connections, because {why}").about(name),
-        );
+        notes.push(message!("restarting {name} closes its connections because {why}").about(name));
     }
     Ok(Plan {
         role: host.role(),
@@ -97,7 +97,8 @@ pub(super) fn plan(request: &Request<'_>, host: &Host, all: &AllFacts) -> Result
     })
 }
 
-/// Sends the settings that an installed service reloads: the members, their CA, and the receivers of alerts.
+/// Adds the steps that send an installed service its reloadable settings: the members, their CA,
+/// and the alert receivers.
 fn send_access(
     own: &mut HostPlan,
     inventory: &Inventory,
@@ -127,7 +128,8 @@ fn start_step(host: &Host, facts: &Facts) -> Result<Option<Step>> {
     Ok(Some(Step::Start))
 }
 
-/// Adds the steps that return a service to its former release, or finish an interrupted rollback.
+/// Adds the steps that roll a service back to its previous release, or finish an interrupted
+/// rollback.
 fn roll_back(own: &mut HostPlan, all: &AllFacts) -> Result<()> {
     let facts = &all[&own.id];
     if is_rollback_on_trial(facts) {
@@ -135,8 +137,8 @@ fn roll_back(own: &mut HostPlan, all: &AllFacts) -> Result<()> {
         return Ok(());
     }
     let former = rollback_target(facts).ok_or_else(|| {
-        Error::new(Kind::Guard, "cannot return to the former release")
-            .because("this host has no former release or settings to return to")
+        Error::new(Kind::Guard, "cannot roll back to the previous release")
+            .because("this host has no previous release or settings to roll back to")
     })?;
     own.deployment = Some(former.deployment.clone());
     own.steps = rollback_steps(facts, former);
@@ -150,33 +152,35 @@ fn secrets_step(inventory: &Inventory, host: &Host, facts: &Facts) -> Result<Opt
     Ok(differs.then_some(Step::WriteAlertSecrets))
 }
 
-/// Returns true if the folder belongs to this gateway or monitor, and false if it is unused.
-/// Fails if it belongs to something else.
+/// Returns true if the deploy directory belongs to this gateway or monitor, and false if it is
+/// unused. Fails if it belongs to something else.
 fn check_deploy_dir(inventory: &Inventory, host: &Host, facts: &Facts) -> Result<bool> {
     let own_mark = digest::of_bytes(role::settings::mark(inventory, host).as_bytes());
     match facts.files.get(layout::COMPANION) {
         Some(mark) if *mark == own_mark => Ok(true),
         None if facts.files.is_empty() && facts.process.is_none() => Ok(false),
         _ => Err(Error::new(Kind::Guard, format!("cannot use {}", host.deploy_dir.display()))
-            .because(format!("this folder belongs to no {} of this cluster", host.role()))
-            .hint("choose another deploy_dir in the inventory")),
+            .because(format!("this directory does not belong to a {} of this cluster", host.role()))
+            .hint("choose a different deploy_dir in the inventory")),
     }
 }
 
-/// Fails unless the data folder is empty or belongs to a service, because `destroy` empties it.
+/// Fails unless the data directory is empty or belongs to a service, because `destroy` empties it.
 fn check_data_dir(host: &Host, facts: &Facts) -> Result<()> {
     let cause = match &facts.data {
         Data::Blank => return Ok(()),
         Data::Identity(identity) if identity.id == Host::NO_ID => return Ok(()),
         Data::NotNow { why } | Data::Broken { said: why } => why,
-        Data::Identity(_) | Data::Unread { .. } => "this folder has the files of another program",
+        Data::Identity(_) | Data::Unread { .. } => {
+            "this directory contains another application's files"
+        }
     };
     Err(Error::new(Kind::Guard, format!("cannot use {}", host.data_dir.display()))
         .because(cause)
-        .hint("choose an empty folder as data_dir in the inventory"))
+        .hint("choose an empty directory as data_dir in the inventory"))
 }
 
-/// Returns the risks that only a gateway or a monitor has. [`Plan::find_risks`] finds the others.
+/// Returns the risks specific to gateways and the monitor. [`Plan::find_risks`] finds the rest.
 pub(super) fn risks(
     request: &Request<'_>,
     host: &Host,
@@ -184,7 +188,7 @@ pub(super) fn risks(
     own: &HostPlan,
 ) -> Vec<Risk> {
     let mut risks = Vec::new();
-    // With all other operations, the operator asks for this very stop.
+    // In all other operations, the stop is exactly what the operator asked for.
     let stop_is_side_effect = match request.operation {
         Operation::Up { .. } | Operation::RollBack => true,
         Operation::Restart => !request.has_selection,
@@ -196,32 +200,33 @@ pub(super) fn risks(
         && role::restart_disconnects(host.role(), facts.service_status.as_ref())
     {
         risks.push(RiskKind::Disconnect.risk(
-            "restarts gateways that have clients, and so ends their connections",
-            "stop the programs of a machine first, and select its gateway with `-n`",
+            "restarts gateways that have clients, which closes their connections",
+            "stop the applications on a machine first, then select its gateway with `-n`",
         ));
     }
-    // The history does not name a receiver that the first `up` has set, or release 0.2.
+    // The history has no entry for a receiver that was set by the first `up` or by release 0.2.
     if !matches!(request.operation, Operation::RollBack) && own.transition.removes_last_receiver() {
         risks.push(RiskKind::UndoOthers.risk(
-            "removes the last receiver, so that alerts go to nobody",
-            "your inventory is probably outdated: get the newest one, for example with `git pull`",
+            "removes the last alert receiver, so no one will be notified of alerts",
+            "your inventory is probably outdated: get the latest version, for example with \
+             `git pull`",
         ));
     }
     if !own.steps.is_empty() && works_for_other_nodes(request, facts) {
         risks.push(RiskKind::OtherCluster.risk(
-            "acts on gateways or a monitor that work for other nodes than those of the inventory",
+            "acts on gateways or a monitor that serve nodes other than those in the inventory",
             "a second cluster on the same machines needs its own name and its own ports",
         ));
     }
     risks
 }
 
-/// Returns whether the service has nodes, but none of them is in the inventory.
-/// A copied inventory may still list the services of its original.
+/// Returns whether the service is configured with nodes, none of which is in the inventory.
+/// A copied inventory may still list the original's services.
 fn works_for_other_nodes(request: &Request<'_>, facts: &Facts) -> bool {
     let node_addresses = match (&facts.service_status, request.operation) {
         (Some(status), _) => &status.nodes,
-        // These operations give a stopped service other nodes on purpose.
+        // These operations deliberately point a stopped service at different nodes.
         (None, Operation::Member(_) | Operation::Restore { .. }) => return false,
         (None, _) => &facts.configured_nodes,
     };
@@ -233,18 +238,20 @@ fn works_for_other_nodes(request: &Request<'_>, facts: &Facts) -> bool {
 }
 
 impl Plan {
-    /// Returns true if a service may get its reloaded settings although the operator refuses the risks. A
-    /// gateway without the new members or the new CA would soon reach no node.
+    /// Returns whether a service may still receive its reloadable settings after the operator
+    /// declines the risks. Without the new members or the new CA, a gateway would soon be unable to
+    /// reach any node.
     pub fn may_reload_despite_risks(&self) -> bool {
         self.risks.iter().all(|risk| match risk.kind {
             RiskKind::OtherCluster | RiskKind::VolatileStorage => false,
-            // The reloaded settings of the monitor have its receivers.
+            // The monitor's reloadable settings include its alert receivers.
             RiskKind::UndoOthers => self.role == Role::Gateway,
             _ => true,
         })
     }
 
-    /// Leaves out the start or restart of a service. It still gets the file of its release, and the members.
+    /// Removes the start or restart of a service from the plan. The service still receives the
+    /// release binary and the member list.
     pub fn postpone_start(&mut self, all: &AllFacts) {
         self.risks.retain(|risk| risk.kind.postponement().is_none());
         for host in &mut self.hosts {
@@ -257,7 +264,7 @@ impl Plan {
             host.deployment = None;
             host.transition = Transition::default();
             if host.steps.iter().any(|it| matches!(it, Step::WriteAccess { .. })) {
-                // The history must not name the release, which is only copied.
+                // The release is only copied, so it must not appear in the history.
                 let release = host.release.take();
                 host.node_toml =
                     all[&host.id].settings.clone() + config::split_node_toml(&host.node_toml).1;

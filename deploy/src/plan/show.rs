@@ -5,7 +5,7 @@ use hosts::Role;
 use super::member::Change;
 use super::{Goal, HostPlan, Plan, Risk, Scheduled, Sign, Step};
 
-/// A line of a plan. Its text includes the symbol of its sign.
+/// One line of a printed plan. `text` already includes the symbol for `sign`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Line {
     pub sign: Sign,
@@ -55,15 +55,16 @@ impl Plan {
         }
         if let Some(version) = self.unfinished_store_version {
             lines.push(Sign::Warning.line(&format!(
-                "the update is not finished until `paxosctl up --finish` switches store version \
-                 {version} on"
+                "the upgrade is not finished until `paxosctl up --finish` enables store version \
+                 {version}"
             )));
         }
         lines.extend(self.risks.iter().map(Risk::line));
         lines
     }
 
-    /// The lines of a plan for one host. Without its name, equal plans can be shown once.
+    /// Returns the lines of a single-host plan without the host name, so that identical plans can
+    /// be shown once.
     pub fn lines_without_name(&self) -> Vec<Line> {
         let changes = self.named_changes().into_iter().flat_map(|it| it.changes);
         let mut lines = Vec::from_iter(changes.map(|text| Line { sign: Sign::Update, text }));
@@ -81,10 +82,10 @@ impl Plan {
         }
         if self.is_empty() {
             let why = match self.goal {
-                Goal::Stopped | Goal::Held => "None of these nodes runs",
-                Goal::Started | Goal::Launched => "All these nodes run already",
-                Goal::Finished => "The last update is finished",
-                Goal::Restarted => "None of these hosts has a node of the cluster",
+                Goal::Stopped | Goal::Held => "None of these nodes is running",
+                Goal::Started | Goal::Launched => "All of these nodes are already running",
+                Goal::Finished => "The last upgrade is already finished",
+                Goal::Restarted => "None of these hosts has a node in the cluster",
                 Goal::Inventory | Goal::Reloaded if self.has_unread_hosts => {
                     "Some hosts could not be read"
                 }
@@ -97,7 +98,7 @@ impl Plan {
             };
             return format!("No changes. {why}.");
         }
-        // Counts the hosts for which `which` is true. Returns a text such as "2 nodes".
+        // Counts the hosts for which `which` is true. Returns a string such as "2 nodes".
         let count = |noun: &str, which: &dyn Fn(&HostPlan) -> bool| {
             let count = self.hosts.iter().filter(|host| which(host)).count();
             format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
@@ -106,10 +107,10 @@ impl Plan {
             |host: &HostPlan| host.steps.iter().any(|it| matches!(it, Step::SkipRequest { .. }));
         if self.hosts.iter().any(skips) {
             let nodes = count("node", &skips);
-            return format!("Plan: leave out one request on {nodes}. All other writes stay.");
+            return format!("Plan: skip one request on {nodes}. All other writes are kept.");
         }
         if self.goal == Goal::Finished {
-            return "Plan: finish the update. No node restarts.".to_owned();
+            return "Plan: finish the upgrade. No nodes will restart.".to_owned();
         }
         if self.goal == Goal::Started {
             let started = count("node", &|host| host.steps.contains(&Step::Start));
@@ -119,20 +120,29 @@ impl Plan {
             let stopped = count("node", &|host| host.steps.contains(&Step::Stop));
             let wipes = |host: &HostPlan| host.steps.contains(&Step::BeginWipe);
             if !self.hosts.iter().any(wipes) {
-                return format!("Plan: stop {stopped}. Their data stays.");
+                return format!("Plan: stop {stopped}. Their data is kept.");
             }
             let wiped = count("node", &wipes);
-            return format!("Plan: stop {stopped}, and remove the data of {wiped} permanently.");
+            return format!("Plan: stop {stopped} and permanently remove the data of {wiped}.");
         }
         let reboots = self.hosts.iter().filter(|host| host.reboots()).count();
         let quorum = match (self.restarts() + reboots, self.voters) {
             (0, _) => String::new(),
-            (_, 1) => " The only voter restarts, so the cluster does not serve requests during the restart.".to_owned(),
-            (_, 2) => " There are only two voters, so the cluster does not serve requests while one of them restarts.".to_owned(),
+            (_, 1) => " There is only one voter, so the cluster is unavailable while it restarts."
+                .to_owned(),
+            (_, 2) => " There are only two voters, so the cluster is unavailable while either one \
+                 restarts."
+                .to_owned(),
             (_, voters) => match &self.quorum_risk {
-                Some(why) => format!(" This is not possible now: {why}. The command stops before a restart that would cost the quorum."),
+                Some(why) => format!(
+                    " This is not currently possible: {why}. The command will stop before any \
+                     restart that would lose the quorum."
+                ),
                 None if reboots > 0 => " The quorum is kept at every step.".to_owned(),
-                None => format!(" The quorum is kept at every step (at least {} of {voters} voters run).", voters - 1),
+                None => format!(
+                    " The quorum is kept at every step (at least {} of {voters} voters running).",
+                    voters - 1
+                ),
             },
         };
         if reboots > 0 {
@@ -146,7 +156,7 @@ impl Plan {
             count("host", &has_sign(Sign::Update)),
             count("host", &has_sign(Sign::Add)),
             count("node", &HostPlan::restarts),
-            count("leader transfer", &moves_leader),
+            count("leadership transfer", &moves_leader),
         )
     }
 }
@@ -170,8 +180,8 @@ impl Change {
             };
         }
         format!(
-            "Plan: change the voters from {} to {}. Afterwards, the cluster can lose {headroom} of them. \
-             The quorum is kept at every step.",
+            "Plan: change the voters from {} to {}. Afterward, the cluster can tolerate losing \
+             {headroom} of them. The quorum is kept at every step.",
             self.before.join(", "),
             self.after.join(", "),
         )

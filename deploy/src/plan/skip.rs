@@ -1,5 +1,5 @@
-//! The plan for `skip`: stop the nodes, check again that none has applied the request, let each of them
-//! leave it out, and start them. A stopped node stays down, so the check stays true.
+//! Plans `skip`: stop the nodes, check again that none of them has applied the request, have each
+//! one skip it, and start them. Stopped nodes stay down, so the result of the check remains valid.
 
 use api::messages::message;
 use hosts::{Host, Inventory};
@@ -9,12 +9,12 @@ use crate::error::{Error, Kind, Result};
 use crate::learn::crashes::{self, DOING, Stage};
 use crate::learn::facts::AllFacts;
 
-/// Returns the plan that lets the members leave out the request in which nodes crash repeatedly.
-/// `unchecked` names the nodes for which the operator needs no proof that they lack the request.
+/// Plans for the members to skip the request that repeatedly crashes nodes. `unchecked` lists the
+/// nodes that the operator exempts from the check that the request was not applied.
 pub fn skip(inventory: &Inventory, facts: &AllFacts, unchecked: &[String]) -> Result<Plan> {
     let Some(position) = crashes::target(facts) else {
-        return Err(Error::new(Kind::Guard, "there is no request to leave out")
-            .because("no node has crashed repeatedly in the same request")
+        return Err(Error::new(Kind::Guard, "there is no request to skip")
+            .because("no node has crashed repeatedly on the same request")
             .hint("`paxosctl status` shows what is wrong"));
     };
     let is_member = |host: &&Host| membership_of(host.id, facts) == Membership::Member;
@@ -41,13 +41,13 @@ pub fn skip(inventory: &Inventory, facts: &AllFacts, unchecked: &[String]) -> Re
         if facts.get(id).is_some_and(|found| found.process.is_some() || found.supervisor.is_watched)
         {
             return Err(Error::new(Kind::Guard, DOING)
-                .because(format!("the data of {name} cannot be read, but its node may run"))
+                .because(format!("the data of {name} cannot be read, but its node may be running"))
                 .hint("run `paxosctl stop --all` first"));
         }
         plan.notes.push(
             message!(
-                "{name} keeps the request. Make sure that it does not run, and replace it with \
-                 `paxosctl member replace`"
+                "{name} will not skip the request. Make sure that it is not running, and replace \
+                 it with `paxosctl member replace`"
             )
             .about(name),
         );
@@ -58,19 +58,20 @@ pub fn skip(inventory: &Inventory, facts: &AllFacts, unchecked: &[String]) -> Re
     let voters = inventory.voters().count() + removed.count();
     if 2 * plan.hosts.iter().filter(|host| host.votes).count() <= voters {
         plan.goal = Goal::Launched;
-        plan.notes.push("these nodes are no quorum: `paxosctl recover` comes next".into());
+        plan.notes.push("these nodes do not form a quorum: run `paxosctl recover` next".into());
     }
     Ok(plan)
 }
 
 impl Plan {
-    /// Returns an error if the plan starts nodes after an interrupted `skip`. Some of them could execute
-    /// a request that the others leave out.
+    /// Fails if the plan starts nodes after an interrupted `skip`, because some of them could
+    /// execute a request that the others skip.
     pub fn refuse_half_skipped(&self, facts: &AllFacts) -> Result<()> {
         let steps = || self.hosts.iter().flat_map(|host| &host.steps);
         let skips_or_replaces_data =
             steps().any(|it| matches!(it, Step::SkipRequest { .. } | Step::SetAside));
-        // `skip` stops all nodes first. So one hostile host cannot block starts in a running cluster.
+        // `skip` stops all nodes first. Requiring that here keeps a single malicious host from
+        // blocking starts in a running cluster.
         let all_are_stopped = facts.values().all(|found| found.process.is_none());
         let starts = steps().any(|step| *step == Step::Start);
         if starts
@@ -79,8 +80,8 @@ impl Plan {
             && crashes::half_skipped(facts).is_some()
         {
             return Err(Error::new(Kind::Guard, "cannot start the nodes")
-                .because("only some nodes leave out a request, because a command was interrupted")
-                .hint("`paxosctl skip` finishes its work, and starts the nodes"));
+                .because("a command was interrupted, so only some nodes are set to skip a request")
+                .hint("run `paxosctl skip` to finish the operation and start the nodes"));
         }
         Ok(())
     }

@@ -1,5 +1,5 @@
-//! The steps of all plans. `order.rs` lists the order of their execution. Each step can be repeated,
-//! so the operator can run an interrupted command again.
+//! The steps that plans are made of. `order.rs` defines their execution order. Every step is safe
+//! to repeat, so the operator can rerun an interrupted command.
 
 use api::crash::Position;
 use api::format::mebibytes;
@@ -15,65 +15,69 @@ use crate::artifacts::backup_file::BackupFile;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case", tag = "step")]
 pub enum Step {
-    /// Mark the folder as that of a gateway or a monitor. The mark selects the account of the process.
+    /// Mark the deploy directory as belonging to a gateway or a monitor. The marker determines
+    /// which account the process runs as.
     Claim,
-    /// Copy a release (a version of the node's program) to a host that does not have it.
+    /// Copy a release (a version of the node binary) to a host that does not have it.
     Upload { release: String, bytes: u64 },
-    /// Move the data of the host's former node into a separate folder.
+    /// Move the data of the host's previous node into a separate directory.
     SetAside,
-    /// Write the change into the history of the host.
+    /// Record the change in the host's history.
     Record,
-    /// Stop the node. It stays stopped after a reboot. This comes before lost files are written again,
-    /// because after an interruption nothing else would show that the node must restart.
+    /// Stop the node. It stays stopped after a reboot. This runs before lost files are rewritten,
+    /// because otherwise nothing would show after an interruption that the node still needs a
+    /// restart.
     Stop,
-    /// Stop the node that ran on this host before the host got its current id.
+    /// Stop the node that ran on this host before the host was given its current id.
     StopFormer { pid: u32 },
-    /// Like [`Step::SetAside`], for the node that [`Step::StopFormer`] has stopped.
+    /// Like [`Step::SetAside`], for the node stopped by [`Step::StopFormer`].
     SetAsideFormer,
-    /// Make sure that no member has applied a request. Members in `unchecked` need no proof.
+    /// Verify that no member has applied a request. Members in `unchecked` are exempt.
     CheckNotApplied { position: Position, unchecked: Vec<String> },
-    /// Let the stopped node leave out a request of its log.
+    /// Make the stopped node skip a request in its log.
     SkipRequest { position: Position },
-    /// Store the watcher and its unit for [`Step::Deploy`]. `boot` starts the confirmed one at boot.
+    /// Store the agent and its unit for [`Step::Deploy`]. `boot` is the mechanism that starts the
+    /// confirmed agent at boot.
     #[serde(rename = "set_up_service")]
     SetUpSupervisor { boot: Boot },
-    /// Give the node the release `to` with the settings of the plan.
+    /// Deploy release `to` to the node, with the plan's settings.
     Deploy { from: Option<String>, to: String, activation: Activation },
-    /// Write the secrets of a monitor's receivers, before the settings that name them.
+    /// Write the secrets for a monitor's alert receivers, before the settings that refer to them.
     WriteAlertSecrets,
     /// Write the settings that need no restart, such as `clients`. A running node reloads them.
     WriteAccess { reloads: bool },
-    /// Copy the backup to the host. The new node loads its first data from the backup.
+    /// Copy the backup to the host. The new node loads its initial data from it.
     CopyBackup(BackupFile),
-    /// Create the identity and the key of the node on a blank disk. A disk is formatted only once.
+    /// Create the node's identity and key on a blank disk. A disk is formatted only once.
     Format,
-    /// Add the node as a learner, which does not count for a quorum. This comes before it can start: a
-    /// node outside the cluster would not learn of removals, and would trust the removed keys.
+    /// Add the node as a learner, which does not count toward a quorum. This must happen before the
+    /// node starts: a node outside the cluster would not see removals, and would keep trusting
+    /// removed keys.
     AddLearner,
-    /// Write the first membership to `members.toml`.
+    /// Write the initial membership to `members.toml`.
     WriteInitialMembers,
     /// Write the current membership to `members.toml`, for a node that joins a running cluster.
     WriteCurrentMembers,
     /// Start a node that is down.
     Start,
-    /// Change the addresses of a member in the log from `from` to `now`, where the node can be reached
-    /// until its restart. The restart changes them to `to`.
+    /// Change a member's addresses in the log from `from` to `now`, where the node is reachable
+    /// until it restarts. The restart changes them to `to`.
     ChangeAddresses { from: Addresses, now: Addresses, to: Addresses },
-    /// Wait until there is a leader, and all nodes have caught up.
+    /// Wait until there is a leader and all nodes have caught up.
     WaitHealthy,
-    /// Keep the release and settings that the node runs on trial. Without this step, the host returns
-    /// to the former ones.
+    /// Confirm the node's unconfirmed deployment. Without this step, the host rolls back to the
+    /// previous release and settings.
     Confirm,
-    /// Stop a running node and start it again, for these reasons. This step confirms its own trial.
-    /// With `keeps_clients`, the process of a gateway retires instead of stopping.
+    /// Restart a running node, for the reasons in `because`. This step confirms its own deployment.
+    /// With `keeps_clients`, a gateway process drains instead of stopping.
     Restart { because: Vec<String>, keeps_clients: bool },
     /// Reboot a machine, and wait until its nodes have caught up. `machine` is the id of its first host.
     Reboot { machine: u32 },
     /// Wait until the new node has caught up.
     CatchUp,
-    /// Make the learner a voter.
+    /// Promote the learner to voter.
     Promote,
-    /// Make the learner a voter and remove the old voter, with one entry in the log.
+    /// Promote the learner to voter and remove the old voter, in a single log entry.
     ReplaceVoter { old: u32, old_name: String },
     /// Remove the node from the membership.
     RemoveMember,
@@ -81,35 +85,36 @@ pub enum Step {
     AwaitRemoval,
     /// Ask the leader to change the cluster settings.
     ChangeSettings(ClusterSettings),
-    /// Ask the leader to raise the store version of all members. It is never lowered again.
+    /// Ask the leader to raise the store version of all members. This is irreversible.
     RaiseStoreVersion { from: u32, to: u32 },
-    /// Wait until both snapshots of the node have this store version.
+    /// Wait until both of the node's snapshots have this store version.
     AwaitSnapshots { store_version: u32 },
-    /// Copy the newest inventory to the host.
+    /// Copy the current inventory to the host.
     CopyInventory,
-    /// Send a backup with the new settings, from the first of the hosts that have this step. If it
-    /// fails, the other hosts keep their former settings.
+    /// Send a test backup with the new settings from the first host that has this step. If it
+    /// fails, the other hosts keep their previous settings.
     TryBackup,
-    /// Write the settings with which the host sends backups.
+    /// Write the host's backup settings.
     SetUpBackups { every: String, send: Vec<String>, changes_environment: bool },
-    /// Remove the settings for backups, and their secrets.
+    /// Remove the backup settings and their secrets.
     StopBackups,
-    /// Mark all hosts before any of them loses its data. `up` refuses to run while a mark is left.
+    /// Write a marker to all hosts before any of them loses its data. `up` refuses to run while a
+    /// marker remains.
     BeginWipe,
-    /// Remove the data folder, unless it has another `incarnation` (the random id of a formatted
-    /// disk). Also remove the folders `old_data`.
+    /// Remove the data directory, unless it has a different `incarnation` (the random id of a
+    /// formatted disk). Also remove the directories in `old_data`.
     Wipe { incarnation: Option<String>, old_data: Vec<String> },
 }
 
-/// When a release and its settings become those that a host starts after a crash.
+/// When a new release and its settings become the ones that the host starts after a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Activation {
-    /// The host has nothing that it could return to.
+    /// Immediately, because the host has nothing to roll back to.
     AtOnce,
-    /// After the node has started with them, and has become healthy.
+    /// Once the node has started with them and become healthy, which confirms the deployment.
     OnTrial,
-    /// Like `OnTrial`, for the release and settings before the last change.
+    /// Like `OnTrial`, but for the release and settings from before the last change.
     Rollback,
 }
 
@@ -123,18 +128,18 @@ pub enum Sign {
     Warning,
 }
 
-/// How a step is shown.
+/// How a step is displayed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Words {
     pub sign: Sign,
     /// The line in the plan.
     pub text: String,
-    /// The heading while steps of this kind are executed.
+    /// The heading shown while steps of this kind run.
     pub title: String,
 }
 
 impl Step {
-    /// Returns how this step is shown for a host with this role.
+    /// Returns how this step is displayed for a host with this role.
     pub fn words(&self, role: Role) -> Words {
         use Sign::{Add, Remove, Update};
         let words = |sign, title: &str, text: &str| Words {
@@ -144,7 +149,7 @@ impl Step {
         };
         let is_node = role == Role::Node;
         match self {
-            Step::Claim => words(Add, "prepare the hosts", "prepare the folders"),
+            Step::Claim => words(Add, "prepare the hosts", "prepare the directories"),
             Step::Upload { release, bytes } => words(
                 Add,
                 "copy releases",
@@ -152,19 +157,19 @@ impl Step {
             ),
             Step::SetAside | Step::SetAsideFormer => words(
                 Remove,
-                "set the former data aside",
-                "move the former data into data_dir/replaced-TIME",
+                "set the old data aside",
+                "move the old data into data_dir/replaced-TIME",
             ),
             Step::Record => words(
                 Update,
                 "record the change on the hosts",
-                "record the change in the history of the host",
+                "record the change in the host's history",
             ),
             Step::Stop => words(Remove, &format!("stop {role}s"), &format!("stop the {role}")),
             Step::StopFormer { pid } => words(
                 Remove,
-                "stop the former node of the host",
-                &format!("stop process {pid}, the former node of this host"),
+                "stop the host's previous node",
+                &format!("stop process {pid}, the previous node on this host"),
             ),
             Step::CheckNotApplied { .. } => {
                 let text = "check that no member has executed the request";
@@ -172,13 +177,14 @@ impl Step {
             }
             Step::SkipRequest { position } => words(
                 Remove,
-                "leave out the request",
-                &format!("leave out the request at position {position}"),
+                "skip the request",
+                &format!("skip the request at position {position}"),
             ),
             Step::SetUpSupervisor { boot } => {
                 let text = match boot {
                     Boot::None => &format!(
-                        "start the {role} again after a crash (nothing can start it at boot: see `paxosctl check`)"
+                        "restart the {role} after a crash (it cannot be started at boot: see \
+                         `paxosctl check`)"
                     ),
                     _ => &format!("start the {role} at boot and after a crash, with {boot}"),
                 };
@@ -193,16 +199,14 @@ impl Step {
                 )
             }
             Step::WriteAlertSecrets => {
-                let text = "update the secrets for alerts";
+                let text = "update the alert secrets";
                 words(Update, text, text)
             }
             Step::WriteAccess { reloads } => {
                 let text = match role {
-                    Role::Gateway => {
-                        "send the addresses of the members, and their CA if they have one"
-                    }
-                    Role::Monitor => "send the list of targets, and the receivers of alerts",
-                    Role::Node if *reloads => "reload the access settings, without a restart",
+                    Role::Gateway => "send the member addresses and their CA, if any",
+                    Role::Monitor => "send the scrape targets and alert receivers",
+                    Role::Node if *reloads => "reload the access settings without a restart",
                     Role::Node => "write the access settings",
                 };
                 words(Update, "write the access settings", text)
@@ -213,7 +217,7 @@ impl Step {
                 &format!("copy the backup ({})", mebibytes(file.bytes)),
             ),
             Step::Format if !is_node => {
-                words(Add, "create the data folder", "create the data folder")
+                words(Add, "create the data directory", "create the data directory")
             }
             Step::Format => words(
                 Add,
@@ -223,35 +227,31 @@ impl Step {
             Step::AddLearner => {
                 words(Add, "add the node as a learner", "add the node to the cluster as a learner")
             }
-            Step::WriteInitialMembers => {
-                words(Add, "write the list of members", "write members.toml")
-            }
+            Step::WriteInitialMembers => words(Add, "write the member list", "write members.toml"),
             Step::WriteCurrentMembers => words(
                 Add,
-                "write the list of current members",
+                "write the current member list",
                 "write members.toml with the current members",
             ),
             Step::Start => words(Add, &format!("start {role}s"), &format!("start the {role}")),
-            Step::ChangeAddresses { from, now, to } => words(
-                Update,
-                "change addresses of members in the log",
-                &addresses::show(from, now, to),
-            ),
+            Step::ChangeAddresses { from, now, to } => {
+                words(Update, "change member addresses in the log", &addresses::show(from, now, to))
+            }
             Step::WaitHealthy => {
                 let text = if is_node {
-                    "wait for a leader, and until all nodes have caught up"
+                    "wait for a leader and for all nodes to catch up"
                 } else {
-                    &format!("wait until the {role} works")
+                    &format!("wait until the {role} is healthy")
                 };
                 words(Update, text, text)
             }
             Step::Confirm => words(
                 Update,
-                "keep the changes that are on trial",
-                &format!("keep the release and settings that the {role} runs on trial"),
+                "confirm deployments",
+                &format!("confirm the release and settings that the {role} is running"),
             ),
             Step::Restart { because, keeps_clients } => {
-                let how = if *keeps_clients { " without closing a connection" } else { "" };
+                let how = if *keeps_clients { " without closing connections" } else { "" };
                 let colon = if because.is_empty() { "" } else { ": " };
                 words(
                     Update,
@@ -265,7 +265,7 @@ impl Step {
                 "wait until the new node has caught up",
                 "wait until the node has caught up",
             ),
-            Step::Promote => words(Add, "make the node a voter", "make the node a voter"),
+            Step::Promote => words(Add, "promote the node to voter", "promote the node to voter"),
             Step::ReplaceVoter { old, old_name } => words(
                 Add,
                 "replace the old voter with the new node",
@@ -289,7 +289,7 @@ impl Step {
             Step::RaiseStoreVersion { from, to } => words(
                 Update,
                 "raise the store version",
-                &format!("raise the store version from {from} to {to}, with no way back"),
+                &format!("raise the store version from {from} to {to} (irreversible)"),
             ),
             Step::AwaitSnapshots { store_version } => words(
                 Update,
@@ -301,17 +301,17 @@ impl Step {
             }
             Step::TryBackup => words(
                 Update,
-                "try the settings for backups",
-                "send a backup now from the first of these hosts, as a test",
+                "test the backup settings",
+                "send a test backup now from the first of these hosts",
             ),
             Step::SetUpBackups { every, send, changes_environment } => {
                 let variables = if *changes_environment { ", with new variables" } else { "" };
                 let text = format!("send a backup every {every}{variables}: {}", send.join(" "));
                 words(Update, "set up backups", &text)
             }
-            Step::StopBackups => words(Remove, "switch backups off", "send no more backups"),
+            Step::StopBackups => words(Remove, "disable backups", "send no more backups"),
             Step::BeginWipe => {
-                words(Remove, "mark the hosts", "record that the removal of the data has begun")
+                words(Remove, "mark the hosts", "record that data removal has started")
             }
             Step::Wipe { .. } if !is_node => {
                 words(Remove, "remove data", &format!("remove the {role} with all its data"))
@@ -327,7 +327,8 @@ impl Step {
         }
     }
 
-    /// Returns whether the step writes programs or settings. This needs safe folders.
+    /// Returns whether the step writes binaries or settings, which requires the host's directories
+    /// to be safe.
     pub(super) fn installs(&self) -> bool {
         match self {
             Step::Deploy { activation, .. } => *activation != Activation::Rollback,
@@ -344,11 +345,13 @@ impl Step {
 
 /// Returns the plan line for the change from the release `from` to the release `to`.
 fn deployment(from: Option<&str>, to: &str, activation: Activation) -> String {
-    let trial = if activation == Activation::OnTrial { ", on trial" } else { "" };
+    let trial = if activation == Activation::OnTrial { " (rolls back unless healthy)" } else { "" };
     match (from, activation) {
-        (Some(from), Activation::Rollback) if from == to => "select the former settings".to_owned(),
+        (Some(from), Activation::Rollback) if from == to => {
+            "select the previous settings".to_owned()
+        }
         (Some(from), Activation::Rollback) => {
-            format!("select the former release {to} and its settings instead of {from}")
+            format!("select the previous release {to} and its settings instead of {from}")
         }
         (Some(from), _) if from == to => format!("select the new settings{trial}"),
         (Some(from), _) => format!("select release {to} instead of {from}{trial}"),

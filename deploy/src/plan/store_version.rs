@@ -1,4 +1,4 @@
-//! Plans `up --finish`, and refuses releases that cannot apply the log of the cluster (DESIGN §3).
+//! Plans `up --finish`, and rejects releases that cannot apply the cluster's log (DESIGN §3).
 
 use api::messages::message;
 use api::status::{Member, NodeStatus};
@@ -8,10 +8,10 @@ use super::{DesiredState, Goal, HostPlan, Plan, Step, newest_configuration};
 use crate::error::{Error, Kind, Result};
 use crate::learn::facts::{self, AllFacts};
 
-const FINISH: &str = "finish the update";
+const FINISH: &str = "finish the upgrade";
 
-/// Returns the plan that raises the store version to the newest one of the running release. It installs
-/// nothing, so the `paxosctl` of a later release can finish an earlier update.
+/// Plans raising the store version to the newest one that the running release supports. This
+/// installs nothing, so the `paxosctl` from a later release can finish an earlier upgrade.
 pub fn finish(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
     let leader = facts::leader(facts, FINISH)?;
     let live = &leader.configuration;
@@ -25,8 +25,11 @@ pub fn finish(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
     plan.cluster_uuid.clone_from(&leader.cluster_uuid);
     for (member, status) in statuses {
         if status.store_version_newest < to {
-            return Err(cannot_finish(member, &format!("its release lacks store version {to}"))
-                .hint("first install the new release on all members with `paxosctl up`"));
+            return Err(cannot_finish(
+                member,
+                &format!("its release does not support store version {to}"),
+            )
+            .hint("first install the new release on all members with `paxosctl up`"));
         }
         let mut steps = Vec::new();
         if from < to {
@@ -40,22 +43,23 @@ pub fn finish(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
     }
     if let Some(offered) = offered(desired).filter(|offered| *offered > to) {
         plan.notes.push(message!(
-            "the nodes do not run your release with store version {offered} yet: `paxosctl up` \
-             installs it"
+            "the nodes are not yet running your release with store version {offered}: \
+             `paxosctl up` installs it"
         ));
     }
     Ok(plan)
 }
 
-/// Returns the status of a member whose host will not return to another release by itself.
+/// Returns a member's status. Fails if it is not responding, or if its host may still roll back
+/// automatically.
 fn settled_status<'a>(member: &Member, facts: &'a AllFacts) -> Result<&'a NodeStatus> {
     let found = facts.get(&member.id);
     if found.is_some_and(|found| found.supervisor.trial.is_some()) {
-        return Err(cannot_finish(member, "it runs its release only on trial")
+        return Err(cannot_finish(member, "its deployment is still unconfirmed")
             .hint("first run the interrupted `paxosctl up` or `paxosctl rollback` again"));
     }
     found.and_then(|found| found.status.as_ref()).ok_or_else(|| {
-        cannot_finish(member, "it does not answer, but all members must take part").hint(
+        cannot_finish(member, "it is not responding, and all members must participate").hint(
             "`paxosctl status` shows what the member needs. If it is lost, replace or remove it first",
         )
     })
@@ -70,7 +74,7 @@ fn offered(desired: &DesiredState<'_>) -> Option<u32> {
     desired.releases.values().filter_map(|release| Some(release.store_versions?.newest)).min()
 }
 
-/// Returns the store version that `up --finish` would switch on after `up`, if there is one.
+/// Returns the store version that `up --finish` would enable after `up`, if any.
 pub(super) fn unfinished(desired: &DesiredState<'_>, facts: &AllFacts) -> Option<u32> {
     let of_stopped = || facts.values().filter_map(|it| Some(it.stored_versions?.newest)).max();
     let in_effect = newest_configuration(facts).map(|it| it.store_version).or_else(of_stopped)?;
@@ -78,27 +82,29 @@ pub(super) fn unfinished(desired: &DesiredState<'_>, facts: &AllFacts) -> Option
 }
 
 impl Plan {
-    /// Returns an error if the plan selects a release that cannot apply the log of the cluster.
+    /// Fails if the plan selects a release that cannot apply the cluster's log.
     pub fn refuse_unfit_releases(&self, facts: &AllFacts) -> Result<()> {
         self.hosts.iter().try_for_each(|host| refuse_unfit_release(host, facts))
     }
 }
 
-/// Fails if the plan selects a release that lacks a store version which this node may have to apply.
+/// Fails if the plan selects a release that does not support a store version that this node may
+/// have to apply.
 pub(super) fn refuse_unfit_release(host: &HostPlan, facts: &AllFacts) -> Result<()> {
     let (Some(_), Some(deployment)) = (host.activation(), &host.deployment) else { return Ok(()) };
     let supported = match host.goes_back() {
         true => facts[&host.id].former_store_versions,
         false => host.release.as_ref().and_then(|release| release.store_versions),
     };
-    // A program without a marker is not a node. Its trial shows that.
+    // A binary without a store version marker is not a node, so its deployment will fail and be
+    // rolled back.
     let Some((supported, needed)) = supported.zip(needed_by(host.id, facts)) else { return Ok(()) };
     let StoreVersions { oldest, newest } = needed;
     let has_version = format!("the cluster has store version {newest}");
     let (conflict, remedy) = if supported.newest < newest {
         let remedy = format!(
-            "a finished update has no way back. Use a release with store version {newest}, or \
-             let the former release restore a backup from before the update"
+            "a finished upgrade cannot be rolled back. Use a release that supports store version \
+             {newest}, or use the previous release to restore a backup taken before the upgrade"
         );
         (has_version, remedy)
     } else if supported.oldest > newest {
@@ -106,15 +112,15 @@ pub(super) fn refuse_unfit_release(host: &HostPlan, facts: &AllFacts) -> Result<
         let all_support_next =
             facts::statuses(facts).map(|it| it.store_version_newest).min() >= Some(next);
         let remedy = match all_support_next {
-            true => "first finish the last update with `paxosctl up --finish`".to_owned(),
+            true => "first finish the last upgrade with `paxosctl up --finish`".to_owned(),
             false => format!(
-                "an update cannot skip a store version. First run `paxosctl up` and `paxosctl up \
-                 --finish` with a release whose newest store version is {next}"
+                "an upgrade cannot skip a store version. First run `paxosctl up` and \
+                 `paxosctl up --finish` with a release whose newest store version is {next}"
             ),
         };
         (has_version, remedy)
     } else if supported.oldest > oldest {
-        let remedy = "start stopped nodes with `paxosctl start`, then finish the last update with \
+        let remedy = "start stopped nodes with `paxosctl start`, then finish the last upgrade with \
                       `paxosctl up --finish`";
         (format!("a node still needs store version {oldest} to replay its log"), remedy.to_owned())
     } else {
@@ -122,12 +128,12 @@ pub(super) fn refuse_unfit_release(host: &HostPlan, facts: &AllFacts) -> Result<
     };
     Err(Error::new(Kind::Guard, format!("cannot use release {}", deployment.release))
         .on(&*host.name)
-        .because(format!("it applies only {supported}, but {conflict}"))
+        .because(format!("it supports only {supported}, but {conflict}"))
         .hint(format!("nothing was changed; {remedy}")))
 }
 
-/// Returns the versions of the log entries that node `id` may have to apply: from its own disk, or from a
-/// running member. `None` for a new cluster.
+/// Returns the store versions of the log entries that node `id` may have to apply, from its own
+/// disk or from a running member. Returns `None` for a new cluster.
 fn needed_by(id: u32, facts: &AllFacts) -> Option<StoreVersions> {
     let own_disk = facts[&id].stored_versions;
     let Some(live) = newest_configuration(facts) else {

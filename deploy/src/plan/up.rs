@@ -1,4 +1,4 @@
-//! Plans `up`: the hosts get the state that the inventory describes.
+//! Plans `up`, which brings the hosts to the state that the inventory describes.
 
 use std::collections::BTreeMap;
 
@@ -19,8 +19,8 @@ use crate::learn::differences::Values;
 use crate::learn::facts::{AllFacts, Data, Facts, SETTINGS};
 use crate::{digest, layout, role};
 
-/// Returns the plan for `up`. A host that could not be reached or read is missing in `facts`, and
-/// the plan has no steps for it.
+/// Returns the plan for `up`. Hosts that could not be reached or read are missing from `facts` and
+/// get no steps.
 pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
     let inventory = desired.inventory;
     let is_member = |host: &Host| membership_of(host.id, facts) == Membership::Member;
@@ -58,8 +58,8 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
         if found.process.is_some() && !found.has_settings() {
             let name = &host.name;
             let note = message!(
-                "{name} has lost files, so it gets no trial: repair it with the release that it \
-                 runs now"
+                "{name} is missing files, so it cannot roll back automatically: repair it with the \
+                 release it is currently running"
             );
             plan.notes.push(note.about(name));
         }
@@ -82,15 +82,15 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
     Ok(plan)
 }
 
-/// The cluster of which a node is a member.
+/// The cluster that a node belongs to.
 #[derive(Clone, Copy)]
 pub(super) struct Cluster<'a> {
     pub(super) uuid: &'a str,
-    /// True if a node reports the members.
+    /// True if a running node reports the membership.
     pub(super) is_running: bool,
 }
 
-/// Returns the steps that one host needs. A gateway or a monitor is a member of no `cluster`.
+/// Returns the steps that one host needs. `cluster` is `None` for a gateway or a monitor.
 pub(super) fn host_plan(
     desired: &DesiredState<'_>,
     host: &Host,
@@ -152,10 +152,10 @@ pub(super) fn host_plan(
 fn release_for<'a>(desired: &DesiredState<'a>, host: &Host, facts: &Facts) -> Result<&'a Release> {
     desired.releases.get(&facts.arch).ok_or_else(|| {
         let have: Vec<&str> = desired.releases.keys().map(String::as_str).collect();
-        Error::usage("there is no paxos-node program for this host")
+        Error::usage("there is no paxos-node binary for this host")
             .on(&*host.name)
             .because(format!(
-                "the host has the architecture {}, but the program is built for {} only",
+                "the host's architecture is {}, but the binary is built only for {}",
                 facts.arch,
                 have.join(", ")
             ))
@@ -163,23 +163,24 @@ fn release_for<'a>(desired: &DesiredState<'a>, host: &Host, facts: &Facts) -> Re
     })
 }
 
-/// Returns whether a running process has lost its settings, or a running service its data.
-/// Such a process needs `Stop` and `Start`, because a trial needs the present files to return to them.
+/// Returns whether a running process has lost its settings, or a running service has lost its data.
+/// Such a process needs `Stop` and `Start`, because an unconfirmed deployment needs the current
+/// files to roll back to.
 fn runs_with_lost_files(host: &Host, facts: &Facts) -> bool {
     let is_service_without_data = !host.is_node() && facts.data == Data::Blank;
     facts.process.is_some() && (!facts.has_settings() || is_service_without_data)
 }
 
-/// Returns whether the node moves to IPv6, and has already lost contact with the cluster.
-/// If the former IPv4 addresses are gone, the nodes find each other only after all of them listen
-/// on IPv6. They need `Stop` and `Start`, because restarts one by one would never find a leader.
+/// Returns whether the node is moving to IPv6 and has already lost contact with the cluster. If the
+/// old IPv4 addresses are gone, the nodes can find each other only once all of them listen on IPv6.
+/// They need `Stop` and `Start`, because a rolling restart would never find a leader.
 fn is_cut_off(host: &Host, facts: &Facts) -> bool {
     let is_alone = |status: &NodeStatus| status.leader.is_none() || status.alone.is_some();
     addresses::needs_ipv6(host, facts) && facts.status.as_ref().is_some_and(is_alone)
 }
 
-/// Returns the steps for what the host lacks before a start: supervisor, formatted disk, list of
-/// members.
+/// Returns the steps that provide whatever the host still needs before it can start: a supervisor,
+/// a formatted disk and a member list.
 fn preparation_steps(
     inventory: &Inventory,
     host: &Host,
@@ -201,7 +202,7 @@ fn preparation_steps(
     Ok(steps)
 }
 
-/// Returns whether the host has selected `deployment`, and a running process uses it too.
+/// Returns whether the host has selected `deployment` and its process, if running, uses it too.
 fn is_deployed(facts: &Facts, running: Option<&Process>, deployment: &Deployment) -> bool {
     facts.current.as_ref() == Some(deployment)
         && facts.files.contains_key(SETTINGS)
@@ -223,7 +224,8 @@ fn steps_if_down(facts: &Facts, activation: Option<Activation>, access: &str) ->
     steps
 }
 
-/// Returns the steps after which a running process uses `deployment` and the access settings `access`.
+/// Returns the steps that switch a running process to `deployment` and the access settings
+/// `access`.
 fn steps_if_running(
     facts: &Facts,
     process: &Process,
@@ -234,11 +236,11 @@ fn steps_if_running(
     let because = reasons_to_restart(facts, process, deployment);
     let restarts = !because.is_empty();
     if lacks_access_settings(facts, access) {
-        // A node that does not answer cannot reload, but reads the file at its restart.
+        // An unresponsive node cannot reload, but it reads the file when it restarts.
         let answers = facts.status.is_some() || facts.service_status.is_some();
         steps.push(Step::WriteAccess { reloads: answers || !restarts });
     }
-    // An interrupted run may have restarted the node on trial.
+    // An interrupted run may have left the node's deployment unconfirmed.
     if facts.supervisor.trial.is_some() && is_deployed(facts, Some(process), deployment) {
         steps.push(Step::Confirm);
     }
@@ -261,10 +263,10 @@ fn reasons_to_restart(facts: &Facts, process: &Process, deployment: &Deployment)
         because.push("a new paxos-host".to_owned());
     }
     if process.deployment.setup != deployment.setup {
-        because.push("its service changed".to_owned());
+        because.push("its service definition changed".to_owned());
     }
     if !is_deployed(facts, Some(process), deployment) && because.is_empty() {
-        because.push("its host would start another release or other settings".to_owned());
+        because.push("its host would start a different release or settings".to_owned());
     }
     because
 }
@@ -274,8 +276,8 @@ fn lacks_access_settings(facts: &Facts, access: &str) -> bool {
         || facts.files.get(layout::ACCESS) != Some(&digest::of_bytes(access.as_bytes()))
 }
 
-/// Returns whether a node that is down could run with its present release and settings, if the
-/// trial of `node_toml` fails.
+/// Returns whether a node that is down could run with its current release and settings if deploying
+/// `node_toml` fails.
 fn can_return(host: &Host, facts: &Facts, node_toml: &str) -> bool {
     let is_same_member = facts.files.contains_key(layout::MEMBERS)
         && facts.values.is_same_node(&Values::parse(node_toml));
@@ -287,7 +289,7 @@ fn can_return(host: &Host, facts: &Facts, node_toml: &str) -> bool {
         && facts.has_data_dir_of(host)
 }
 
-/// Returns whether the host lacks a current copy of the inventory or of its preset.
+/// Returns whether the host's copy of the inventory or its preset is missing or outdated.
 pub(super) fn lacks_copy(inventory: &Inventory, facts: &Facts) -> Result<bool> {
     let copy = digest::of_bytes(inventory.text.as_bytes());
     let preset = render::preset_file(inventory)?.map(|text| digest::of_bytes(text.as_bytes()));
@@ -295,7 +297,7 @@ pub(super) fn lacks_copy(inventory: &Inventory, facts: &Facts) -> Result<bool> {
         || facts.files.get("preset.toml") != preset.as_ref())
 }
 
-/// Returns digests of the inputs of a plan. See [`Plan::pins`].
+/// Returns digests of a plan's inputs. See [`Plan::pins`].
 fn pins(desired: &DesiredState<'_>, facts: &AllFacts) -> BTreeMap<String, String> {
     let mut pins = BTreeMap::new();
     pins.insert("inventory".to_owned(), digest::of_bytes(desired.inventory.text.as_bytes()));

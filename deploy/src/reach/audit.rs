@@ -1,6 +1,6 @@
-//! The audit log of all commands, as a file on each host. A command appends one line when it begins
-//! and one when it ends. Most arguments are left out, because they could be secret. A command without the
-//! operator lock appends only the second line.
+//! The audit log of all commands, kept as a file on each host. A command appends one line when it
+//! starts and another when it finishes. Commands that do not take the operator lock append only the
+//! second line. Most arguments are omitted, because they could contain secrets.
 
 use std::time::{Duration, SystemTime};
 
@@ -13,17 +13,17 @@ use crate::digest;
 use crate::error::{Error, Kind, Result};
 use crate::reach::fleet::{Fleet, Member};
 
-/// The result in the first entry of a command. If there is no second entry, the command still runs
+/// The result in a command's first entry. If there is no second entry, the command is still running
 /// or was killed.
 pub const RUNNING: &str = "running";
-/// The result of a command that has succeeded.
+/// The result of a successful command.
 pub const OK: &str = "ok";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// Random id of one run of a command. The entries of this run have the same id on all hosts.
+    /// Random id of one command invocation. Its entries have the same id on all hosts.
     pub id: String,
-    /// Time of the entry in the format RFC 3339, from the clock of the operator's machine.
+    /// The entry's RFC 3339 timestamp, from the clock of the operator's machine.
     pub time: String,
     pub who: String,
     pub cluster: String,
@@ -33,7 +33,7 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// Returns the entry of the command `what`, which begins now.
+    /// Returns the entry for the command `what`, which is starting now.
     pub fn begin(inventory: &hosts::Inventory, what: &str) -> Result<Entry> {
         Ok(Entry {
             id: digest::random(6)
@@ -51,7 +51,7 @@ impl Entry {
     pub fn end<T>(&mut self, outcome: &Result<T>, duration: Duration) {
         self.result = match outcome {
             Ok(_) => OK.to_owned(),
-            // Leave out the causes of the error, because they may contain secrets.
+            // Omit the error's causes, because they may contain secrets.
             Err(Error { kind, host, doing, .. }) => {
                 format!("{kind:?} {}: {doing}", host.as_deref().unwrap_or("-"))
             }
@@ -65,21 +65,21 @@ pub(crate) async fn append_on(member: &Member, entry: &Entry) -> Result<()> {
     member.ask("write to the audit log", AppendAudit(line)).await
 }
 
-/// Returns the names of the hosts where the entry could not be written. The function returns no
-/// error, because a missing entry must not stop the command.
+/// Appends the entry on all hosts, and returns the names of those where it could not be written.
+/// Never fails, because a missing entry must not stop the command.
 pub async fn append(fleet: &Fleet, entry: &Entry) -> Vec<String> {
     let (_, errors) = fleet.gather(async |member| append_on(&member, entry).await).await;
     errors.into_iter().filter_map(|error| Some(error.host?.into())).collect()
 }
 
-/// Returns the last `count` commands in the audit log of one host, oldest first.
-/// A command has up to two lines, and the line of its end replaces that of its beginning.
+/// Returns the last `count` commands in one host's audit log, oldest first. A command has up to two
+/// lines, and its final line replaces its initial one.
 pub async fn read(member: &Member, count: usize) -> Result<Vec<Entry>> {
-    /// A longer line is forged. Parsing it would take many times its length in memory.
+    /// Any longer line must be forged, and parsing it would take many times its length in memory.
     const LINE_BYTES_MAX: usize = 256 << 10;
     let log = member.session.collect("read the audit log", ReadAudit { lines: 2 * count }).await?;
     let mut entries: Vec<Entry> = Vec::new();
-    // A hostile host may send more lines, and the search below would then take minutes.
+    // A compromised host may send extra lines, which could make the search below take minutes.
     let lines = log.lines().take(2 * count).filter(|line| line.len() <= LINE_BYTES_MAX);
     for entry in lines.filter_map(|line| parse_harmless::<Entry>(line).ok()) {
         match entries.iter_mut().find(|known| known.id == entry.id) {
@@ -90,7 +90,7 @@ pub async fn read(member: &Member, count: usize) -> Result<Vec<Entry>> {
     Ok(entries.split_off(entries.len().saturating_sub(count)))
 }
 
-/// Returns `USER@MACHINE` for the person who runs this command.
+/// Returns `USER@MACHINE` for the user who is running this command.
 pub fn operator() -> String {
     let named = |name: &str| std::env::var(name).ok().filter(|user| !user.is_empty());
     let user = named("SUDO_USER")

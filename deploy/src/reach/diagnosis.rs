@@ -1,5 +1,5 @@
-//! The text and the remedy for each trouble that a host finds with its folders. `check`, `up`, `status`
-//! and `backup` all show these words.
+//! The description and fix for each problem that a host can detect with its deploy and data
+//! directories. `check`, `up`, `status` and `backup` all use these messages.
 
 use std::path::Path;
 
@@ -24,16 +24,17 @@ pub fn of(host: &Host, trouble: &Trouble) -> Diagnosis {
     explain(&host.name, folder, trouble)
 }
 
-/// Returns the cause and the remedy for a trouble with a folder.
-/// `name` is the name of the host, and `path` is the folder in the inventory.
+/// Returns the cause of a directory problem and how to fix it. `name` is the host's name, and
+/// `path` is the directory as specified in the inventory.
 pub(crate) fn explain(name: &str, path: &Path, trouble: &Trouble) -> Diagnosis {
     let (folder, place) =
         (path.display().to_string(), harmless(&format!("{:.200}", trouble.place)));
-    // A host must not choose the words of a command for root. So a remedy names only folders above ours.
+    // A host must not be able to influence a command that root will run, so a suggested command
+    // names only the configured directory or one of its ancestors.
     let mut above = path.ancestors().filter_map(Path::to_str);
     let safe_place = above.find(|above| *above == place).unwrap_or("FOLDER");
     let as_root = |command: String| message!("run `{command}` as root on the host");
-    let or_move = ", or choose another folder in the inventory";
+    let or_move = ", or choose another directory in the inventory";
     let (cause, remedy) = match trouble.cause {
         Cause::Unmounted => (
             format!("the disk for {folder} is not mounted at {place}, where /etc/fstab expects it"),
@@ -43,25 +44,30 @@ pub(crate) fn explain(name: &str, path: &Path, trouble: &Trouble) -> Diagnosis {
             format!("{folder} is read-only: {place} is mounted with the option `ro`"),
             message!(
                 as_root(format!("mount -o remount,rw {safe_place}")),
-                ". If `dmesg` shows disk errors, the kernel has made the disk read-only: replace \
+                ". If `dmesg` shows disk errors, the kernel remounted the disk read-only: replace \
                  the disk"
             ),
         ),
         Cause::NoExec => (
-            format!("no program can run in {folder}: {place} is mounted with the option `noexec`"),
+            format!(
+                "binaries in {folder} cannot be executed: {place} is mounted with the option \
+                 `noexec`"
+            ),
             as_root(format!("mount -o remount,exec {safe_place}"))
                 .and(" and remove `noexec` from /etc/fstab")
                 .and(or_move),
         ),
         Cause::Open => (
             format!(
-                "other accounts than root can write to {place}, so they could replace the files in {folder}"
+                "accounts other than root can write to {place}, so they could replace the files in \
+                 {folder}"
             ),
             as_root(format!("chmod go-w {safe_place}")).and(or_move),
         ),
         Cause::Foreign => (
             format!(
-                "{place} belongs to another account than root, which could replace the files in {folder}"
+                "{place} is owned by an account other than root, which could replace the files in \
+                 {folder}"
             ),
             message!(
                 "check its files, then ",
@@ -70,11 +76,14 @@ pub(crate) fn explain(name: &str, path: &Path, trouble: &Trouble) -> Diagnosis {
             ),
         ),
         Cause::Closed => (
-            format!("the account {NODE_ACCOUNT} may not enter {place}, so it cannot use {folder}"),
+            format!(
+                "the account {NODE_ACCOUNT} has no permission to enter {place}, so it cannot use \
+                 {folder}"
+            ),
             as_root(format!("chmod o+x {safe_place}")).and(or_move),
         ),
         Cause::DataOfOtherAccount => (
-            format!("{folder} is in use, but does not belong to the account {NODE_ACCOUNT}"),
+            format!("{folder} is in use, but is not owned by the account {NODE_ACCOUNT}"),
             message!(
                 "if it holds the data of {name}, ",
                 as_root(format!("chown -hR {NODE_ACCOUNT}: {folder}")),
@@ -82,20 +91,17 @@ pub(crate) fn explain(name: &str, path: &Path, trouble: &Trouble) -> Diagnosis {
             ),
         ),
         Cause::NotOfLogin => (
-            format!("{folder} does not belong to the login, and the login does not use sudo"),
+            format!("{folder} is not owned by the ssh user, and that user is not using sudo"),
             message!(
-                "log in as its owner or as root, or allow `ssh.sudo` in the inventory{or_move}"
+                "log in as its owner or as root, or enable `ssh.sudo` in the inventory{or_move}"
             ),
         ),
         Cause::Unwritable => (
-            format!("the account that runs {name} may not write to {place}"),
-            message!(
-                "correct its permissions, or prepare the host with ",
-                Verb::Bootstrap.on(name)
-            ),
+            format!("the account that runs {name} has no permission to write to {place}"),
+            message!("fix its permissions, or prepare the host with ", Verb::Bootstrap.on(name)),
         ),
         Cause::NotAFolder => {
-            (format!("{place} is a file or a broken link"), message!("remove it{or_move}"))
+            (format!("{place} is a file or a broken symlink"), message!("remove it{or_move}"))
         }
         Cause::NoSpace => (
             format!("cannot write to {place} (No space left on device)"),
@@ -107,31 +113,29 @@ pub(crate) fn explain(name: &str, path: &Path, trouble: &Trouble) -> Diagnosis {
         ),
         Cause::Immutable => (
             format!("cannot write to {place} (Operation not permitted)"),
-            message!(
-                "`lsattr -d {safe_place}` shows whether the folder is protected against changes"
-            ),
+            message!("run `lsattr -d {safe_place}` to see whether the directory is immutable"),
         ),
     };
     Diagnosis { name: name.to_owned(), folder, cause, remedy }
 }
 
-/// Returns whether a node that is down cannot start with this trouble. The other troubles only
-/// prevent an installation.
+/// Returns whether this problem prevents a stopped node from starting. The other problems only
+/// prevent installation.
 pub fn prevents_start(trouble: &Trouble) -> bool {
     use Cause::{Closed, NoExec, ReadOnly, Unmounted};
     matches!(trouble.cause, Unmounted | ReadOnly | NoExec | Closed)
 }
 
-/// The remedy for a folder that does not survive a reboot.
-pub(crate) const CHOOSE_A_DISK: &str = "choose a folder on a disk in the inventory";
+/// The fix for a directory that does not survive a reboot.
+pub(crate) const CHOOSE_A_DISK: &str = "choose a directory on persistent storage in the inventory";
 
-/// Returns the login account for a suggested command. The name does not come from the host, because
-/// a host must not choose the words of a command for root.
+/// Returns the ssh user for a suggested command. The name comes from the inventory, because a host
+/// must not be able to influence a command that root will run.
 pub(crate) fn login_in_hints(host: &Host) -> &str {
     host.ssh.user.as_deref().unwrap_or("ACCOUNT")
 }
 
-/// The remedy for a login that may not start services of systemd.
+/// The fix for an ssh user that is not allowed to start systemd services.
 pub(crate) fn allow_services(host: &Host) -> Message {
     let login = login_in_hints(host);
     message!(

@@ -1,4 +1,4 @@
-//! The hosts that one command works on. If one host fails, the work on the others continues.
+//! The set of hosts that one command works on. If one host fails, work on the others continues.
 
 use std::sync::Arc;
 
@@ -11,7 +11,8 @@ use tokio::sync::Semaphore;
 use crate::error::{Error, Kind, Result};
 use crate::reach::ssh::{Destination, Session, excerpt};
 
-/// A connected host of a [`Fleet`]. It may be a gateway or a monitor, and so no member of the cluster.
+/// A connected host in a [`Fleet`]. It may be a gateway or a monitor, so it is not necessarily a
+/// cluster member.
 #[derive(Clone, Debug)]
 pub struct Member {
     pub host: Arc<hosts::Host>,
@@ -24,7 +25,7 @@ impl Member {
         self.session.ask(doing, request).await
     }
 
-    /// Runs the node's program with these arguments, and reads the JSON that it prints.
+    /// Runs the node binary with these arguments, and parses its JSON output.
     pub(crate) async fn ask_node<T: DeserializeOwned>(
         &self,
         doing: &str,
@@ -40,13 +41,13 @@ impl Member {
         self.parse(doing, &stdout)
     }
 
-    /// Replaces a file in the deploy folder, or removes it.
+    /// Replaces a file in the deploy directory, or removes it if `text` is `None`.
     pub(crate) async fn write_file(&self, file: TextFile, text: Option<String>) -> Result<()> {
         self.ask(&format!("write {}", file.name()), WriteFile { file, text }).await
     }
 
     pub(crate) fn parse<T: DeserializeOwned>(&self, doing: &str, said: &str) -> Result<T> {
-        // The error of serde quotes a text of the host in backquotes.
+        // Sanitize serde's error, because it quotes text from the host in backticks.
         let cause = |error: serde_json::Error| harmless_text(&error.to_string());
         parse_harmless(said)
             .map_err(|it| self.session.error(Kind::Remote, doing).because(cause(it)))
@@ -57,14 +58,14 @@ impl Member {
 pub struct Fleet {
     /// The connected hosts.
     pub members: Vec<Member>,
-    /// One error for each other host. The node on such a host may be healthy, so every reading of
-    /// the cluster carries these errors along.
+    /// One error for each remaining host. The node on such a host may be healthy, so these errors
+    /// are included whenever the cluster state is read.
     pub unasked: Vec<Error>,
     parallel: usize,
 }
 
-/// Logs in to the hosts, at most `parallel` at once. The fleet keeps the errors of failed logins.
-/// `destination` says how to connect to a host. Usually it is [`Destination::of`].
+/// Logs in to the hosts, at most `parallel` at a time. Errors from failed logins are kept in the
+/// fleet. `destination` determines how to connect to a host, and is usually [`Destination::of`].
 pub async fn connect(
     hosts: &[&hosts::Host],
     parallel: usize,
@@ -79,7 +80,7 @@ pub async fn connect(
 }
 
 impl Fleet {
-    /// Returns the gateway or the monitor, if this is the fleet of one.
+    /// Returns the gateway or monitor host, if this fleet consists of one.
     pub fn service(&self) -> Option<&Member> {
         self.members.first().filter(|member| !member.host.is_node())
     }
@@ -88,8 +89,7 @@ impl Fleet {
         self.members.iter().find(|member| member.host.id == id)
     }
 
-    /// Runs `work` in parallel on the hosts that `which` accepts. Returns the results in the order
-    /// of the hosts.
+    /// Runs `work` in parallel on the hosts that match `which`. Returns the results in host order.
     pub async fn each<T>(
         &self,
         which: impl Fn(&hosts::Host) -> bool,
@@ -101,7 +101,8 @@ impl Fleet {
         chosen.into_iter().zip(outcomes).collect()
     }
 
-    /// Like [`Fleet::each`], but returns an error if any host fails, after all have finished.
+    /// Like [`Fleet::each`], but returns an error if any host failed. Waits for all hosts to finish
+    /// first.
     pub async fn all<T>(
         &self,
         which: impl Fn(&hosts::Host) -> bool,
@@ -141,13 +142,13 @@ fn split_errors<T>(outcomes: impl IntoIterator<Item = Result<T>>) -> (Vec<T>, Ve
     (done, errors)
 }
 
-/// Runs `work` for at most `parallel` inputs at once. Results are in the order of the inputs.
+/// Runs `work` on at most `parallel` inputs at a time. Returns the results in input order.
 pub async fn in_parallel<A, T>(
     inputs: Vec<A>,
     parallel: usize,
     work: impl AsyncFn(A) -> T,
 ) -> Vec<T> {
-    // `StreamExt::buffered` would start no further work while it waits for a slow first input.
+    // `StreamExt::buffered` would not start more work while it waits for a slow first input.
     let permits = Semaphore::new(parallel.max(1));
     let work = async |input| {
         let _permit = permits.acquire().await.expect("the semaphore is never closed");

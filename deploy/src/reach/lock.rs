@@ -1,12 +1,12 @@
-//! The operator lock. It allows only one change to a cluster at a time.
+//! The operator lock, which allows only one change to a cluster at a time.
 //!
-//! Each host has a lock, which `paxos-host` holds for the command that has started it. An operator
-//! holds the lock of the cluster after taking it on a majority of the hosts. All operators go in the
-//! order of the host ids. So if two operators try at the same time, one of them already fails on the
-//! first host.
+//! Each host has its own lock, which `paxos-host` holds on behalf of the command that started it.
+//! An operator holds the cluster lock after acquiring the lock on a majority of the hosts. All
+//! operators acquire the locks in host id order, so if two try at the same time, one of them fails
+//! on the first host.
 //!
-//! A host refuses each change without its lock. It frees the lock when the command has ended or is
-//! silent, so a crashed laptop does not block other operators for long.
+//! A host rejects any change from a command that does not hold its lock. It releases the lock when
+//! the command exits or goes silent, so a crashed laptop does not block other operators for long.
 
 use std::time::Duration;
 
@@ -24,12 +24,13 @@ use crate::reach::fleet::{Fleet, Member};
 
 const RENEW_EVERY: Duration = Duration::from_secs(5);
 const _: () = assert!(RENEW_EVERY.as_secs() * 4 < SILENCE_MAX.as_secs());
-/// The last request of a killed command may stop a node, kill it, and start another one.
+/// How long the last request of a killed command can take: it may have to stop a node, kill it, and
+/// start another one.
 const LAST_REQUEST_WITHIN: Duration = Duration::from_secs(STOP_BOUND.as_secs() + 30);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// Takes the lock on the connected hosts, which must be a majority of `hosts_in_all`. The returned
-/// tasks renew the lock until they are dropped. If a host has lost the lock, `progress` stops the
+/// tasks renew the lock until they are dropped. If the lock is lost on a host, `progress` stops the
 /// run before its next step.
 pub async fn take(
     fleet: &Fleet,
@@ -41,8 +42,8 @@ pub async fn take(
     if fleet.members.len() < needed {
         let error = Error::new(Kind::Ssh, "cannot take the operator lock")
             .because(format!(
-                "the lock must be written on at least {needed} of {hosts_in_all} hosts, but only {} \
-                 can be reached",
+                "the lock must be acquired on at least {needed} of {hosts_in_all} hosts, but only \
+                 {} can be reached",
                 fleet.members.len()
             ))
             .hint("make the other hosts reachable, or remove them from the inventory");
@@ -86,14 +87,14 @@ fn spawn_renewals(fleet: &Fleet, may_lose: usize, progress: &Progress) -> JoinSe
     tasks
 }
 
-/// Renews the lock on one host. Returns the error with which it was lost.
+/// Keeps renewing the lock on one host. Returns the error that caused the lock to be lost.
 async fn renew(member: &Member) -> Error {
     loop {
         tokio::time::sleep(RENEW_EVERY).await;
         if member.session.is_busy() {
             continue;
         }
-        // The request is a task of its own, so that the end of the renewal does not break it off.
+        // Run the request in its own task, so that canceling the renewal does not interrupt it.
         let member = member.clone();
         let renewed =
             tokio::spawn(async move { member.ask("renew the operator lock", RenewLock).await });
@@ -103,14 +104,15 @@ async fn renew(member: &Member) -> Error {
     }
 }
 
-/// Releases the lock where this command has it. Where this fails, the host frees it by itself.
+/// Releases the lock on every host where this command holds it. If that fails, the host releases it
+/// automatically.
 pub(crate) async fn release(fleet: &Fleet) {
     fleet.gather(async |member| member.ask("release the operator lock", ReleaseLock).await).await;
 }
 
-/// Takes the hosts on which the lock cannot be written out of `fleet`, and returns their errors. For
-/// example, the disk of a host may be read-only or hang. Such a host would make [`take`] fail, so a
-/// command must skip it like a host that it cannot reach.
+/// Removes from `fleet` the hosts on which the lock cannot be written, for example because the disk
+/// is read-only or hung, and returns their errors. Such a host would make [`take`] fail, so a
+/// command must skip it as if it were unreachable.
 pub async fn skip_unwritable(fleet: &mut Fleet) -> Vec<Error> {
     let test = async |member: Member| member.ask("write the operator lock", TestLock).await;
     let (writable, errors) = fleet.gather(test).await;
@@ -119,8 +121,8 @@ pub async fn skip_unwritable(fleet: &mut Fleet) -> Vec<Error> {
     errors
 }
 
-/// Returns who holds the operator lock, with shortened and harmless texts.
-/// Returns `None` if the lock of this host is free.
+/// Returns who holds the operator lock on this host, with all strings truncated and sanitized.
+/// Returns `None` if the lock is free.
 pub async fn look(member: &Member) -> Result<Option<Held>> {
     let mut held = member.ask("read the operator lock", ShowLock).await?;
     if let Some(Held { holder: Holder { token, who, what, since }, .. }) = &mut held {
@@ -131,14 +133,14 @@ pub async fn look(member: &Member) -> Result<Option<Held>> {
     Ok(held)
 }
 
-/// Returns the command that holds the lock, unless it has ended.
+/// Returns the command that holds the lock, unless it has exited.
 pub async fn live(fleet: &Fleet) -> Option<Holder> {
     let (found, _) = fleet.gather(async |member| look(&member).await).await;
     let mut found = found.into_iter().filter_map(|(_, held)| held);
     found.find(|held| !held.is_ending).map(|held| held.holder)
 }
 
-/// Waits until each host has finished the last request of a command that has ended, because this
+/// Waits until each host has finished the last request of a command that has exited, because that
 /// request may still stop a node.
 pub async fn await_last_requests(fleet: &Fleet, progress: &Progress) {
     let wait = async |member: Member| {
@@ -147,23 +149,27 @@ pub async fn await_last_requests(fleet: &Fleet, progress: &Progress) {
         while look(&member).await?.is_some_and(|held| held.is_ending) && poll.next_try().await {
             if !has_told {
                 has_told = true;
-                progress
-                    .step(&member.host.name, "waiting for the last request of an earlier command");
+                progress.step(
+                    &member.host.name,
+                    "waiting for an earlier command's last request to finish",
+                );
             }
         }
         Ok(())
     };
-    // Ignore errors. The next step of the command would fail for the same reason, and report it.
+    // Ignore errors: the command's next step will fail for the same reason and report it.
     fleet.gather(wait).await;
 }
 
-/// If another command is changing the hosts now, adds this to the error of a plan, because it is
-/// probably the cause.
+/// If another command is currently changing the hosts, adds that to a planning error, because it is
+/// the likely cause.
 pub async fn explain(error: Error, fleet: &Fleet) -> Error {
     match live(fleet).await {
         Some(Holder { who, what, since, .. }) => error
             .because(format!("{who} has been changing the hosts with {what:?} since {since}"))
-            .hint("nothing was changed. Run this command again when the other command has ended"),
+            .hint(
+                "nothing was changed. Run this command again when the other command has finished",
+            ),
         None => error,
     }
 }

@@ -1,8 +1,9 @@
-//! Decides at which address this machine reaches a node.
+//! Chooses the address at which this machine connects to a node.
 //!
-//! A host has up to two addresses: `advertise`, and the *public* one, to which ssh connects. The public
-//! one comes first, because a private address may belong to another machine in the operator's own
-//! network. Both come from the inventory and the operator's ssh configuration, never from a host.
+//! A host has up to two addresses: `advertise`, and the *public* address that ssh connects to. The
+//! public address is preferred, because a private address may belong to a different machine in the
+//! operator's own network. Both come from the inventory and the operator's ssh configuration, never
+//! from a host.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -20,7 +21,7 @@ const ANSWER_WITHIN: Duration = Duration::from_millis(1_500);
 /// `advertise` is tried only if the public address has not accepted a connection within this time.
 const HEAD_START: Duration = Duration::from_millis(400);
 
-/// Each port has its own routes, because a firewall may open only one of them to the outside.
+/// Each port is routed separately, because a firewall may expose only one of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Port {
     Client,
@@ -40,11 +41,12 @@ impl Port {
     }
 }
 
-/// The addresses of one port of all nodes.
+/// The address of one port on every node.
 #[derive(Clone, Debug)]
 pub struct Routes {
     port: Port,
-    /// For each advertised `host:port` that this machine does not use: the public one.
+    /// Maps each advertised `host:port` that this machine does not use to the public one that it
+    /// uses instead.
     public: BTreeMap<String, String>,
 }
 
@@ -54,7 +56,7 @@ enum Way {
     Advertised,
 }
 
-/// The best answer comes first.
+/// The outcome of a connection attempt, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Answer {
     Accepted,
@@ -63,17 +65,19 @@ enum Answer {
 }
 
 impl Routes {
-    /// Returns the routes of a machine in the network of the hosts.
+    /// Returns the routes for a machine inside the hosts' network.
     pub fn advertised(port: Port) -> Routes {
         Routes { port, public: BTreeMap::new() }
     }
 
-    /// Returns the routes of this machine. Connects only to hosts with two addresses, and sends no data.
+    /// Determines the routes for this machine. Probes only hosts that have two addresses, and sends
+    /// no data.
     pub async fn find(inventory: &Inventory, port: Port) -> Routes {
         let hosts = &inventory.hosts;
         let addresses =
             join_all(hosts.iter().map(|host| public_address(inventory, host, port))).await;
-        // An address of several nodes belongs to a gateway that forwards only their ssh ports.
+        // An address shared by several nodes belongs to a router that forwards only their ssh
+        // ports.
         let is_unique =
             |one: &SocketAddr| addresses.iter().flatten().filter(|it| *it == one).count() == 1;
         let mut pairs = Vec::new();
@@ -96,9 +100,11 @@ impl Routes {
     }
 }
 
-/// Resolves the address to which ssh connects, with the number of `port`.
-/// Returns `None` if the host has no public address that differs from `advertise`.
-/// The result is an IP address, because a node shows its pages under no name that it does not know.
+/// Resolves the address that ssh connects to, combined with the number of `port`. Returns `None` if
+/// the host has no public address that differs from `advertise`.
+///
+/// The result is an IP address, because a node rejects HTTP requests for host names that it does
+/// not know.
 async fn public_address(inventory: &Inventory, host: &Host, port: Port) -> Option<SocketAddr> {
     if host.address == host.advertise && host.address.parse::<IpAddr>().is_ok() {
         return None;
@@ -108,17 +114,20 @@ async fn public_address(inventory: &Inventory, host: &Host, port: Port) -> Optio
         return None;
     }
     let found = timeout(ANSWER_WITHIN, lookup_host((name, port.number(host)))).await.ok()?.ok()?;
-    // At a loopback address, ssh uses a forwarded port. The other ports there belong to this machine.
+    // A loopback address means that ssh uses a forwarded port. The other ports at that address
+    // belong to this machine.
     let remote = found.filter(|address| !address.ip().is_loopback());
     // Prefer the IP version on which the node listens.
     remote.min_by_key(|address| address.is_ipv4() != host.listen.is_ipv4())
 }
 
-/// Takes the advertised and the public address of each node. Keeps those whose public address is better.
+/// Given each node's advertised and public address, keeps the pairs whose public address is the
+/// better choice.
 async fn keep_public(pairs: Vec<(String, String)>) -> BTreeMap<String, String> {
     let tried =
         join_all(pairs.iter().map(|(advertised, public)| try_both(advertised, public))).await;
-    // A node that is down gets the way that works best for the others, because it may come back.
+    // A node that is down may come back, so give it the kind of route that works best for the
+    // others.
     let best_way = tried.iter().min().map_or(Way::Public, |(_, way)| *way);
     let mut kept = BTreeMap::new();
     for ((advertised, public), (answer, way)) in pairs.into_iter().zip(tried) {
@@ -130,7 +139,7 @@ async fn keep_public(pairs: Vec<(String, String)>) -> BTreeMap<String, String> {
     kept
 }
 
-/// Returns the way that accepts a connection first, or else the way with the better answer.
+/// Returns the route that accepts a connection first, or else the one with the better outcome.
 async fn try_both(advertised: &str, public: &str) -> (Answer, Way) {
     let try_after = async |delay, address: &str, way| {
         sleep(delay).await;

@@ -1,13 +1,15 @@
-//! Sends requests to hosts. No other module of this crate reaches a host.
+//! Sends requests to hosts over ssh. No other module in this crate contacts a host.
 //!
-//! A [`Session`] is one connection of the system's own `ssh` (ControlMaster). So agents, jump hosts,
-//! hardware keys and `~/.ssh/config` work as usual. On this connection, the crate `openssh` starts the
-//! program `paxos-host` ([`loader`]), which answers the requests of [`paxos_host::protocol`].
+//! A [`Session`] is one connection made by the system's `ssh` (ControlMaster), so ssh-agent, jump
+//! hosts, hardware keys and `~/.ssh/config` work as usual. Over this connection, the `openssh`
+//! crate starts `paxos-host` (see [`loader`]), which handles the requests defined in
+//! [`paxos_host::protocol`].
 //!
-//! - *Strict host keys.* ssh compares the keys of hosts and jump hosts with the known_hosts file
-//!   beside the inventory, and with the user's own files (see [`known_hosts`]).
-//! - *Requests are sent through stdin*, so process lists on the host do not show them. Neither
-//!   requests nor answers are written to the log.
+//! - *Strict host key checking.* ssh verifies the keys of hosts and jump hosts against the
+//!   known_hosts file next to the inventory, and against the user's own files (see
+//!   [`known_hosts`]).
+//! - *Requests are sent over stdin*, so they do not appear in the host's process list. Neither
+//!   requests nor responses are logged.
 
 mod channel;
 mod configuration;

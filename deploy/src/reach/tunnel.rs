@@ -1,5 +1,5 @@
-//! The ssh command with which an operator reaches the status page of a node. A node shows its pages
-//! to its own machine, so the tunnel works without `scrape_from`.
+//! Builds the ssh command for a tunnel to a node's status page. A node always serves HTTP requests
+//! from its own machine, so the tunnel works without `scrape_from`.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -8,7 +8,8 @@ use hosts::{Host, Ssh, SshAddress};
 
 use crate::reach::ssh::quote;
 
-/// Returns a shell command that forwards `local` to the listener `remote` of the host, until it is ended.
+/// Returns a shell command that forwards `local` to the address `remote` on the host until the
+/// command is stopped.
 pub fn command(host: &Host, local: SocketAddr, remote: SocketAddr) -> String {
     let forward = format!("{local}:{}", monitoring::monitor::local(remote));
     let Ssh { user, port, jump, .. } = &host.ssh;
@@ -16,8 +17,8 @@ pub fn command(host: &Host, local: SocketAddr, remote: SocketAddr) -> String {
     format!("ssh -N -L {} {}", quote(&forward), arguments(&host.ssh, jump, target))
 }
 
-/// Returns the arguments of ssh for a login to `target` through the hosts in `jump`. They do not use
-/// `-J`, because ssh would not apply the key and the known_hosts file to the jump hosts.
+/// Returns the ssh arguments for logging in to `target` through the hosts in `jump`. `-J` is
+/// avoided, because ssh would not apply the key and the known_hosts file to the jump hosts.
 fn arguments(settings: &Ssh, jump: &[String], target: SshAddress<'_>) -> String {
     let mut options = Vec::new();
     if let Some(file) = &settings.identity_file {
@@ -28,7 +29,8 @@ fn arguments(settings: &Ssh, jump: &[String], target: SshAddress<'_>) -> String 
     options.push(format!("UserKnownHostsFile={known_hosts} ~/.ssh/known_hosts"));
     if let Some((last, earlier)) = jump.split_last() {
         let last = SshAddress::parse(last).expect("the inventory has only valid jump hosts");
-        // The outer ssh replaces `%%` by `%`, and `%h` and `%p` by the address of its target.
+        // The outer ssh replaces `%%` with `%`, and `%h` and `%p` with its target's address and
+        // port.
         let proxy = arguments(settings, earlier, last).replace('%', "%%");
         options.push(format!("ProxyCommand=ssh -W \"[%h]:%p\" {proxy}"));
     }
@@ -39,7 +41,7 @@ fn arguments(settings: &Ssh, jump: &[String], target: SshAddress<'_>) -> String 
     words.join(" ")
 }
 
-/// Escapes a path for an option of ssh, where a space separates paths and `%` begins a token.
+/// Escapes a path for an ssh option, in which a space separates paths and `%` starts a token.
 fn in_option(path: &Path) -> String {
     let path = path.display().to_string().replace('%', "%%");
     if path.contains([' ', '\'']) { format!("\"{path}\"") } else { path }

@@ -1,4 +1,4 @@
-//! Reaches a gateway or the monitor, and reads its status.
+//! Connects to a gateway or the monitor and reads its status.
 
 use std::time::Duration;
 
@@ -16,12 +16,12 @@ const PAGE_WITHIN: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 pub enum Report {
     Stopped,
-    /// The process runs, but does not answer.
+    /// The process is running but not responding.
     Silent,
     Running(Box<Status>),
 }
 
-/// Returns a fleet with exactly one member.
+/// Connects to `host`, and returns a fleet with that host as its only member.
 pub async fn connect(inventory: &Inventory, host: &Host) -> Result<Fleet> {
     let fleet = fleet::connect(&[host], 1, |host| Destination::of(inventory, host)).await;
     Error::merge(fleet.unasked.clone()).map(|()| fleet)
@@ -37,8 +37,9 @@ pub async fn read_through_ssh(member: &Member) -> Result<Report> {
     })
 }
 
-/// Reads the status of a gateway over HTTP, without ssh.
-/// Returns `None` unless this machine reaches the HTTP port of exactly this service.
+/// Reads a gateway's status over HTTP, without ssh.
+/// Returns `None` unless this machine can reach the HTTP port and the response comes from this
+/// exact service.
 pub async fn read_directly(inventory: &Inventory, host: &Host) -> Option<Report> {
     if host.monitor().is_some() || !host.ssh.jump.is_empty() {
         return None;

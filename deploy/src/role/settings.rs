@@ -1,6 +1,7 @@
-//! The files of a gateway or a monitor. They have no secret, because these hosts are trusted less than nodes.
+//! Generates the files for a gateway or a monitor. They contain no secrets, because these hosts are
+//! less trusted than nodes.
 //!
-//! All functions expect an inventory whose `hosts` are only the members.
+//! All functions expect an inventory whose `hosts` contains only members.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -15,12 +16,13 @@ use serde::Serialize;
 use crate::digest;
 use crate::error::{Error, Result};
 
-/// Returns the text of the file that says whose folder this is.
+/// Returns the contents of the marker file that records which role and cluster own the deploy
+/// directory.
 pub fn mark(inventory: &Inventory, host: &Host) -> String {
     format!("{} {}\n", host.role(), inventory.cluster.name)
 }
 
-/// Returns the settings and `access.toml` in one text, like the `node.toml` of a node.
+/// Returns the settings and `access.toml` as one string, like a node's `node.toml`.
 pub(crate) fn settings_toml(inventory: &Inventory, host: &Host) -> Result<String> {
     let service = match &host.role_settings {
         RoleSettings::Node => panic!("{} is a node, and needs a node.toml", host.name),
@@ -48,14 +50,14 @@ pub fn monitor_settings(inventory: &Inventory, host: &Host, monitor: &Monitor) -
             grafana: SocketAddr::new(host.listen, monitor.grafana_port),
             scrape_interval: inventory.monitoring.scrape_interval,
         },
-        // Whoever reaches this port can silence alerts.
+        // Bind to localhost, because anyone who can reach this port can silence alerts.
         alertmanager: (Ipv4Addr::LOCALHOST, monitor.alertmanager_port).into(),
         alertmanager_config: monitor.alertmanager_config.clone(),
     }
 }
 
-/// Returns the content of `access.toml`: the addresses that the service connects to.
-/// Fails if the file of the CA cannot be read, or if the URL of an Alertmanager is invalid.
+/// Returns the contents of `access.toml`: the addresses that the service connects to. Fails if the
+/// CA file cannot be read or an Alertmanager URL is invalid.
 pub fn access(inventory: &Inventory, host: &Host) -> Result<Access> {
     let target = |host: &Host| scrape_target(host, host.http_endpoint());
     let parse_url = |url: &String| {
@@ -81,24 +83,25 @@ pub fn access(inventory: &Inventory, host: &Host) -> Result<Access> {
     Ok(Access { revision, ..access })
 }
 
-/// `address` is the HTTP port, as Prometheus reaches it.
+/// `address` is the HTTP address at which Prometheus reaches the host.
 pub fn scrape_target(host: &Host, address: String) -> ScrapeTarget {
     let zone = host.labels.get("zone").cloned().unwrap_or_default();
     ScrapeTarget { node: host.name.clone(), host: host.address.clone(), zone, address }
 }
 
-/// Returns the addresses of the nodes in the `access.toml` of a service.
+/// Returns the node addresses in a service's `access.toml`.
 pub(crate) fn nodes_in(access_toml: &str) -> Vec<String> {
     let Access { seeds, nodes, .. } = toml::from_str(access_toml).unwrap_or_default();
     seeds.into_iter().chain(nodes.into_iter().map(|target| target.address)).collect()
 }
 
-/// The names in [`named_values`] that let alerts reach a person.
+/// The keys in [`named_values`] that deliver alerts to a person.
 pub(crate) const RECEIVERS: [&str; 5] =
     ["alertmanager_config", "alertmanagers", "alerts.webhook", "alerts.slack", "alerts.mail"];
 
-/// Returns what an operator has chosen in a text of [`settings_toml`], for plans and the history. Leaves out
-/// the members and their CA, which follow the cluster. Returns `None` for the settings of a node.
+/// Extracts the operator-chosen values from the output of [`settings_toml`], for plans and the
+/// history. Omits the members and their CA, which track the cluster. Returns `None` for a node's
+/// settings.
 pub(crate) fn named_values(text: &str) -> Option<Vec<(&'static str, String)>> {
     let (settings, access) = config::split_node_toml(text);
     let settings: Settings = toml::from_str(settings).ok()?;
@@ -149,7 +152,8 @@ pub(crate) fn named_values(text: &str) -> Option<Vec<(&'static str, String)>> {
     Some(values)
 }
 
-/// The path of a URL can be a password. A short digest stands for it, so that a plan still shows its change.
+/// The path of a URL can be a secret. Replaces it with a short digest, so that a plan still shows
+/// when it changes.
 fn without_secret(url: &Setting) -> String {
     match url {
         Setting::Literal(url) => format!(
@@ -161,8 +165,8 @@ fn without_secret(url: &Setting) -> String {
     }
 }
 
-/// Returns only the certificates in the file `tls.ca`, because it may have the key of the CA too.
-/// Returns `None` if the inventory names no CA.
+/// Returns only the certificates from the `tls.ca` file, which may also contain the CA's private
+/// key. Returns `None` if the inventory specifies no CA.
 fn read_ca(inventory: &Inventory) -> Result<Option<String>> {
     let Some(path) = inventory.tls.as_ref().and_then(|tls| tls.certificates.ca()) else {
         return Ok(None);
@@ -171,7 +175,7 @@ fn read_ca(inventory: &Inventory) -> Result<Option<String>> {
     let text = std::fs::read(path).map_err(|cause| error().because(cause))?;
     let certificates = certificate::only_certificates(&text);
     if certificates.is_empty() {
-        return Err(error().because("the file has no certificate"));
+        return Err(error().because("the file contains no certificate"));
     }
     Ok(Some(certificates))
 }

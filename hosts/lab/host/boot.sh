@@ -1,23 +1,23 @@
 #!/bin/sh
-# The first process of a test host: gives it folders and a name of its own, then becomes its sshd, or a
-# systemd that starts the sshd.
+# The init process of a test host. Sets up the host's private directories and host name, then execs sshd, or
+# systemd, which starts sshd.
 #
 #   boot.sh CHASSIS NAME SSHD [GROUP]
 #
-# It is started in namespaces of its own (net, mount, pid, uts), so no other process sees these changes.
-# They end with the last process of the host. CHASSIS is the host's folder on the real machine. Its
-# folder disk/ keeps its content while the host is switched off. GROUP is the control group of a host
-# with systemd.
+# It runs in its own namespaces (net, mount, pid, uts), so no other process sees these changes, and they
+# disappear when the host's last process exits. CHASSIS is the host's directory on the real machine. Its
+# disk/ subdirectory persists while the host is powered off. GROUP is the cgroup of a host that runs
+# systemd.
 set -eu
 chassis=$1
 name=$2
 sshd=$3
 group=${4-}
 
-# The following mounts use /mnt, because one of them may cover the folder that contains the chassis.
+# The following mounts use /mnt, because one of them may hide the directory that contains the chassis.
 mount --bind "$chassis" /mnt
-for folder in opt home root tmp var/lib var/log var/tmp; do
-    mount --bind "/mnt/disk/$folder" "/$folder"
+for dir in opt home root tmp var/lib var/log var/tmp; do
+    mount --bind "/mnt/disk/$dir" "/$dir"
 done
 
 # A fresh /run also hides the real machine's systemd and docker sockets.
@@ -37,10 +37,10 @@ if [ -n "$group" ]; then
     . /mnt/systemd.sh
 fi
 
-# Root on a test host is also root on the real machine. So it may only read all other folders.
+# Root on a test host is also root on the real machine, so make all other directories read-only.
 mount -o remount,bind,ro /
 
 cd /
-# A host that keeps a crontab needs a cron too.
+# A host that supports crontabs also needs a cron daemon.
 /mnt/bin/cron &
 exec "$sshd" -D -e -f /mnt/etc/sshd_config

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs a test host. After a line in the pipe CHASSIS/reset, kills the host and runs it again.
+# Runs a test host. When a line is written to the pipe CHASSIS/reset, kills the host and restarts it.
 #
 #   power.sh CHASSIS COMMAND…
 reset=$1/reset
@@ -11,6 +11,6 @@ while [ -p "$reset" ] || mkfifo -m 600 "$reset"; do
     button=$!
     wait "$host"
     [ $? = 137 ] || { kill "$button"; exit; }
-    # The kernel ends the processes of the host in the background. They must give up their ports first.
+    # The kernel kills the host's processes asynchronously. Wait until they have released their ports.
     while sleep 0.2 && grep -q ' 0A ' /proc/self/net/tcp; do :; done
 done

@@ -1,9 +1,9 @@
 # shellcheck shell=sh
 # Second part of boot.sh for a host with systemd. Prepares what systemd expects of a container, then
-# becomes systemd.
+# execs systemd.
 
-# The host gets its own control group in every hierarchy of the kernel, so its systemd can limit and
-# end services. The next `unshare` makes these groups the roots that the host sees.
+# The host gets its own cgroup in every hierarchy, so that its systemd can limit and stop services. The
+# `unshare` below makes these cgroups the roots that the host sees.
 mkdir -p /run/groups
 # shellcheck disable=SC2154 # boot.sh sets `group`.
 while IFS=: read -r _ controllers _; do
@@ -13,7 +13,7 @@ while IFS=: read -r _ controllers _; do
         *) mount -t cgroup -o "$controllers" groups /run/groups ;;
     esac
     mkdir -p "/run/groups/$group"
-    # A cpuset without processors takes no process. Nothing here needs this controller.
+    # A process cannot join a cpuset that has no CPUs. Nothing here needs this controller.
     echo 0 2> /dev/null > "/run/groups/$group/cgroup.procs" || [ "$controllers" = cpuset ]
     umount /run/groups
 done < /proc/self/cgroup
@@ -21,7 +21,7 @@ rmdir /run/groups
 
 mount --bind /mnt/units /etc/systemd/system
 
-# Only harmless devices, and no settings of the real machine's kernel.
+# Expose only safe devices, and make the real machine's kernel settings read-only.
 mount -t tmpfs -o mode=755 dev /run/lock
 for device in null zero full random urandom tty; do
     touch "/run/lock/$device"
@@ -41,7 +41,7 @@ cd /
 export container=lab
 exec unshare --cgroup setpriv --bounding-set -sys_module,-sys_rawio,-sys_time,-syslog /bin/sh -c '
     if grep -q name=systemd /proc/self/cgroup; then
-        # Version 1 of control groups: systemd mounts the hierarchies itself.
+        # With cgroup v1, systemd mounts the hierarchies itself.
         mount -t tmpfs -o mode=755 cgroup /sys/fs/cgroup
         mkdir /sys/fs/cgroup/systemd
         mount -t cgroup -o none,name=systemd cgroup /sys/fs/cgroup/systemd

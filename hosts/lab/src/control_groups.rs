@@ -1,4 +1,4 @@
-//! The control groups of test hosts with systemd, in every hierarchy of the kernel.
+//! Cleans up the cgroups of test hosts that run systemd, in every cgroup hierarchy.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,9 +7,8 @@ use std::time::{Duration, Instant};
 use crate::TIMEOUT;
 use crate::tools::{Attempt, LabError};
 
-/// Removes all control groups of a host. The caller must kill the processes of the host first. The
-/// kernel refuses to remove a group until its processes have ended, so this function tries several
-/// times.
+/// Removes all cgroups of a host. The caller must kill the host's processes first. A cgroup cannot
+/// be removed until its processes have exited, so this retries until `TIMEOUT`.
 pub(crate) fn remove(host: &str) -> Result<(), LabError> {
     let deadline = Instant::now() + TIMEOUT;
     let mounts = fs::read_to_string("/proc/mounts").unwrap_or_default();
@@ -31,7 +30,8 @@ pub(crate) fn remove(host: &str) -> Result<(), LabError> {
     Ok(())
 }
 
-/// Removes a group and all groups below it. The files in these folders disappear with them.
+/// Removes a cgroup and its descendants. The kernel removes the files in these directories along
+/// with them.
 fn remove_group(group: &Path) -> std::io::Result<()> {
     for entry in fs::read_dir(group)? {
         let path = entry?.path();

@@ -1,4 +1,5 @@
-//! The files in the folder of a lab. `down` removes only folders that have the marker file.
+//! Manages the files in a lab's directory. `down` only removes directories that contain the marker
+//! file.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -11,7 +12,7 @@ use crate::{Lab, Machine, network};
 
 const MARKER: &str = "lab.json";
 
-/// Reads the marker file of a lab. Returns `None` if the folder does not belong to a lab.
+/// Reads a lab's marker file. Returns `None` if `dir` is not a lab directory.
 pub(crate) fn read_marker(dir: &Path) -> Result<Option<Lab>, LabError> {
     let path = dir.join(MARKER);
     match fs::read(&path) {
@@ -21,17 +22,18 @@ pub(crate) fn read_marker(dir: &Path) -> Result<Option<Lab>, LabError> {
     }
 }
 
-/// Creates the folder of a lab, which will contain private keys. The marker is its first file, so
-/// that `down` recognizes the folder even after an interrupted `up`.
+/// Creates the lab directory with mode 0700, because it will hold private keys. The marker is
+/// written first, so that `down` recognizes the directory even after an interrupted `up`.
 pub(crate) fn write_marker(lab: &Lab) -> Result<(), LabError> {
-    let doing = || format!("make {}", lab.dir.display());
+    let doing = || format!("create {}", lab.dir.display());
     fs::DirBuilder::new().recursive(true).mode(0o700).create(&lab.dir).attempt(doing)?;
-    let text = serde_json::to_string(lab).expect("a lab can be written as JSON");
+    let text = serde_json::to_string(lab).expect("a lab serializes to JSON");
     replace(&lab.dir.join(MARKER), &(text + "\n"))
 }
 
-/// Lets [`Lab::identity_file`] lead to `key` through a link in `/run`, which a restart of the machine
-/// removes. So no inventory of the lab is valid until `up` has created the network again.
+/// Points [`Lab::identity_file`] at `key` through a symlink in `/run`, which does not survive a
+/// reboot. After a reboot, the lab's inventory is therefore invalid until `up` has recreated the
+/// network.
 pub(crate) fn show_key(lab: &Lab, key: &Path) -> Result<(), LabError> {
     link(&link_to_key(lab.index), key)?;
     link(&lab.identity_file(), &link_to_key(lab.index))?;
@@ -75,8 +77,8 @@ pub(crate) fn write_ssh_files(lab: &Lab) -> Result<(), LabError> {
     replace(&lab.ssh_config(), &ssh_config)
 }
 
-/// Writes the inventory. The operator may have edited an existing one, so only new hosts are added,
-/// and the addresses are updated if the network of the lab has changed.
+/// Writes the inventory. An existing one may have been edited by the operator, so this only appends
+/// new hosts, and updates the addresses if the lab's subnet has changed.
 pub(crate) fn write_inventory(lab: &Lab) -> Result<(), LabError> {
     let path = lab.inventory();
     let mut text = match fs::read_to_string(&path) {
@@ -96,8 +98,7 @@ pub(crate) fn write_inventory(lab: &Lab) -> Result<(), LabError> {
     replace(&path, &text)
 }
 
-/// Replaces the network number in every lab address. This number may change when the machine
-/// restarts.
+/// Replaces the subnet number in every lab address. The number may change after a reboot.
 fn in_network(text: &str, index: u8) -> String {
     const LABS: &str = "\"10.231.";
     let mut parts = text.split(LABS);
@@ -128,12 +129,12 @@ fn head_of_inventory(lab: &Lab) -> String {
     )
 }
 
-/// Removes the folder of a lab, and its parent folder `.lab` if no other lab is left in it. Returns
-/// whether the folder of the lab was removed.
+/// Removes the lab directory, and its parent `.lab` if no other lab is left in it. Returns whether
+/// the lab directory was removed.
 pub(crate) fn remove(dir: &Path, name: &str) -> Result<bool, LabError> {
     let doing = || format!("remove {}", dir.display());
     if read_marker(dir)?.is_none_or(|marker| marker.name != name) {
-        // This is not the folder of the lab, so remove it only if it is empty.
+        // This directory does not belong to the lab, so remove it only if it is empty.
         return Ok(fs::remove_dir(dir).is_ok());
     }
     // Remove the marker file last, so that an interrupted removal can be repeated.
@@ -151,7 +152,7 @@ pub(crate) fn remove(dir: &Path, name: &str) -> Result<bool, LabError> {
     fs::remove_file(dir.join(MARKER)).attempt(doing)?;
     fs::remove_dir(dir).attempt(doing)?;
     if let Some(labs) = dir.parent().filter(|labs| labs.file_name() == Some(".lab".as_ref())) {
-        // Ignore an error: it means that the folder contains other labs.
+        // An error means that the directory still contains other labs.
         let _ = fs::remove_dir(labs);
     }
     Ok(true)

@@ -1,24 +1,26 @@
-//! Creates test hosts on this machine. A group of such hosts is called a lab. Each host has its own
-//! address, sshd, folders and processes. Tools cannot distinguish a lab from production: the lab
-//! has an inventory, and they connect to its hosts over ssh. Several labs can run at the same time.
+//! Creates test hosts on the local machine. A group of test hosts is called a *lab*. Each host has
+//! its own address, sshd, file system and processes. To the deployment tools, a lab looks like
+//! production: it has an inventory, and its hosts are reached over ssh. Several labs can run at the
+//! same time.
 //!
-//! A host is a set of Linux namespaces. Its *net* namespace has a name (`pxl7-n1`) and a virtual
-//! cable (veth) to the lab's switch. Its *mount*, *pid* and *uts* namespaces end with its first
-//! process (`host/boot.sh`, then sshd or systemd). Killing this process is like a power failure. The
-//! disk of the host is a folder, which stays until the lab is removed.
+//! A host is a set of Linux namespaces. Its *net* namespace is named (`pxl7-n1`) and is connected
+//! to the lab's switch by a veth pair. Its *mount*, *pid* and *uts* namespaces live as long as its
+//! init process (`host/boot.sh`, then sshd or systemd), so killing that process simulates a power
+//! failure. The host's disk is a directory that persists until the lab is removed.
 //!
-//! The switch is a bridge in its own net namespace (`pxl7`). In the main namespace, Docker's
-//! firewall rules would drop its packets. A virtual cable connects the switch to the real machine:
-//! the device `pxl7` with the address 10.231.7.1.
+//! The switch is a bridge in a separate net namespace (`pxl7`), because in the main namespace
+//! Docker's firewall rules would drop its packets. Another veth pair connects the switch to the
+//! real machine, where it appears as the device `pxl7` with the address 10.231.7.1.
 //!
-//! *No packet for a lab leaves the machine.* The hosts have no default route. On the real machine, a
-//! route refuses the lab's addresses when its device is gone ([`keep_on_this_machine`]). A restart of the
-//! machine removes this route, but also the way to the lab's ssh key, so `paxosctl` refuses the inventory.
+//! *Lab traffic never leaves the machine.* The hosts have no default route. On the real machine, an
+//! `unreachable` route covers the lab's addresses once its device is gone
+//! ([`keep_on_this_machine`]). A reboot removes this route, but it also removes the symlink to the
+//! lab's ssh key, so `paxosctl` rejects the inventory.
 //!
-//! *The kernel is the only record of existing hosts.* The processes of a host are those in its net
-//! namespace. The alias of a network device (a text that the kernel stores) says which lab the
-//! device belongs to. So `down` finds everything that a killed `up` has created, and no unrelated
-//! process is killed because of an old pid file.
+//! *The kernel is the only record of which hosts exist.* A host's processes are those in its net
+//! namespace, and a network device's alias (`ifalias`) names the lab that owns it. This lets `down`
+//! find everything that a killed `up` created, and no unrelated process is killed because of a
+//! stale pid file.
 
 mod control_groups;
 mod files;
@@ -40,28 +42,29 @@ pub use tools::{LabError, requirements, requirements_of_systemd};
 
 use tools::Attempt;
 
-/// The password that sudo wants from the login `admin`. sshd accepts no passwords.
+/// The sudo password of the user `admin`. sshd does not accept passwords.
 pub const SUDO_PASSWORD: &str = "open-sesame";
 
-/// Time limit for the start or stop of a host, which normally takes some tens of milliseconds.
+/// Timeout for starting or stopping a host, which normally takes tens of milliseconds.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const HOSTS_MAX: usize = 64;
 
 #[derive(Clone, Debug)]
 pub struct LabSettings {
     pub name: String,
-    /// The parent folder of all labs.
+    /// The parent directory of all labs.
     pub dir: PathBuf,
     pub hosts: usize,
-    /// True if the first process of each host is systemd, not sshd.
+    /// Whether each host runs systemd as its init process instead of sshd.
     pub systemd: bool,
 }
 
-/// A lab that has been started. The marker file in its folder contains these values.
+/// A lab that has been started. These fields are stored in the marker file in its directory.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Lab {
     name: String,
-    /// The number in the names of the lab's network devices, and in the addresses of its hosts.
+    /// The subnet number, used in the names of the lab's network devices and in the addresses of
+    /// its hosts.
     index: u8,
     hosts: usize,
     systemd: bool,
@@ -97,11 +100,11 @@ pub struct Removed {
 }
 
 impl Lab {
-    /// Starts a lab. If it exists already, starts the hosts that are off, and adds hosts if
-    /// `settings` asks for more. The disks of the hosts keep their content.
+    /// Starts a lab. If it already exists, starts the hosts that are powered off, and adds hosts if
+    /// `settings` specifies more. Existing disks are preserved.
     ///
-    /// Sets the umask of this process to 022, because sshd and `paxosctl` refuse files on a host that
-    /// a group can write.
+    /// Sets this process's umask to 022, because sshd and `paxosctl` reject group-writable files on
+    /// a host.
     pub fn up(settings: &LabSettings) -> Result<Lab, LabError> {
         requirements()?;
         rustix::process::umask(0o022.into());
@@ -109,10 +112,10 @@ impl Lab {
             requirements_of_systemd()?;
         }
         hosts::cluster_name(&settings.name).map_err(|why| {
-            LabError::new(format!("a lab cannot be called {:?}", settings.name)).hint(why)
+            LabError::new(format!("invalid lab name {:?}", settings.name)).hint(why)
         })?;
         if !(1..=HOSTS_MAX).contains(&settings.hosts) {
-            let message = format!("a lab has 1 to {HOSTS_MAX} hosts, not {}", settings.hosts);
+            let message = format!("a lab must have 1 to {HOSTS_MAX} hosts, not {}", settings.hosts);
             return Err(LabError::new(message));
         }
         let _lock = tools::lock()?;
@@ -120,7 +123,7 @@ impl Lab {
         let former = files::read_marker(&dir)?;
         if let Some(Lab { hosts, systemd, .. }) = former {
             let refused = |message: String| {
-                let hint = format!("`cargo xtask lab down --name {name}` removes the lab");
+                let hint = format!("remove the lab with `cargo xtask lab down --name {name}`");
                 Err(LabError::new(message).hint(hint))
             };
             if hosts > settings.hosts {
@@ -153,15 +156,15 @@ impl Lab {
         Ok(lab)
     }
 
-    /// Removes a lab, if it exists. Finds its folder even outside of `dir`, because the alias of
-    /// the lab's network device contains the path.
+    /// Removes a lab, if it exists. Finds the lab directory even outside `dir`, because the alias
+    /// of the lab's network device contains its path.
     pub fn down(dir: &Path, name: &str) -> Result<Removed, LabError> {
         requirements()?;
         let _lock = tools::lock()?;
         network::remove_orphans()?;
         let mut removed = Removed::default();
-        // Do not resolve links here, because their owners are checked before the removal.
-        let dir = std::path::absolute(dir).attempt(|| format!("find {}", dir.display()))?;
+        // Do not resolve symlinks here, because their owners are checked before removal.
+        let dir = std::path::absolute(dir).attempt(|| format!("resolve {}", dir.display()))?;
         let mut homes = vec![dir.join(name)];
         for owned in network::labs()?.into_iter().filter(|lab| lab.name == name) {
             let (hosts, processes) = network::remove(owned.index)?;
@@ -197,8 +200,8 @@ impl Lab {
         self.dir.join("inventory.toml")
     }
 
-    /// Returns the path of the private key for all logins on every host: `root`, `ubuntu` (sudo without
-    /// a password), `admin` (sudo with [`SUDO_PASSWORD`]) and `ops` (no root rights).
+    /// Returns the path of the private key for all ssh logins on every host: `root`, `ubuntu`
+    /// (passwordless sudo), `admin` (sudo with [`SUDO_PASSWORD`]) and `ops` (unprivileged).
     pub fn identity_file(&self) -> PathBuf {
         self.dir.join("id_ed25519")
     }
@@ -220,12 +223,12 @@ impl Lab {
         Ok(self.machine(host)?.address)
     }
 
-    /// Runs a shell script as root on a test host, without ssh and the network.
+    /// Runs a shell script as root on a test host, bypassing ssh and the network.
     pub fn run(&self, host: &str, script: &str) -> Result<Output, LabError> {
         self.machine(host)?.run(script)
     }
 
-    /// Like [`Lab::run`], but returns the script's stdout. It is an error if the script fails.
+    /// Like [`Lab::run`], but returns the script's stdout. Returns an error if the script fails.
     pub fn output(&self, host: &str, script: &str) -> Result<String, LabError> {
         let output = self.run(host, script)?;
         if output.status.success() {
@@ -235,24 +238,24 @@ impl Lab {
             .because(String::from_utf8_lossy(&output.stderr)))
     }
 
-    /// Returns the pids on the real machine of all processes with this program name.
+    /// Returns the pids, as seen from the real machine, of the host's processes with this name.
     pub fn processes(&self, host: &str, name: &str) -> Result<Vec<i32>, LabError> {
         Ok(self.machine(host)?.processes(name))
     }
 
-    /// Sends SIGKILL to the processes that [`Lab::processes`] returns. Returns their number.
+    /// Sends SIGKILL to the processes that [`Lab::processes`] returns. Returns how many there were.
     pub fn kill_processes(&self, host: &str, name: &str) -> Result<usize, LabError> {
         let found = self.processes(host, name)?;
         found.iter().copied().for_each(tools::kill);
         Ok(found.len())
     }
 
-    /// Simulates a power failure of a host. The content of its disk is kept.
+    /// Simulates a power failure on a host. Its disk is preserved.
     pub fn switch_off(&self, host: &str) -> Result<(), LabError> {
         network::kill_all(&self.machine(host)?.namespace).map(drop)
     }
 
-    /// Starts a host, unless it is running already, and waits for its sshd.
+    /// Starts a host unless it is already running, and waits for its sshd.
     pub fn switch_on(&self, host: &str) -> Result<(), LabError> {
         let machine = self.machine(host)?;
         machine.switch_on(self.systemd)?;
@@ -282,14 +285,14 @@ impl Lab {
     }
 }
 
-/// Returns the absolute path of a lab's folder, even if the folder does not exist yet.
+/// Returns the absolute path of a lab's directory, which need not exist yet.
 fn folder(dir: &Path, name: &str) -> Result<PathBuf, LabError> {
-    let absolute = std::path::absolute(dir).attempt(|| format!("find {}", dir.display()))?;
-    // Resolve symbolic links, so that the folder has the same path in later calls.
+    let absolute = std::path::absolute(dir).attempt(|| format!("resolve {}", dir.display()))?;
+    // Resolve symlinks, so that later calls get the same path.
     let absolute = match fs::canonicalize(&absolute) {
         Ok(canonical) => canonical,
         Err(error) if error.kind() == io::ErrorKind::NotFound => absolute,
-        Err(error) => return Err(error).attempt(|| format!("find {}", dir.display())),
+        Err(error) => return Err(error).attempt(|| format!("resolve {}", dir.display())),
     };
     Ok(absolute.join(name))
 }

@@ -1,4 +1,4 @@
-//! One test host of a lab: its disk, its first process, and its other processes.
+//! A single test host in a lab: its disk, its init process and its other processes.
 
 use std::fs;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, chown, symlink};
@@ -23,25 +23,26 @@ const SUDOERS: &str = include_str!("../host/sudoers");
 
 struct Account {
     name: &'static str,
-    /// The user id, and the id of the account's group.
+    /// The uid, which is also the gid of the account's group.
     id: u32,
-    /// True if the account accepts the same ssh key as root.
+    /// Whether the account allows ssh logins, with the same key as root.
     is_login: bool,
-    /// The hash of the password, or `*` for no password.
+    /// The password hash, or `*` for no password.
     password_hash: &'static str,
 }
 
-/// The accounts besides root. Test hosts cannot create accounts, because their `/etc` is read-only.
+/// The accounts other than root. Test hosts cannot create accounts, because their `/etc` is
+/// read-only.
 const ACCOUNTS: [Account; 6] = [
-    // A login without root rights.
+    // An unprivileged login.
     Account { name: "ops", id: 4242, is_login: true, password_hash: "*" },
     // The accounts that `paxosctl` would create.
     Account { name: "paxos", id: 4243, is_login: false, password_hash: "*" },
     Account { name: "paxos-gateway", id: 4251, is_login: false, password_hash: "*" },
     Account { name: "paxos-monitor", id: 4252, is_login: false, password_hash: "*" },
-    // The login of a cloud server: its sudo needs no password.
+    // The typical login on a cloud server, with passwordless sudo.
     Account { name: "ubuntu", id: 4244, is_login: true, password_hash: "*" },
-    // A login whose sudo needs a password.
+    // A login that needs a password for sudo.
     Account { name: "admin", id: 4245, is_login: true, password_hash: SUDO_PASSWORD_HASH },
 ];
 
@@ -49,7 +50,8 @@ const ACCOUNTS: [Account; 6] = [
 const SUDO_PASSWORD_HASH: &str =
     "$6$lab$SKi8olSwXALPXliu/3o/6kAh8/t1W.CDoSWXVojmShUrzefxClVEKrZ0Xk2U9STqJffXPud9A3GAZ631Smcw51";
 
-/// Units of systemd that would change the real machine's kernel, or need a console.
+/// systemd units that are masked because they would modify the real machine's kernel or need a
+/// console.
 const MASKED: [&str; 14] = [
     "dev-hugepages.mount",
     "getty.target",
@@ -67,10 +69,10 @@ const MASKED: [&str; 14] = [
     "systemd-tmpfiles-setup-dev.service",
 ];
 
-/// If no process of a host runs after this time, its start has failed.
+/// A host that has no running process after this long has failed to boot.
 const BIRTH: Duration = Duration::from_secs(10);
 
-/// The folders on a test host's own disk, with their permissions.
+/// The directories on a test host's private disk, with their modes.
 const DISK: [(&str, u32); 7] = [
     ("opt", 0o755),
     ("home", 0o755),
@@ -82,7 +84,7 @@ const DISK: [(&str, u32); 7] = [
 ];
 
 impl Machine {
-    /// Creates the folder of this host. Keeps a disk or a key that exists already.
+    /// Creates this host's directory. Preserves an existing disk or key.
     pub(crate) fn make(&self, lab: &Lab) -> Result<(), LabError> {
         for (folder, mode) in DISK {
             make_folder(&self.folder.join("disk").join(folder), mode)?;
@@ -119,7 +121,8 @@ impl Machine {
         write(&self.folder.join("boot.sh"), BOOT)
     }
 
-    /// Starts the first process of this host, detached from this program, unless it is running.
+    /// Starts this host's init process, detached from the calling process, unless it is already
+    /// running.
     pub(crate) fn switch_on(&self, systemd: bool) -> Result<(), LabError> {
         let (name, namespace) = (&self.name, &self.namespace);
         if self.first_process().is_some() {
@@ -130,7 +133,7 @@ impl Machine {
         let console = self.console();
         let log = fs::File::create(&console).attempt(|| format!("create {}", console.display()))?;
         let errors = log.try_clone().attempt(|| format!("open {}", console.display()))?;
-        let sshd = find("sshd").expect("an earlier check has found sshd");
+        let sshd = find("sshd").expect("`requirements` found sshd");
         let status = tool("setsid")
             .args(["--fork", "ip", "netns", "exec", namespace, "/bin/sh"])
             .args([&self.folder.join("power.sh"), &self.folder])
@@ -152,8 +155,8 @@ impl Machine {
         Err(LabError::new(format!("cannot start host {name}")).because(last_lines(&console)))
     }
 
-    /// Waits until sshd listens. Does not connect to sshd, because newer releases treat connections
-    /// without login as attacks.
+    /// Waits until sshd is listening. Does not connect to it, because recent OpenSSH releases treat
+    /// connections that never authenticate as attacks.
     pub(crate) fn wait_for_sshd(&self) -> Result<(), LabError> {
         let begun = Instant::now();
         loop {
@@ -163,11 +166,11 @@ impl Machine {
             }
             let ended = processes.is_empty() && begun.elapsed() > BIRTH;
             if ended || begun.elapsed() > TIMEOUT {
-                let what = if ended { "ended" } else { "does not listen on port 22" };
+                let what = if ended { "exited" } else { "is not listening on port 22" };
                 let console = self.console();
-                return Err(LabError::new(format!("the sshd of host {} {what}", self.name))
+                return Err(LabError::new(format!("sshd on host {} {what}", self.name))
                     .because(last_lines(&console))
-                    .hint(format!("{} contains the output of the host", console.display())));
+                    .hint(format!("see the host's console output in {}", console.display())));
             }
             std::thread::sleep(Duration::from_millis(10));
         }
@@ -176,7 +179,7 @@ impl Machine {
     pub(crate) fn run(&self, script: &str) -> Result<Output, LabError> {
         let Some(first) = self.first_process() else {
             return Err(LabError::new(format!(
-                "cannot run a command on host {}, because it is switched off",
+                "cannot run a command on host {}, because it is powered off",
                 self.name
             )));
         };
@@ -189,7 +192,7 @@ impl Machine {
     }
 
     pub(crate) fn processes(&self, program: &str) -> Vec<i32> {
-        // Compare only fifteen bytes, because the kernel stores no more of a process name.
+        // The kernel truncates process names to 15 bytes.
         let kept = program.get(..15).unwrap_or(program);
         let mut found = processes_in(&self.namespace);
         found.retain(|process| {
@@ -199,7 +202,7 @@ impl Machine {
         found
     }
 
-    /// Returns the pid, on the real machine, of the process that has the pid 1 inside this host.
+    /// Returns the pid, as seen from the real machine, of this host's init process (its pid 1).
     fn first_process(&self) -> Option<i32> {
         processes_in(&self.namespace).into_iter().find(|process| {
             let status = fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
@@ -230,14 +233,14 @@ fn make_systemd(host_folder: &Path) -> Result<(), LabError> {
     ];
     for (target, link) in links.chain(wanted) {
         if link.symlink_metadata().is_err() {
-            symlink(target, &link).attempt(|| format!("make {}", link.display()))?;
+            symlink(target, &link).attempt(|| format!("create {}", link.display()))?;
         }
     }
     Ok(())
 }
 
-/// Writes the accounts of a test host, and the home folders of [`ACCOUNTS`]. The file `shadow` hides
-/// the password hashes of the real machine.
+/// Writes a test host's account files and creates the home directories of [`ACCOUNTS`]. The
+/// `shadow` file hides the real machine's password hashes.
 fn make_accounts(host_folder: &Path) -> Result<(), LabError> {
     let etc = host_folder.join("etc");
     let operator = host_folder.join("disk/root/.ssh/authorized_keys");
@@ -249,7 +252,7 @@ fn make_accounts(host_folder: &Path) -> Result<(), LabError> {
         group += &format!("{name}:x:{id}:\n");
         shadow += &format!("{name}:{password_hash}:20000:0:99999:7:::\n");
         let home = host_folder.join("disk/home").join(name);
-        // Never change a home folder after it was given away, because it may contain links.
+        // Never touch a home directory once the account owns it, because it may contain symlinks.
         if home.metadata().is_ok_and(|home| home.uid() == id) {
             continue;
         }
@@ -263,7 +266,7 @@ fn make_accounts(host_folder: &Path) -> Result<(), LabError> {
         }
         for path in owned.into_iter().rev() {
             chown(&path, Some(id), Some(id))
-                .attempt(|| format!("give {} to {name}", path.display()))?;
+                .attempt(|| format!("change the owner of {} to {name}", path.display()))?;
         }
     }
     write(&etc.join("passwd"), &passwd)?;
@@ -272,16 +275,16 @@ fn make_accounts(host_folder: &Path) -> Result<(), LabError> {
     write(&etc.join("shadow"), &shadow)
 }
 
-/// Removes the lines for [`ACCOUNTS`] from the real machine's `passwd` or `group`. The real machine
-/// may have such an account too, for example `ubuntu`.
+/// Removes the entries for [`ACCOUNTS`] from a copy of the real machine's `passwd` or `group`. The
+/// real machine may have an account of the same name, such as `ubuntu`.
 fn without_lab_accounts(table: &str) -> String {
     let is_other =
         |line: &&str| ACCOUNTS.iter().all(|account| line.split(':').next() != Some(account.name));
     table.split_inclusive('\n').filter(is_other).collect()
 }
 
-/// Returns whether a process listens on port 22 of the host. In `/proc/PID/net/tcp`, port 22 is
-/// written as 0016, and 0A means that a process listens.
+/// Returns whether anything is listening on the host's port 22. In `/proc/PID/net/tcp`, port 22
+/// appears as 0016 and the LISTEN state as 0A.
 fn listens_on_22(process: i32) -> bool {
     let table = fs::read_to_string(format!("/proc/{process}/net/tcp")).unwrap_or_default();
     table.lines().skip(1).any(|line| {
@@ -294,7 +297,8 @@ pub(crate) fn make_key(path: &Path, comment: &str) -> Result<(), LabError> {
     if path.exists() && path.with_extension("pub").exists() {
         return Ok(());
     }
-    // Remove the incomplete key of an interrupted `up`, because `ssh-keygen` would ask about it.
+    // Remove a partial key left by an interrupted `up`, or `ssh-keygen` would prompt before
+    // overwriting it.
     let _ = fs::remove_file(path);
     let file = path.display().to_string();
     call("ssh-keygen", &["-q", "-t", "ed25519", "-N", "", "-C", comment, "-f", &file]).map(|_| ())
@@ -307,7 +311,7 @@ fn last_lines(console: &Path) -> String {
 }
 
 fn make_folder(path: &Path, mode: u32) -> Result<(), LabError> {
-    let doing = || format!("make {}", path.display());
+    let doing = || format!("create {}", path.display());
     fs::DirBuilder::new().recursive(true).mode(0o755).create(path).attempt(doing)?;
     fs::set_permissions(path, fs::Permissions::from_mode(mode)).attempt(doing)
 }

@@ -1,4 +1,4 @@
-//! The network of a lab: its switch, and the virtual cables to its hosts.
+//! A lab's network: its switch, and the veth pairs that connect the hosts to it.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -8,14 +8,14 @@ use std::time::{Duration, Instant};
 use crate::tools::{Attempt, LabError, call, kill, processes_in};
 use crate::{Machine, TIMEOUT, control_groups};
 
-/// Every lab's network device has an alias, a text that the kernel stores. It consists of these
-/// words, the name of the lab and its folder.
+/// Prefix of the alias (`ifalias`) of each lab's network device. It is followed by the lab's name
+/// and directory.
 const ALIAS: &str = "paxos lab";
 
 const NAMESPACES: &str = "/run/netns";
 const DEVICES: &str = "/sys/class/net";
 
-/// The highest metric, so that every other route to the same network has priority.
+/// The highest route metric, so that any other route to the same network takes priority.
 const LAST_RESORT: &str = "4294967295";
 
 pub(crate) struct Owned {
@@ -24,33 +24,33 @@ pub(crate) struct Owned {
     pub(crate) dir: PathBuf,
 }
 
-/// Reserves a network number (the index) for the lab, by creating the device with this number.
-/// `former` is the index before a restart of the machine. The lab gets it again if it is still
-/// free. The caller must hold the lock.
+/// Reserves a subnet number (the index) for the lab by creating the device with that number.
+/// `former` is the index that the lab had before a reboot, and is reused if it is still free. The
+/// caller must hold the lock.
 pub(crate) fn claim(name: &str, dir: &Path, former: Option<u8>) -> Result<u8, LabError> {
     remove_orphans()?;
     if let Some(own) = labs()?.into_iter().find(|lab| lab.name == name) {
         if own.dir == dir {
             return Ok(own.index);
         }
-        let message = format!("a lab {name} exists already, in {}", own.dir.display());
+        let message = format!("lab {name} already exists in {}", own.dir.display());
         return Err(LabError::new(message).hint(format!(
-            "use another --name, or remove it: `cargo xtask lab down --name {name}`"
+            "use a different --name, or remove it with `cargo xtask lab down --name {name}`"
         )));
     }
     let taken = taken_networks()?;
     let first = former.unwrap_or(1);
     let free = (first..=254).chain(1..first).find(|index| !taken.contains(index));
     let index = free.ok_or_else(|| {
-        LabError::new("every network from 10.231.1.0/24 to 10.231.254.0/24 is taken")
+        LabError::new("all subnets from 10.231.1.0/24 to 10.231.254.0/24 are in use")
             .hint("`cargo xtask lab list` shows the labs that use them")
     })?;
     let alias = format!("{ALIAS} {name} {}", dir.display());
     take_index(index, &alias).map(|()| index)
 }
 
-/// Creates the net namespace of the switch, and the cable to the real machine. The alias is set
-/// last, because `remove_orphans` recognizes an incomplete network by its missing alias.
+/// Creates the switch's net namespace and its veth pair to the real machine. The alias is set last,
+/// because `remove_orphans` recognizes an incomplete network by its missing alias.
 fn take_index(index: u8, alias: &str) -> Result<(), LabError> {
     let (namespace, device) = (&switch_of(index), &switch_of(index));
     call("ip", &["netns", "add", namespace])?;
@@ -69,9 +69,10 @@ pub(crate) fn addresses_of(index: u8) -> String {
     format!("10.231.{index}.0/24")
 }
 
-/// Adds a route that refuses all packets for a test network while no device has this network. Otherwise
-/// they would follow the default route, and reach outsiders. The route stays until the machine restarts,
-/// because a program may still poll the addresses long after the test. This needs root.
+/// Adds an `unreachable` route for a test network, which applies whenever no device serves that
+/// network. Without it, packets would follow the default route and leave the machine. The route
+/// stays until the next reboot, because a process may keep polling the addresses long after the
+/// test. Requires root.
 pub fn keep_on_this_machine(network: &str) -> Result<(), LabError> {
     call("ip", &["route", "replace", "unreachable", network, "metric", LAST_RESORT]).map(drop)
 }
@@ -84,7 +85,7 @@ fn ip_inside(namespace: &str, arguments: &[&str]) -> Result<(), LabError> {
     call("ip", &[&["-n", namespace], arguments].concat()).map(drop)
 }
 
-/// Creates the bridge and connects it to the real machine, unless this is done already.
+/// Creates the bridge and connects it to the real machine. Idempotent.
 pub(crate) fn make_switch(index: u8) -> Result<(), LabError> {
     keep_on_this_machine(&addresses_of(index))?;
     let switch = &switch_of(index);
@@ -98,7 +99,7 @@ pub(crate) fn make_switch(index: u8) -> Result<(), LabError> {
     Ok(())
 }
 
-/// Creates a host's net namespace and its cable to the switch, unless they exist already.
+/// Creates a host's net namespace and its veth pair to the switch. Idempotent.
 pub(crate) fn connect(index: u8, host: &Machine) -> Result<(), LabError> {
     let (switch, namespace) = (&switch_of(index), &host.namespace);
     if !exists(namespace) {
@@ -128,7 +129,7 @@ pub(crate) fn labs() -> Result<Vec<Owned>, LabError> {
     Ok(labs)
 }
 
-/// Returns the names of all entries of a folder. A folder that does not exist has none.
+/// Returns the names of a directory's entries, or an empty list if it does not exist.
 fn names_in(folder: &str) -> Result<Vec<String>, LabError> {
     if !Path::new(folder).exists() {
         return Ok(Vec::new());
@@ -137,8 +138,8 @@ fn names_in(folder: &str) -> Result<Vec<String>, LabError> {
     Ok(entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect())
 }
 
-/// Removes the net namespaces that an interrupted `up` or `down` has left. They have the name of a
-/// lab, but no existing lab owns them. The caller must hold the lock, so that no other `up` is
+/// Removes net namespaces left behind by an interrupted `up` or `down`: they are named like a
+/// lab's, but no existing lab owns them. The caller must hold the lock, so that no other `up` is
 /// running.
 pub(crate) fn remove_orphans() -> Result<(), LabError> {
     let owned: Vec<u8> = labs()?.iter().map(|lab| lab.index).collect();
@@ -157,9 +158,10 @@ pub(crate) fn count_hosts(index: u8) -> Result<(usize, usize), LabError> {
     Ok((hosts.len(), running))
 }
 
-/// Removes everything of the lab with this index. Returns the number of hosts and of processes.
+/// Removes the hosts and the network of the lab with this index. Returns the number of hosts
+/// removed and of processes killed.
 pub(crate) fn remove(index: u8) -> Result<(usize, usize), LabError> {
-    // A tool that manages the network may have deleted the route since `up`.
+    // A network manager may have deleted the route since `up`.
     keep_on_this_machine(&addresses_of(index))?;
     let hosts = host_namespaces(index)?;
     let mut processes = 0;
@@ -169,9 +171,9 @@ pub(crate) fn remove(index: u8) -> Result<(usize, usize), LabError> {
         call("ip", &["netns", "delete", host])?;
     }
     let switch = switch_of(index);
-    // Delete this device after the hosts: its alias names the lab, so the next `down` can continue
-    // an interrupted removal. Delete it before the namespace of the switch: the kernel would delete
-    // it too, but later, and the next `up` could still find it.
+    // Delete this device after the hosts: its alias names the lab, so the next `down` can resume an
+    // interrupted removal. Delete it before the switch's namespace: the kernel would delete it too,
+    // but asynchronously, and the next `up` might still find it.
     if Path::new(DEVICES).join(&switch).exists() {
         call("ip", &["link", "delete", "dev", &switch])?;
     }
@@ -182,15 +184,15 @@ pub(crate) fn remove(index: u8) -> Result<(usize, usize), LabError> {
     Ok((hosts.len(), processes))
 }
 
-/// Kills all processes in a net namespace and waits until they have ended. Returns their number.
+/// Kills all processes in a net namespace and waits for them to exit. Returns how many there were.
 pub(crate) fn kill_all(namespace: &str) -> Result<usize, LabError> {
     let deadline = Instant::now() + TIMEOUT;
     let first = processes_in(namespace);
     let mut alive = first.clone();
     while !alive.is_empty() {
         if Instant::now() > deadline {
-            return Err(LabError::new(format!("processes {alive:?} in {namespace} do not end"))
-                .hint("the processes may be waiting for a disk; try again later"));
+            return Err(LabError::new(format!("processes {alive:?} in {namespace} did not exit"))
+                .hint("the processes may be blocked on disk I/O; try again later"));
         }
         alive.into_iter().for_each(kill);
         std::thread::sleep(Duration::from_millis(5));
@@ -208,7 +210,7 @@ fn exists(namespace: &str) -> bool {
     Path::new(NAMESPACES).join(namespace).exists()
 }
 
-/// Returns the x of each network 10.231.x.0 that this machine uses already.
+/// Returns the x of each subnet 10.231.x.0 that is already in use on this machine.
 fn taken_networks() -> Result<Vec<u8>, LabError> {
     let addresses = call("ip", &["-o", "-4", "address", "show"])?;
     let routes = call("ip", &["-o", "-4", "route", "show", "table", "all"])?;

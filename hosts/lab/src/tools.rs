@@ -8,7 +8,7 @@ use std::rc::{Rc, Weak};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-/// The failed step, the error text of the system, and a hint.
+/// A failed lab operation: the step that failed, the underlying system error, and a hint.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct LabError {
     pub doing: String,
@@ -73,7 +73,7 @@ pub fn requirements() -> Result<(), LabError> {
     let tools: Vec<&str> = missing.iter().map(|(tool, _)| *tool).collect();
     let mut packages: Vec<&str> = missing.iter().map(|(_, package)| *package).collect();
     packages.dedup();
-    Err(LabError::new(format!("a lab needs programs that are not installed: {}", tools.join(", ")))
+    Err(LabError::new(format!("a lab needs tools that are not installed: {}", tools.join(", ")))
         .hint(format!("on Debian and Ubuntu: `apt-get install {}`", packages.join(" "))))
 }
 
@@ -87,8 +87,7 @@ pub fn requirements_of_systemd() -> Result<(), LabError> {
     })
 }
 
-/// Finds a system tool. Also searches the folders with the tools for root, which `PATH` often
-/// lacks.
+/// Finds a system tool. Also searches the `sbin` directories, which are often missing from `PATH`.
 pub(crate) fn find(tool: &str) -> Option<PathBuf> {
     let system = ["/usr/local/sbin", "/usr/sbin", "/sbin", "/usr/bin", "/bin"];
     std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default())
@@ -102,12 +101,12 @@ pub(crate) fn tool(name: &str) -> Command {
 }
 
 thread_local! {
-    /// The result of [`lock`], while this thread holds it.
+    /// The lock returned by [`lock`], while this thread holds it.
     static LOCK: RefCell<Weak<File>> = const { RefCell::new(Weak::new()) };
 }
 
-/// Waits until no other `up` or `down` runs on this machine, then returns a lock that excludes
-/// them. Only root can open the file, so no other account can hold the lock.
+/// Acquires the machine-wide lock that serializes `up` and `down`, blocking until it is free. Only
+/// root can open the lock file, so no other account can hold the lock.
 pub(crate) fn lock() -> Result<Rc<File>, LabError> {
     const PATH: &str = "/run/paxosctl-lab.lock";
     let file = File::options().read(true).append(true).create(true).mode(0o600).open(PATH);
@@ -118,10 +117,10 @@ pub(crate) fn lock() -> Result<Rc<File>, LabError> {
     Ok(lock)
 }
 
-/// Runs a tool and returns its stdout. It is an error if the tool fails.
+/// Runs a tool and returns its stdout. Returns an error if the tool fails.
 pub(crate) fn call(name: &str, arguments: &[&str]) -> Result<String, LabError> {
     let doing = || format!("run `{name} {}`", arguments.join(" "));
-    // The tool holds the lock too, as its stdin, because it continues if this process is killed.
+    // The tool inherits the lock as its stdin, because it keeps running if this process is killed.
     let lock = LOCK.with_borrow(Weak::upgrade).map(|lock| lock.try_clone()).transpose();
     let stdin = lock.attempt(doing)?.map_or_else(Stdio::null, Stdio::from);
     let output = tool(name).args(arguments).stdin(stdin).output().attempt(doing)?;

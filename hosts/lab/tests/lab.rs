@@ -1,7 +1,7 @@
-//! Tests labs with real namespaces, sshd and ssh. Without root or without sshd, each test is
-//! skipped and says so.
+//! Tests labs with real namespaces, sshd and ssh. Without root or sshd, each test is skipped with a
+//! message.
 
-#![expect(clippy::print_stderr, reason = "a skipped test says why")]
+#![expect(clippy::print_stderr, reason = "a skipped test prints the reason")]
 
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
@@ -10,7 +10,7 @@ use std::time::Duration;
 use lab::{Lab, LabSettings, Removed, requirements};
 use test_support::wait::blocking::until;
 
-/// A lab with a unique name. It is removed at the end, also after a failed test.
+/// A uniquely named lab that is removed on drop, even if the test fails.
 struct Throwaway {
     lab: Lab,
     dir: tempfile::TempDir,
@@ -34,7 +34,7 @@ impl Throwaway {
 impl Drop for Throwaway {
     fn drop(&mut self) {
         if let Err(error) = Lab::down(self.dir.path(), self.lab.name()) {
-            eprintln!("lab {} stays: {error}", self.lab.name());
+            eprintln!("cannot remove lab {}: {error}", self.lab.name());
         }
     }
 }
@@ -65,7 +65,8 @@ fn ssh_output(lab: &Lab, host: &str, command: &str) -> String {
     String::from_utf8(output.stdout).unwrap().trim().to_owned()
 }
 
-/// Waits until the host runs a program that was started in the background. Returns the process id.
+/// Waits until a process that was started in the background is running on the host. Returns its
+/// pid.
 fn wait_for_process(lab: &Lab, host: &str, program: &str) -> i32 {
     let mut processes = Vec::new();
     until(&format!("{program} on {host}"), || {
@@ -75,16 +76,16 @@ fn wait_for_process(lab: &Lab, host: &str, program: &str) -> i32 {
     processes[0]
 }
 
-/// Returns whether the sshd of host `to` answers host `from` within one second.
+/// Returns whether host `from` gets the sshd banner of host `to` within one second.
 fn reaches(lab: &Lab, from: &str, to: &str) -> bool {
     let address = lab.address_of(to).unwrap();
     let script = format!("timeout 1 bash -c 'exec 3<>/dev/tcp/{address}/22 && head -c 3 <&3'");
     lab.run(from, &script).unwrap().stdout == b"SSH"
 }
 
-/// Waits until `reaches` succeeds, because a busy machine may need more than one second.
+/// Retries until `reaches` succeeds, because a busy machine may need more than one second.
 fn comes_through(lab: &Lab, from: &str, to: &str) {
-    until("an answer between two hosts", || reaches(lab, from, to));
+    until("a connection between two hosts", || reaches(lab, from, to));
 }
 
 /// Returns everything that a lab creates on this machine: namespaces, devices and routes with the
@@ -114,7 +115,7 @@ fn hosts_of_a_lab_are_machines_of_their_own() {
     for host in &inventory.hosts {
         assert_eq!(ssh_output(lab, &host.name, "uname -n; whoami"), format!("{}\nroot", host.name));
         ids.push(ssh_output(lab, &host.name, "cat /etc/machine-id"));
-        // The host does not see the processes, the home folder or the disk of the real machine.
+        // The host cannot see the real machine's processes, home directory or disk.
         assert_eq!(ssh_output(lab, &host.name, "cat /proc/1/comm"), "sshd");
         assert_eq!(ssh_output(lab, &host.name, "ls /opt /var/lib /tmp | grep -v :"), "");
         assert_eq!(ssh_output(lab, &host.name, "ls -A ~"), ".ssh");
@@ -166,13 +167,13 @@ fn a_host_key_that_changed_is_refused_pitfall_93() {
 fn a_host_that_lost_power_keeps_its_disk_and_nothing_else() {
     let Some(Throwaway { lab, .. }) = &Throwaway::up("power", 2) else { return };
     ssh_output(lab, "n1", "mkdir -p /var/lib/paxos && echo kept > /var/lib/paxos/file");
-    // `setsid` gives the process its own session, so that it does not end with the ssh connection.
-    // A deployed node runs in the same way.
+    // `setsid` puts the process in its own session, so that it outlives the ssh connection. A
+    // deployed node runs the same way.
     ssh_output(lab, "n1", "setsid sleep 600 > /dev/null 2>&1 < /dev/null & echo started");
     let sleeping = wait_for_process(lab, "n1", "sleep");
     lab.switch_off("n1").unwrap();
     assert!(!Path::new(&format!("/proc/{sleeping}/exe")).exists());
-    assert!(lab.run("n1", "true").unwrap_err().to_string().contains("switched off"));
+    assert!(lab.run("n1", "true").unwrap_err().to_string().contains("powered off"));
     assert!(!reaches(lab, "n2", "n1"));
     lab.switch_on("n1").unwrap();
     lab.switch_on("n1").unwrap();
@@ -188,7 +189,7 @@ fn orphans_of_a_host_are_reaped() {
     wait_for_process(lab, "n1", "sleep");
     assert_eq!(lab.kill_processes("n1", "sleep").unwrap(), 1);
     let stats = "cat /proc/[0-9]*/stat 2> /dev/null; true";
-    until("the end of a zombie", || !lab.output("n1", stats).unwrap().contains(") Z "));
+    until("the zombie to be reaped", || !lab.output("n1", stats).unwrap().contains(") Z "));
 }
 
 #[test]
@@ -216,7 +217,7 @@ fn up_may_be_repeated_and_add_hosts_and_down_leaves_nothing() {
 
     let elsewhere = tempfile::tempdir().unwrap();
     let taken = Lab::up(&settings("again", elsewhere.path(), 1)).unwrap_err();
-    assert!(taken.to_string().contains("exists already"), "{taken}");
+    assert!(taken.to_string().contains("already exists"), "{taken}");
 
     let listed = Lab::list().unwrap().into_iter().find(|one| one.name == lab.name()).unwrap();
     assert_eq!((listed.hosts, listed.running), (3, 3));
@@ -267,8 +268,8 @@ fn a_lab_without_its_folder_is_still_taken_down() {
     assert_eq!(traces(&throwaway.lab), Vec::<String>::new());
 }
 
-/// Gives a process its own network and its own `/run`. Its default route leads into a cable that ends
-/// in the same namespace, so this test can send nothing to an outsider.
+/// Runs a process with a private network and a private `/run`. Its default route points to a veth
+/// pair with both ends in that namespace, so the test cannot send packets off the machine.
 const OWN_MACHINE: &str = "mount -t tmpfs -o mode=755 run /run; mount -t sysfs sys /sys
     ip link set lo up; ip link add out up type veth peer name world; ip link set world up
     ip address add 192.0.2.2/24 dev out; ip route add default via 192.0.2.1
@@ -299,7 +300,7 @@ fn packets_for_a_lab_never_follow_the_default_route() {
     run("ip link set pxl1 down");
     assert!(route_to("10.231.1.11").contains("No route to host"));
 
-    // A restart of the machine leaves only the folder of the lab.
+    // Simulate a reboot, which only the lab directory survives.
     lab.switch_off("n1").unwrap();
     run(
         "ip link delete pxl1; ip -all netns delete; ip route flush type unreachable; rm /run/*.key",
@@ -323,7 +324,7 @@ fn packets_for_a_lab_never_follow_the_default_route() {
 
 const CRASHING: &str = "LAB_TEST_CRASHING_UP";
 
-/// Creates a lab. The next test runs this function in a separate process, and kills the process
+/// Helper that creates a lab. The next test runs it in a separate process and kills that process
 /// before the lab is complete.
 #[test]
 fn up_that_will_be_killed() {
@@ -355,8 +356,8 @@ fn pitfall_90_an_up_that_was_killed_at_any_moment_can_be_undone_and_repeated() {
         up.kill().unwrap();
         up.wait().unwrap();
         if milliseconds % 20 == 0 {
-            // In every second round, create the lab again before it is removed. This must succeed,
-            // although the first attempt was killed.
+            // In some rounds, run `up` again before removing the lab. It must succeed even though
+            // the first attempt was killed.
             let settings = LabSettings {
                 name: name.clone(),
                 dir: dir.path().into(),
@@ -389,8 +390,8 @@ fn invalid_lab_is_refused_before_anything_is_created() {
         let settings = LabSettings { name: name.to_owned(), dir, hosts, systemd: false };
         Lab::up(&settings).unwrap_err().to_string()
     };
-    assert_eq!(up("lab", 0), "a lab has 1 to 64 hosts, not 0");
-    assert_eq!(up("../etc", 1), "a lab cannot be called \"../etc\"");
+    assert_eq!(up("lab", 0), "a lab must have 1 to 64 hosts, not 0");
+    assert_eq!(up("../etc", 1), "invalid lab name \"../etc\"");
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
 }
 

@@ -12,8 +12,8 @@ fn node(public_key: &str) -> Node {
     }
 }
 
-/// Each request with the words that release 0.3.0 sends and accepts. `|` separates the words.
-/// Never edit a line: add one for a new request.
+/// Each request with its encoding in release 0.3.0, using `|` as the word separator. Never edit an
+/// existing line; add a line for each new request.
 fn recorded() -> Vec<(&'static str, Request)> {
     let change = Request::ChangeMembers;
     let add = |old: Option<&str>, store_version_newest| {

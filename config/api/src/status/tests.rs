@@ -1,4 +1,4 @@
-//! Tests of the readiness of a node, and of the format of its status.
+//! Tests for node readiness and the status format.
 
 use super::*;
 
@@ -22,8 +22,7 @@ fn check(change: impl Fn(&mut NodeStatus), expect: Result<(), &str>) {
     assert_eq!(status.readiness(LAG_SLOTS_MAX), expect);
 }
 
-/// PITFALLS 50: a node must not report that it is ready if its proposals wait too long to be
-/// chosen.
+/// PITFALLS 50: a node must not report itself ready while its proposals are stalled.
 #[test]
 fn each_reason_makes_a_node_not_ready() {
     check(|_| {}, Ok(()));
@@ -76,11 +75,12 @@ fn throttled_writers_are_reported_with_the_reason() {
     let peers = [peer("n1", 9, false), peer("n3", 120_000, true), peer("n4", 7, true)];
     assert_eq!(
         writers_slowed(&peers[..2]).unwrap(),
-        "writes are slowed to wait for n3, which lacks 120 000 slots"
+        "writes are throttled to wait for n3, which is 120 000 slots behind"
     );
     assert_eq!(
         writers_slowed(&peers).unwrap(),
-        "writes are slowed to wait for n3, which lacks 120 000 slots, and for n4, which lacks 7 slots"
+        "writes are throttled to wait for n3, which is 120 000 slots behind, and for n4, which is \
+         7 slots behind"
     );
 }
 
@@ -111,7 +111,7 @@ fn texts_of_a_node_add_no_line_and_no_command_to_a_hint() {
     assert_eq!((&*status.version, &*status.refused[0].why), ("1 hint: x", "run 'id'"));
 }
 
-/// Messages repeat some texts for each item of a list, so their lengths would multiply.
+/// Messages repeat some strings for each list item, so the two lengths would multiply.
 #[test]
 fn texts_and_lists_of_a_node_have_a_limit() {
     let page = serde_json::json!({ "name": "é".repeat(9_000), "chaos": vec![""; 9_000] });

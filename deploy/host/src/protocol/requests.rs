@@ -1,4 +1,5 @@
-//! What `paxosctl` can ask of a host. The table in [`super`] has the type of each answer.
+//! The requests that `paxosctl` can send to a host. The table in [`super`] lists the response type
+//! of each.
 
 use std::net::IpAddr;
 use std::time::SystemTime;
@@ -8,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::values::{Deployment, Holder, Setup, Trial};
 use crate::layout;
 
-/// Reads the state of the host. Changes nothing.
+/// Reads the host's state without changing anything.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ReadSurvey {
     /// False if the inventory forbids systemd.
@@ -16,11 +17,11 @@ pub struct ReadSurvey {
     pub forbids_cron: bool,
 }
 
-/// Reads the page `/status` of the node.
+/// Fetches the node's `/status`.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ReadStatus;
 
-/// The files in the deploy folder that `paxosctl` reads and writes as a whole.
+/// The files in the deploy directory that `paxosctl` reads and writes in full.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub enum TextFile {
     Members,
@@ -44,30 +45,30 @@ impl TextFile {
     }
 }
 
-/// The answer is `None` if the file does not exist.
+/// Reads a file. The response is `None` if the file does not exist.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ReadFile(pub TextFile);
 
-/// Sends the last lines of the audit log as data.
+/// Streams the last lines of the audit log.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ReadAudit {
     pub lines: usize,
 }
 
-/// Sends lines as data: the last `lines` of the node's output, then those of its log file.
+/// Streams the last `lines` lines of the node's output, then those of its log.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ReadLogs {
     pub lines: usize,
-    /// Only lines with this text count.
+    /// Select only lines that contain this string.
     pub grep: Option<String>,
-    /// True if new lines follow, until the connection ends.
+    /// Keep streaming new lines until the connection closes.
     pub follows: bool,
-    /// Only lines from this time on count.
+    /// Select only lines written at or after this time.
     pub since: Option<SystemTime>,
 }
 
-/// A reason why the answer to [`ReadLogs`] lacks lines. It is a line of JSON among the other lines,
-/// because an answer with `follows` has no end.
+/// Why lines are missing from the response to [`ReadLogs`]. It is sent inline as a line of JSON,
+/// because a response with `follows` never ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "log_gap")]
 pub enum LogGap {
@@ -75,19 +76,19 @@ pub enum LogGap {
     OverLimit,
     /// The oldest remaining line is newer than `since`.
     BeginsLater { time: SystemTime },
-    /// New lines came faster than they were passed on.
+    /// New lines arrived faster than they could be forwarded.
     Flood,
 }
 
-/// Reads the item of `paxosctl debug bundle` that has this file name.
+/// Reads the `paxosctl debug bundle` item with this file name.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ReadItem(pub String);
 
-/// The answer is the time of the host, in ms since 1970.
+/// Reads the host's clock, in milliseconds since the Unix epoch.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ReadClock;
 
-/// Tests whether the host can run a node, and measures its disk. Leaves no file.
+/// Checks whether the host can run a node, and measures its disk. Leaves no files behind.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct RunProbe {
     pub listen: IpAddr,
@@ -95,48 +96,49 @@ pub struct RunProbe {
     pub syncs: usize,
 }
 
-/// The answer is true if the job for backups would find this program.
+/// Checks whether the backup job would find this program.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct FindProgram(pub String);
 
-/// Tries to connect to all targets at the same time.
+/// Tries to connect to all targets concurrently.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Connect(pub Vec<Target>);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Target {
-    /// As host:port.
+    /// In `host:port` form.
     pub address: String,
-    /// The fastest attempt counts, because a single one can be slow on a busy machine.
+    /// Number of attempts. The fastest is reported, because a single one can be slow on a busy
+    /// machine.
     pub attempts: usize,
-    /// True if the page `/status` is requested through the connection.
+    /// Whether to request `/status` over the connection.
     pub reads_status: bool,
 }
 
-/// Runs a line of the operator in `sh`.
+/// Runs the operator's command line in `sh`.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Exec {
     pub line: String,
-    /// True if the line runs in the deploy folder, under the account of the node.
+    /// Whether to run the command as the node's account, in the deploy directory.
     pub as_node: bool,
     pub seconds: u64,
 }
 
-/// Runs the node's program with its settings and these arguments, under the account of the node.
+/// Runs `paxos-node` with the node's settings and these arguments, as the node's account.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct AskNode {
     pub arguments: Vec<String>,
     pub seconds: u64,
 }
 
-/// Like [`AskNode`], for `backup send` and `backup log`. Sends the file that they print as data.
+/// Like [`AskNode`], for `backup send` and `backup log`. Streams the file that they print.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Download {
     pub arguments: Vec<String>,
 }
 
-/// Prepares the host for a login without root rights: creates the account, gives it both folders,
-/// and lets its `systemd --user` run without a login.
+/// Prepares the host for an unprivileged login: creates the account, makes it the owner of both
+/// directories, and enables lingering so that its `systemd --user` runs without a login.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Bootstrap {
     pub account: String,
@@ -148,30 +150,30 @@ pub struct Bootstrap {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct AppendAudit(pub String);
 
-/// The answer is `None` if the lock is free.
+/// Returns the holder of the operator lock, or `None` if the lock is free.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ShowLock;
 
-/// Fails if the lock cannot be written. Creates nothing, because the user may still cancel.
+/// Fails if the lock file cannot be written. Creates nothing, because the user may still cancel.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct TestLock;
 
-/// Creates the deploy folder if it is missing.
+/// Acquires the operator lock, creating the deploy directory if necessary.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct TakeLock(pub Holder);
 
-/// Does nothing. Like every request, it shows that the holder of the lock still runs.
+/// A keepalive. Like any other request, it shows that the lock holder is still running.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct RenewLock;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ReleaseLock;
 
-/// Frees the lock of another command. The host refuses further changes of that command.
+/// Forcibly releases another command's lock. The host rejects further changes from that command.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct BreakLock;
 
-/// Stores the bytes that follow the request. The file appears only if it is complete and synced.
+/// Stores the bytes that follow the request. The file appears only once it is complete and fsynced.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Put {
     pub place: Place,
@@ -181,9 +183,9 @@ pub struct Put {
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub enum Place {
-    /// A node program. The host runs it once as a test.
+    /// A node binary. The host runs it once as a check.
     Release,
-    /// The first data of a new node. The node's program checks it.
+    /// The initial data of a new node. The host verifies it with `paxos-node`.
     Backup,
     /// The log of another node, for `recover`.
     RecoveredLog { id: u32 },
@@ -196,27 +198,28 @@ pub struct WriteFile {
     pub text: Option<String>,
 }
 
-/// Stores the settings of a [`Deployment`]. No node uses them yet.
+/// Stores the settings of a [`Deployment`] without activating them.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct WriteSettings(pub String);
 
-/// Replaces `access.toml`. Nothing changes if the running node refuses the file.
+/// Replaces `access.toml`. Nothing changes if the running node rejects the file.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct WriteAccess {
     pub text: String,
-    /// False for a node that does not answer, and will be restarted.
+    /// Whether to make the node reload the file. False for an unresponsive node that will be
+    /// restarted.
     pub reloads: bool,
 }
 
-/// Replaces the files of the job that sends backups. The watcher notices this by itself.
+/// Replaces the backup job's files. The agent picks up the change automatically.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct WriteBackupJob {
-    /// `None` switches the backups off.
+    /// `None` disables backups.
     pub settings: Option<String>,
     pub environment: BackupEnvironment,
 }
 
-/// What happens to the file with the variables of the command for backups.
+/// What to do with the file that holds the backup command's environment variables.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum BackupEnvironment {
     Keep,
@@ -224,11 +227,12 @@ pub enum BackupEnvironment {
     Replace(Secret),
 }
 
-/// Replaces or removes the secrets of a monitor's receivers. The monitor notices this by itself.
+/// Replaces or removes the secrets of a monitor's receivers. The monitor picks up the change
+/// automatically.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct WriteAlertSecrets(pub Option<Secret>);
 
-/// A text that no log file and no panic shows.
+/// A string that is redacted in logs and panic messages.
 #[derive(Serialize, Deserialize)]
 pub struct Secret(pub String);
 
@@ -238,95 +242,103 @@ impl std::fmt::Debug for Secret {
     }
 }
 
-/// Creates the account of the node, and stores this program and its unit for a [`Deployment`]. Lets
-/// systemd or cron start the confirmed watcher at boot. A running node continues.
+/// Creates the node's account, and stores this binary and its unit for a [`Deployment`]. Registers
+/// the confirmed agent with systemd or cron to start at boot. A running node is not affected.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SetUp(pub Setup);
 
-/// Selects a deployment without a trial, for a node that is down and has nothing to return to.
+/// Makes a deployment the confirmed one directly, for a node that is down and has nothing to roll
+/// back to.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Select(pub Deployment);
 
-/// Makes sure that the node runs, and waits until it has a process.
+/// Ensures that the node is running, and waits until its process exists.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Start {
-    /// True if a running node is stopped first. A trial always does this.
+    /// Whether to stop a running node first. Starting an unconfirmed deployment always does.
     pub restarts: bool,
-    /// True if a running gateway is not stopped for the trial. It retires at the confirmation.
+    /// Whether a running gateway keeps serving alongside the unconfirmed deployment. It starts
+    /// draining at the confirmation.
     pub keeps_clients: bool,
     pub trial: Option<Trial>,
-    /// Without a [`Confirm`] within this time, the host ends the trial.
+    /// The host rolls back unless it receives a [`Confirm`] within this many seconds.
     pub trial_seconds: u64,
 }
 
-/// Keeps the deployment that runs on trial. The answer is `Some` if the trial has failed before.
+/// Confirms the running unconfirmed deployment. The response is `Some` if it has already failed.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Confirm(pub Trial);
 
-/// Ends the trial, and waits until the confirmed deployment runs. `None` if there was no such trial.
+/// Rolls back an unconfirmed deployment, and waits until the confirmed one is running. The response
+/// is `None` if there was no such deployment.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Undo(pub Trial);
 
-/// Stops the node and ends its trial. The node stays stopped until a [`Start`], also after a reboot.
+/// Stops the node and discards any unconfirmed deployment. The node stays stopped until a
+/// [`Start`], even across reboots.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Stop;
 
-/// Like [`Stop`], and records that an operator wants this very node to stay down.
+/// Like [`Stop`], but also records that an operator wants this particular node to stay down.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Hold;
 
-/// Like [`Stop`], but fails if the node runs. After a crash, the host may be about to start it.
+/// Like [`Stop`], but fails if the node is running. It prevents the host from restarting a node
+/// that has just crashed.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct KeepStopped;
 
-/// Fails if the login may not reboot the host.
+/// Fails if the login account is not allowed to reboot the host.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct TestReboot;
 
-/// Ends the node, and reboots the host. A success has no answer, because the connection ends.
+/// Stops the node and reboots the host. Sends no response on success, because the connection
+/// closes.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Reboot {
-    /// If the host still runs after this time, it starts its node again.
+    /// If the host is still up after this many seconds, it restarts its node.
     pub seconds: u64,
 }
 
-/// Creates an identity and a key in a blank data folder. The key never leaves the host.
+/// Creates an identity and a key in a blank data directory. The key never leaves the host.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Format;
 
-/// Lets a node, which is down, leave out one request of its log.
+/// Makes a stopped node skip one request in its log.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SkipRequest {
     /// The argument of `paxos-node skip`.
     pub position: String,
 }
 
-/// Makes sure that a removed node, which is down, never starts again. The answer is false if the
-/// data folder does not belong to this node.
+/// Ensures that a removed node, which must be down, never starts again. The response is false if
+/// the data directory does not belong to this node.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Retire {
     pub id: u32,
-    /// The number of the configuration that has removed the node.
+    /// The number of the configuration that removed the node.
     pub configuration: u32,
 }
 
-/// Moves the data of a former node into a folder `replaced-TIME`, and answers with its path.
+/// Moves a previous node's data into a `replaced-TIME` directory, and responds with its path.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SetAside {
-    /// The name of the backup that replaces the data. `None` if the other members send it.
+    /// The name of the backup that replaces the data. `None` if the data will come from the other
+    /// members.
     pub backup: Option<String>,
 }
 
 /// Removes the temporary files of `recover`.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ClearRecovery {
-    /// True before a recovery, which needs their empty folder.
+    /// True before a recovery, which needs the directory to exist and be empty.
     pub keeps_folder: bool,
 }
 
-/// Removes the node and its data. Keeps the releases, the audit log and the history.
+/// Removes the node and its data. Keeps the releases, audit log and history.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Wipe {
-    /// The random id of the formatted disk that the plan expects. Another disk is an error.
+    /// The incarnation (the random id assigned at format time) that the plan expects. The request
+    /// fails if the disk has a different one.
     pub incarnation: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! The values in requests and answers.
+//! The types used in requests and responses.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,40 +10,40 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::digest;
 
-/// Everything that only a start of the node puts to the test. Each part is named by its digest.
+/// Everything that can only be tested by starting the node. Each part is named by its digest.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Deployment {
     #[serde(deserialize_with = "read_name")]
     pub release: String,
     #[serde(deserialize_with = "read_name")]
     pub settings: String,
-    /// The `paxos-host` that runs the node.
+    /// The agent: the `paxos-host` binary that runs the node.
     #[serde(deserialize_with = "read_name")]
     pub watcher: String,
-    /// The [`Setup`], of which this `paxos-host` has made its unit.
+    /// The [`Setup`] from which that agent generated its unit.
     #[serde(deserialize_with = "read_name")]
     pub setup: String,
 }
 
-/// A deployment that runs until the node ends, unless `paxosctl` confirms it.
+/// A deployment that is rolled back when the node exits, unless `paxosctl` confirms it first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Trial {
     pub deployment: Deployment,
-    /// After a rollback, the host forgets the deployment before it. Otherwise, a second rollback
-    /// would undo the first one.
+    /// True for a rollback. Confirming it makes the host forget the previous deployment, because a
+    /// second rollback would otherwise undo the first.
     pub is_rollback: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailedTrial {
     pub trial: Trial,
-    /// The reason, and the last output of the node.
+    /// The reason, followed by the node's last output.
     pub why: String,
-    /// The deployment that runs instead.
+    /// The deployment that the host rolled back to.
     pub returned_to: Deployment,
 }
 
-/// How the inventory wants the host to run its node.
+/// The inventory's settings for how the host runs its node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Setup {
     /// The file name of the systemd unit.
@@ -65,8 +65,8 @@ impl Setup {
     }
 }
 
-/// What starts a node when its host boots: the systemd of the machine, `systemd --user` for the
-/// account of the node, or a line `@reboot` in the crontab of this account.
+/// What starts a node at boot: the system's systemd, `systemd --user` for the node's account, or an
+/// `@reboot` line in that account's crontab.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Boot {
@@ -80,45 +80,45 @@ pub enum Boot {
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Survey {
-    /// As `uname -m` prints it.
+    /// As printed by `uname -m`.
     pub arch: String,
     pub machine: Machine,
-    /// The account that owns the deploy folder, or would own it.
+    /// The account that owns, or would own, the deploy directory.
     pub user: String,
-    /// The name of the first process, for example systemd.
+    /// The name of the init process, for example systemd.
     pub init: String,
-    /// The name of the `paxos-host` that answers. It is the watcher that `up` would install.
+    /// The name of the responding `paxos-host` binary, which is the agent that `up` would install.
     pub offered_watcher: String,
-    /// The releases whose programs have the digest of their name, oldest first.
+    /// The releases whose binaries match the digest in their name, oldest first.
     pub releases: Vec<String>,
-    /// The deployment on trial, or else the confirmed one.
+    /// The unconfirmed deployment if there is one, otherwise the confirmed one.
     pub current: Option<Deployment>,
-    /// The settings of `current`. `None` if the file is lost.
+    /// The settings of `current`. `None` if the file is missing.
     pub settings: Option<String>,
     pub access: Option<String>,
-    /// The deployment that a rollback would select, with the text of its settings.
+    /// The deployment that a rollback would select, with the contents of its settings file.
     pub former: Option<(Deployment, String)>,
-    /// The store versions that the release of `former` applies.
+    /// The store versions that the release of `former` supports.
     pub former_store_versions: Option<StoreVersions>,
-    /// The store versions that the snapshots need. Left out if the node reports its status.
+    /// The store versions that the snapshots require. Omitted if the node reports its status.
     pub stored_versions: Option<StoreVersions>,
     /// The digests of the other files, by name.
     pub digests: BTreeMap<String, String>,
     pub backup_job: BackupDigests,
     pub alert_secrets_digest: Option<String>,
     pub history: Option<String>,
-    /// The copy of the inventory. Left out if the node runs.
+    /// The host's copy of the inventory. Omitted if the node is running.
     pub inventory: Option<String>,
     /// The ids in `members.toml`.
     pub enrolled: Vec<u32>,
     pub process: Option<Process>,
-    /// The page `/status`.
+    /// The node's `/status` response.
     pub status: Option<String>,
     /// The output of `paxos-node crashes`.
     pub crashes: Option<String>,
     /// The output of `paxos-node diagnose`. `None` if it failed, as it does in release 0.3.
     pub diagnosis: Option<String>,
-    /// True if the node's program cannot load its settings.
+    /// True if `paxos-node` cannot load its settings.
     pub refuses_settings: bool,
     #[serde(rename = "service")]
     pub supervisor: SupervisorState,
@@ -128,30 +128,30 @@ pub struct Survey {
     pub troubles: Vec<Trouble>,
     pub volatile_deploy_dir: Option<Volatile>,
     pub volatile_data_dir: Option<Volatile>,
-    /// True if a unit or a line of the crontab starts a watcher that is gone. So the host had a node,
-    /// and has lost its deploy folder.
+    /// True if a unit or crontab line starts an agent that no longer exists, which means that the
+    /// host had a node but lost its deploy directory.
     pub has_orphaned_boot_entry: bool,
 }
 
-/// The digests of the files with which a host sends backups. `None` for a missing file.
+/// The digests of the backup job's files. `None` for a missing file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupDigests {
     pub settings: Option<String>,
     pub environment: Option<String>,
 }
 
-/// Identifies a running system. The machine id in `/etc` does not, because cloned machines have the
-/// same id. Containers on one machine have the same boot id, but different namespaces.
+/// Identifies a running system. The machine id in `/etc` is not enough, because cloned machines
+/// share it. Containers on one machine share a boot id but have different namespaces.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Machine {
     pub boot_id: String,
     /// The network namespace. Nodes in the same namespace cannot use the same ports.
     pub network: String,
-    /// The mount namespace. Nodes in the same namespace see the same folders.
+    /// The mount namespace. Nodes in the same namespace see the same directories.
     pub mounts: String,
-    /// The pid namespace. A reboot ends all processes in it.
+    /// The pid namespace. A reboot kills all processes in it.
     pub processes: String,
-    /// When the first process has started, in clock ticks. It shows the reboot of a container.
+    /// Start time of the init process, in clock ticks. It changes when a container restarts.
     pub init_started: String,
 }
 
@@ -159,7 +159,8 @@ pub struct Machine {
 pub struct Process {
     pub pid: u32,
     pub uptime_seconds: u64,
-    /// The name that the running program has by its digest, even if its file has another name.
+    /// The name derived from the running binary's digest, which may differ from the name it is
+    /// stored under.
     #[serde(deserialize_with = "read_name")]
     pub release: String,
     /// The deployment with which the node was started.
@@ -168,29 +169,31 @@ pub struct Process {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SupervisorState {
-    /// The setup of the deployment on trial, or else of the confirmed one. `None` on a new host.
+    /// The setup of the unconfirmed deployment if there is one, otherwise of the confirmed one.
+    /// `None` on a new host.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub setup: Option<Setup>,
-    /// True if `up` would store another `paxos-host`, or must finish the installation of this one.
+    /// True if `up` would store a different `paxos-host`, or has to finish installing this one.
     pub is_outdated: bool,
-    /// True if the installed `paxos-host` was changed or deleted after its installation.
+    /// True if the installed `paxos-host` was modified or deleted after installation.
     pub is_changed: bool,
-    /// True if the unit or the line in the crontab was changed, disabled or deleted.
+    /// True if the unit or crontab line was modified, disabled or deleted.
     pub has_lost_boot_entry: bool,
     pub boot: Boot,
-    /// The best way to start the node at boot that this host and this account allow.
+    /// The best boot mechanism available to this account on this host.
     pub offered: Boot,
     /// True if this host can enforce `memory_max`.
     pub limits_memory: bool,
-    /// True if the host starts the node again after a crash.
+    /// True if the agent is running, so the node is restarted after a crash.
     pub is_watched: bool,
-    /// True if an operator has stopped the node, so it stays stopped after a reboot.
+    /// True if an operator stopped the node, so it stays stopped after a reboot.
     pub is_stopped: bool,
-    /// True if an operator has selected this node and stopped it, for example for a repair.
+    /// True if an operator stopped this particular node, for example for a repair.
     pub is_held: bool,
-    /// True if the installed watcher runs a gateway, and can start a trial beside it.
+    /// True if the installed agent is running a gateway and can start an unconfirmed deployment
+    /// alongside it.
     pub can_start_beside: bool,
-    /// The number of a gateway's former processes that still run and were not asked to end.
+    /// Number of old gateway processes that are still running and have not been told to exit.
     pub retired_count: usize,
     pub trial: Option<Trial>,
 }
@@ -200,17 +203,18 @@ pub struct DataFolder {
     pub content: Data,
     /// True if the directory does not exist.
     pub is_missing: bool,
-    /// A subdirectory with the identity of a node, as after `cp -a` into an existing directory.
+    /// A subdirectory that contains a node identity, as after `cp -a` into an existing directory.
     pub nested_node: Option<String>,
-    /// The former data folder, if the inventory names a new one and the data was not moved yet.
+    /// The previous data directory, if the inventory specifies a new one and the data has not been
+    /// moved yet.
     pub left_in: Option<String>,
-    /// The name of a backup that the node would load at its first start.
+    /// The name of a backup that the node would load on its first start.
     pub backup: Option<String>,
-    /// The name of a backup that an interrupted run has not copied completely.
+    /// The name of a backup that an interrupted run did not finish copying.
     pub missing_backup: Option<String>,
-    /// The names of the backups that have replaced data of this host.
+    /// The names of the backups that replaced data on this host.
     pub replaced_by: Vec<String>,
-    /// The paths of the folders with data of former nodes.
+    /// The paths of the directories that hold data of previous nodes.
     pub old_data: Vec<String>,
     pub has_tombstone: bool,
 }
@@ -218,25 +222,26 @@ pub struct DataFolder {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Data {
-    /// The data folder is missing, empty or not formatted.
+    /// The data directory is missing, empty or not formatted.
     #[default]
     Blank,
-    /// The folder is formatted for a node with this identity.
+    /// The directory is formatted for a node with this identity.
     Identity(Identity),
-    /// The folder has files, but no identity, and no program of a node can examine them.
+    /// The directory contains files but no identity, and no node binary is available to inspect
+    /// them.
     Unread { files: u64 },
-    /// The data cannot be read at this moment, for example because of its permissions.
+    /// The data cannot be read right now, for example because of its permissions.
     NotNow { why: String },
-    /// The node's program on this host tried to read the data folder and failed.
+    /// `paxos-node` tried to read the data directory and failed.
     Broken { said: String },
 }
 
-/// How the volume of the data directory compares with the one on which the node last ran. The
-/// texts are mount points.
+/// How the data directory's volume compares with the one the node last ran on. The strings are
+/// mount points.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Volume {
-    /// The host has no record for this directory. Release 0.3 writes none.
+    /// The host has no record for this directory. Release 0.3 does not write one.
     #[default]
     Unrecorded,
     /// A volume is mounted at the recorded mount point. It may be a replacement.
@@ -256,33 +261,34 @@ pub struct Identity {
     pub incarnation: String,
     #[serde(deserialize_with = "read_hex")]
     pub public_key: String,
-    /// The newest store version that the program supports. `None` if no program was asked.
+    /// The newest store version that the node binary supports. `None` if the identity was read
+    /// without running it.
     pub store_version_newest: Option<u32>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Disk {
     pub free_bytes: u64,
-    /// `u64::MAX` for file systems that create inodes on demand.
+    /// `u64::MAX` for file systems that allocate inodes on demand.
     pub free_inodes: u64,
 }
 
-/// Why the files in a folder can get lost, although no disk fails.
+/// Why the files in a directory can be lost even without a disk failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Volatile {
     InMemory,
-    /// The file system ignores syncs.
+    /// The file system ignores fsync.
     NeverSynced,
-    /// The folder is in `/tmp`, which a boot empties.
+    /// The directory is in `/tmp`, which is cleared at boot.
     Temporary,
 }
 
-/// Something is wrong with a folder of the node. `paxosctl` has the text and the remedy.
+/// A problem with one of the node's directories. `paxosctl` turns it into a message and a remedy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trouble {
     pub folder: Folder,
-    /// Where the cause is: the folder itself, a folder above it, or a mount point.
+    /// Where the cause lies: the directory itself, one of its parents, or a mount point.
     pub place: String,
     pub cause: Cause,
 }
@@ -297,21 +303,22 @@ pub enum Folder {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Cause {
-    /// The disk is in `/etc/fstab`, but is not mounted.
+    /// The file system is listed in `/etc/fstab` but is not mounted.
     Unmounted,
     ReadOnly,
     NoExec,
-    /// Another account than root can write to the place.
+    /// An account other than root can write to the path.
     Open,
-    /// The place belongs to another account than root.
+    /// The path is owned by an account other than root.
     Foreign,
-    /// The account of the node may not enter the place.
+    /// The node's account is not allowed to enter the directory.
     Closed,
-    /// The data folder does not belong to the account of the node, and cannot simply be given to it.
+    /// The data directory is not owned by the node's account, and its owner cannot safely be
+    /// changed.
     DataOfOtherAccount,
-    /// The deploy folder does not belong to the login, which does not use sudo.
+    /// The deploy directory is not owned by the login account, which does not use sudo.
     NotOfLogin,
-    /// The login may not write to the place.
+    /// The login account cannot write to the path.
     Unwritable,
     NotAFolder,
     NoSpace,
@@ -319,13 +326,13 @@ pub enum Cause {
     Immutable,
 }
 
-/// The answer of a node to a request for a page.
+/// The result of querying a node's HTTP endpoint.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Page {
     Stopped,
-    /// The node runs, but does not answer.
+    /// The node is running but not responding.
     Silent,
-    /// The node answers with an error, because it still reads its journal.
+    /// The node responded with an error, because it is still reading its journal.
     Loading(String),
     Text(String),
 }
@@ -338,7 +345,7 @@ pub struct Output {
     pub stderr: String,
 }
 
-/// What the node's program prints before and after the file of a download.
+/// What `paxos-node` prints before and after a downloaded file.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Downloaded {
     /// A line of JSON that describes the file.
@@ -349,24 +356,24 @@ pub struct Downloaded {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Probe {
     pub machine_id: String,
-    /// The troubles that only a write shows, such as a quota.
+    /// Problems that only a write reveals, such as an exceeded quota.
     pub troubles: Vec<Trouble>,
     pub ports: Vec<(u16, PortUse)>,
     /// Only root may listen on a lower port.
     pub lowest_port: u16,
-    /// True if the host does not have the address on which the node would listen.
+    /// True if the address that the node would listen on is not assigned to this host.
     pub lacks_listen_address: bool,
-    /// The hard limit of open files for a login, and for the running node.
+    /// The hard limit on open files for a login session, and for the running node.
     pub nofile: u64,
     pub nofile_of_node: Option<u64>,
     pub syncs_us: Vec<u64>,
-    /// True if systemd ends the processes of an account when it logs out.
+    /// True if systemd kills an account's processes at logout.
     pub kills_user_processes: bool,
-    /// True if cron runs, but the account of the node may have no crontab.
+    /// True if cron is running, but the node's account is not allowed to have a crontab.
     pub is_refused_by_cron: bool,
-    /// The folders on disks that the host would not mount at its next boot.
+    /// The directories on disks that would not be mounted at the next boot.
     pub mounted_by_hand: Vec<Folder>,
-    /// True if the file system of the data folder needs free space to overwrite a file.
+    /// True if the data directory's file system needs free space to overwrite a file.
     pub is_data_copy_on_write: bool,
     pub deploy_disk: Option<Disk>,
 }
@@ -374,27 +381,27 @@ pub struct Probe {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PortUse {
     Free,
-    /// The node of this host listens on the port.
+    /// This host's node is listening on the port.
     Own,
     Process {
         pid: u32,
         name: String,
     },
-    /// A process of another account listens on the port.
+    /// A process of another account is listening on the port.
     Unknown,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Reach {
-    /// One result for each target, in their order.
+    /// One result per target, in the same order.
     pub connections: Vec<Connection>,
-    /// The addresses on which programs of this host listen.
+    /// The addresses that processes on this host are listening on.
     pub listeners: Vec<SocketAddr>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Connection {
-    /// `answer` is what the program has sent after the request for `/status`.
+    /// `answer` is what the server sent after the request for `/status`.
     Accepted {
         took_us: u64,
         answer: String,
@@ -402,18 +409,18 @@ pub enum Connection {
     Refused {
         took_us: u64,
     },
-    /// No answer has come. A dead host and a firewall look the same.
+    /// No response. A dead host and a firewall are indistinguishable.
     Blocked,
 }
 
 /// The command that holds the operator lock.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Holder {
-    /// Random id of the command. Its entries in the audit log have the same id.
+    /// The command's random id, which also appears in its audit log entries.
     pub token: String,
     pub who: String,
     pub what: String,
-    /// When the lock was taken, as RFC 3339, by the clock of the operator's machine.
+    /// When the lock was acquired, in RFC 3339 format, according to the operator's machine.
     pub since: String,
 }
 
@@ -421,14 +428,15 @@ pub struct Holder {
 pub struct Held {
     /// Empty if the holder could not write its name, for example on a full disk.
     pub holder: Holder,
-    /// True if the command has ended. The host frees the lock when it has finished its last request.
+    /// True if the command has disconnected. The host releases the lock once it has finished the
+    /// last request.
     pub is_ending: bool,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Started {
     pub pid: u32,
-    /// False if the node was running already.
+    /// False if the node was already running.
     pub is_new: bool,
 }
 
@@ -437,7 +445,8 @@ pub struct Stopped {
     pub was_running: bool,
     /// True if the node did not stop in time.
     pub was_killed: bool,
-    /// False if the state file could not be written. Then the node starts at the next boot.
+    /// False if the state file could not be written, in which case the node starts at the next
+    /// boot.
     pub is_recorded: bool,
 }
 
@@ -446,11 +455,12 @@ pub enum Failure {
     Trouble(Trouble),
     /// Another command holds the operator lock.
     Locked(Held),
-    /// This command does not hold the operator lock, or no longer.
+    /// This command does not hold the operator lock, or has lost it.
     LockLost,
-    /// A file could not be written or read because of permissions, free space or a read-only disk.
+    /// A file could not be read or written because of permissions, a full disk or a read-only file
+    /// system.
     Disk(String),
-    /// The node's program cannot read the backup.
+    /// `paxos-node` cannot read the backup.
     BadBackup(String),
     Other(String),
 }
@@ -481,7 +491,7 @@ impl fmt::Display for Failure {
     }
 }
 
-/// Reads a [`digest::name`]. Another text could lead to another folder.
+/// Deserializes a [`digest::name`]. Any other string could be used for path traversal.
 fn read_name<'a, D: Deserializer<'a>>(from: D) -> Result<String, D::Error> {
     let name = String::deserialize(from)?;
     match digest::is_name(&name) {
@@ -490,8 +500,9 @@ fn read_name<'a, D: Deserializer<'a>>(from: D) -> Result<String, D::Error> {
     }
 }
 
-/// Reads hex digits, which `-` may separate. The parts of an identity go into files and arguments on
-/// other hosts. So a host must not send a path or an option instead.
+/// Deserializes hex digits, optionally separated by `-`. Identity fields end up in files and
+/// command arguments on other hosts, so a host must not be able to pass off a path or an option as
+/// one.
 fn read_hex<'a, D: Deserializer<'a>>(from: D) -> Result<String, D::Error> {
     let text = String::deserialize(from)?;
     if text.starts_with('-') || !text.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-') {

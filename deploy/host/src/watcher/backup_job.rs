@@ -1,7 +1,7 @@
-//! Runs `paxos-node backup job` beside a node, while the host has settings for backups.
+//! Runs `paxos-node backup job` alongside the node while the host has backup settings.
 //!
-//! A job ends after one backup. It is killed when its node ends or its settings change. A separate
-//! thread does this work, so that no job can delay the watcher.
+//! A job exits after one backup. It is killed when its node exits or its settings change. Jobs are
+//! managed on a separate thread, so that they can never delay the agent.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -17,14 +17,14 @@ use crate::protocol::Deployment;
 use crate::{layout, process};
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// The pause after a job that could not even write its report, for example on a full disk.
+/// The restart delay after a job that could not even write its report, for example on a full disk.
 const PAUSE_AFTER_CRASH: Duration = Duration::from_secs(30);
 const ENDS_WITHIN: Duration = Duration::from_millis(500);
 
 /// Jobs run until this value is dropped.
 pub(super) struct BackupJobs {
     stop: Sender<()>,
-    /// This channel closes when the last job has ended.
+    /// This channel closes when the last job has exited.
     ended: Receiver<()>,
 }
 
@@ -44,7 +44,8 @@ impl BackupJobs {
         let (end, ended) = mpsc::channel();
         let starter =
             Starter { deploy: Dir::at(&deploy.path), deployment: deployment.clone(), output };
-        // Without the thread, the node must still run. Other hosts step in.
+        // The node must run even if the thread cannot be spawned. Other hosts take over the
+        // backups.
         let _ = std::thread::Builder::new().spawn(move || {
             starter.run_until(&stopped);
             drop(end);
@@ -61,7 +62,8 @@ impl Drop for BackupJobs {
 }
 
 impl Starter {
-    /// Runs one job after the other while backup settings exist. New settings kill the running job.
+    /// Runs jobs one after another while backup settings exist. A settings change kills the running
+    /// job.
     fn run_until(&self, stopped: &Receiver<()>) {
         let mut job: Option<Job> = None;
         let mut settings_digest = None;
@@ -76,25 +78,25 @@ impl Starter {
             if let Some(end) = job.as_ref().and_then(Job::end) {
                 job = None;
                 if end.exit_status() != Some(0) {
-                    start_at = self.start_later("has crashed or was killed");
+                    start_at = self.start_later("crashed or was killed");
                 }
             }
             if job.is_none() && settings_digest.is_some() && Instant::now() >= start_at {
                 match self.spawn() {
                     Ok(started) => job = Some(started),
-                    Err(error) => start_at = self.start_later(&format!("cannot start: {error}")),
+                    Err(error) => start_at = self.start_later(&format!("failed to start: {error}")),
                 }
             }
         }
     }
 
-    /// Starts `paxos-node backup job` in its own process group.
-    /// The job ends by itself when its stdin closes. So it does not outlive a killed watcher.
+    /// Starts `paxos-node backup job` in its own process group. The job exits when its stdin
+    /// closes, so it does not outlive a killed agent.
     fn spawn(&self) -> io::Result<Job> {
         let Deployment { release, settings, .. } = &self.deployment;
         let mut command = process::command(self.deploy.join(&layout::release(release)));
         command.arg("--config").arg(self.deploy.join(&layout::settings(settings)));
-        // Search in the same folders under systemd, under cron, and in `paxosctl check`.
+        // Use the same search path under systemd, under cron, and in `paxosctl check`.
         command.args(["backup", "job"]).env("PATH", process::SYSTEM_PATH);
         if let Some(output) = &self.output {
             command.stderr(output.try_clone()?);
@@ -102,19 +104,18 @@ impl Starter {
         command.stdin(Stdio::piped()).process_group(0).spawn().map(Job)
     }
 
-    /// Logs what has happened to the job, and returns the time of its next start.
+    /// Logs what happened to the job, and returns when to restart it.
     fn start_later(&self, what: &str) -> Instant {
         let (now, pause) = (jiff::Timestamp::now(), PAUSE_AFTER_CRASH.as_secs());
-        let line =
-            format!("{now:.6} watcher: the backup job {what}; starting it again in {pause} s\n");
+        let line = format!("{now:.6} agent: the backup job {what}; restarting it in {pause} s\n");
         let _ = self.output.as_ref().map(|mut output| output.write_all(line.as_bytes()));
         Instant::now() + PAUSE_AFTER_CRASH
     }
 }
 
 impl Job {
-    /// Returns `None` while the job runs. Does not collect the process, so that no other process can
-    /// get the id of its group.
+    /// Returns the exit status, or `None` while the job is running. Does not reap the process, so
+    /// that its process group id cannot be reused.
     fn end(&self) -> Option<WaitIdStatus> {
         let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
         rustix::process::waitid(WaitId::Pid(Pid::from_child(&self.0)), options).ok()?

@@ -1,4 +1,4 @@
-//! The processes of a watcher. Only a gateway can have more than one.
+//! The agent's child processes. Only a gateway can have more than one.
 
 use std::process::ExitStatus;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use super::backup_job::BackupJobs;
 use super::link::{Running, TimedTrial};
 use crate::protocol::{Deployment, STOP_BOUND};
 
-/// A process of a node, a gateway or a monitor.
+/// A node, gateway or monitor process.
 pub(super) struct Node {
     pub(super) child: tokio::process::Child,
     pub(super) pid: u32,
@@ -18,31 +18,32 @@ pub(super) struct Node {
     pub(super) is_gateway: bool,
     pub(super) began: Instant,
     pub(super) trial: Option<TimedTrial>,
-    /// When the node is killed, if it was asked to end.
+    /// When to kill the process, if it has been asked to exit.
     pub(super) kill_at: Option<Instant>,
     pub(super) _backups: BackupJobs,
 }
 
-/// The former processes of a gateway. None of them is ever started again.
+/// A gateway's old processes. None of them is ever restarted.
 #[derive(Default)]
 pub(super) struct Formers {
-    /// The confirmed process during a trial. It goes on accepting clients.
+    /// The confirmed process, while an unconfirmed deployment runs alongside it. It keeps accepting
+    /// clients.
     pub(super) predecessor: Option<Node>,
-    /// The processes that were asked to retire or to end.
+    /// The processes that were asked to drain or exit.
     pub(super) leaving: Vec<Node>,
 }
 
 impl Node {
-    /// Returns when the trial of this node expires. `None` without a trial.
+    /// Returns the deadline for confirming this deployment, or `None` if it is already confirmed.
     pub(super) fn deadline(&self) -> Option<Instant> {
         let seconds = self.trial.as_ref()?.seconds.min(u32::MAX.into());
         Some(self.began + Duration::from_secs(seconds))
     }
 
-    /// Asks the process to end, and sets the time at which it is killed.
+    /// Asks the process to exit, and schedules a SIGKILL in case it does not.
     pub(super) fn end(&mut self) {
         if self.kill_at.is_none() {
-            // A process that SIGSTOP has frozen handles SIGTERM only after SIGCONT.
+            // A process stopped by SIGSTOP handles SIGTERM only after SIGCONT.
             self.signal(Signal::TERM);
             self.signal(Signal::CONT);
             self.trial = None;
@@ -50,7 +51,7 @@ impl Node {
         }
     }
 
-    /// Asks a gateway to take no new clients, and to end after its last one.
+    /// Asks a gateway to stop accepting clients, and to exit when the last one disconnects.
     pub(super) fn retire(&mut self) {
         self.signal(Signal::USR1);
         self.signal(Signal::CONT);
@@ -74,7 +75,7 @@ impl Node {
         }
     }
 
-    /// The pid cannot belong to another process, because the watcher has not collected its child.
+    /// Sends a signal. The pid cannot have been reused, because the agent has not reaped the child.
     fn signal(&self, signal: Signal) {
         if let Some(pid) = i32::try_from(self.pid).ok().and_then(Pid::from_raw) {
             let _ = rustix::process::kill_process(pid, signal);
@@ -91,7 +92,7 @@ impl Formers {
         self.all().next().is_none()
     }
 
-    /// Returns `None` unless a process was asked to end.
+    /// Returns the earliest kill deadline, or `None` if no process has been asked to exit.
     pub(super) fn kill_at(&self) -> Option<Instant> {
         self.leaving.iter().filter_map(|node| node.kill_at).min()
     }
@@ -110,7 +111,7 @@ impl Formers {
         }
     }
 
-    /// Forgets the processes that have ended, and returns their pids and how they have ended.
+    /// Reaps the processes that have exited, and returns their pids and exit statuses.
     pub(super) fn collect_ended(&mut self) -> Vec<(u32, ExitStatus)> {
         let mut ended = Vec::new();
         let mut has_ended = |node: &mut Node| {

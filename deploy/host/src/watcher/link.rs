@@ -1,7 +1,7 @@
-//! The socket of a watcher, and the messages on it: one order and one report for each connection.
+//! The agent's control socket and its messages. Each connection carries one request and one report.
 //!
-//! The socket has an abstract name, so it needs no file, and disappears with its process. Only one
-//! process can bind the name, so a node never has two watchers.
+//! The socket is in the abstract namespace, so it needs no file and disappears with its process.
+//! Only one process can bind the name, so a node never has two agents.
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::os::linux::net::SocketAddrExt;
@@ -22,21 +22,24 @@ use crate::protocol::{Deployment, FailedTrial, Trial};
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 pub(super) const MESSAGE_BYTES_MAX: u64 = 64 << 10;
 
-/// A watcher of an older release may still run, so only add to the messages of this file.
+/// A request to the agent. An agent from an older release may still be running, so changes to the
+/// messages in this file must be additive.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Order {
     Report,
-    /// Start the node now. If `restarts` is true, end a running node first.
+    /// Start the node now. If `restarts` is true, stop a running node first.
     Start {
         restarts: bool,
         trial: Option<TimedTrial>,
     },
-    /// Start a trial beside the running gateway. Any other process is restarted instead.
+    /// Start an unconfirmed deployment alongside the running gateway. Any other kind of process is
+    /// restarted instead.
     StartBeside(TimedTrial),
-    /// Start nothing until this connection closes. Then end the trial, if the state file confirms it.
+    /// Start nothing until this connection closes. Then treat the running deployment as confirmed
+    /// if the state file says so.
     AwaitConfirmation,
     Undo(Trial),
-    /// End the node, then the watcher.
+    /// Stop the node, then the agent.
     Stop,
 }
 
@@ -46,18 +49,18 @@ pub(crate) struct TimedTrial {
     pub(crate) seconds: u64,
 }
 
-/// The state of a watcher after an order. The node can forge it, because both have the same account.
+/// The agent's state after a request. The node can forge it, because both run as the same account.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Report {
     pub(crate) node: Option<Running>,
-    /// The other processes of a gateway.
+    /// A gateway's other processes.
     pub(crate) formers: Vec<Running>,
-    /// True if a gateway runs, and the watcher knows [`Order::StartBeside`].
+    /// True if a gateway is running and the agent supports [`Order::StartBeside`].
     pub(crate) can_start_beside: bool,
-    /// The last trial, if it has failed.
+    /// The last unconfirmed deployment, if it failed.
     pub(crate) failed: Option<FailedTrial>,
-    /// The data folder that the watcher waits for, because it holds no data of a node.
+    /// The data directory that the agent is waiting for, because it contains no node data.
     pub(crate) waits_for: Option<String>,
 }
 
@@ -67,18 +70,19 @@ pub(crate) struct Running {
     pub(crate) deployment: Deployment,
     pub(crate) uptime_seconds: u64,
     pub(crate) trial: Option<Trial>,
-    /// True if the watcher has asked the node to end.
+    /// True if the agent has asked the node to exit.
     pub(crate) is_ending: bool,
 }
 
-/// A connection whose order the watcher has answered.
+/// The agent's response. Keeps the connection open until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) report: Report,
     _stream: UnixStream,
 }
 
-/// Containers that share a network may have the same path, so the name also contains the root folder.
+/// Returns the socket name. It also covers the identity of the root directory, because containers
+/// that share a network namespace may use the same path.
 fn name(deploy_dir: &Path) -> String {
     let root = Path::new("/").metadata().map_or((0, 0), |root| (root.dev(), root.ino()));
     let place = format!("{root:?} {}", real_path(deploy_dir).display());
@@ -89,10 +93,10 @@ pub(super) fn address(deploy_dir: &Path) -> io::Result<SocketAddr> {
     SocketAddr::from_abstract_name(name(deploy_dir))
 }
 
-/// Sends an order to the watcher, which must run under the account `uid`. Returns `None` if no
-/// watcher runs.
+/// Sends a request to the agent, which must be running as `uid`. Returns `None` if no agent is
+/// running.
 pub(crate) fn send(deploy_dir: &Path, uid: u32, order: &Order) -> Result<Option<Answer>> {
-    let doing = "reach the watcher";
+    let doing = "reach the host agent";
     let stream = match connect(deploy_dir) {
         Err(error) if error.kind() == ErrorKind::ConnectionRefused => return Ok(None),
         stream => stream.cannot(doing)?,
@@ -101,8 +105,8 @@ pub(crate) fn send(deploy_dir: &Path, uid: u32, order: &Order) -> Result<Option<
     let watcher_pid = peer.pid.as_raw_nonzero().get().unsigned_abs();
     if peer.uid.as_raw() != uid {
         return fail(format!(
-            "process {watcher_pid} watches the node in {}, but under another account (uid {}): log in \
-             as this account, or end the process",
+            "process {watcher_pid} is the agent of the node in {}, but runs under another account \
+             (uid {}): log in as that account, or kill the process",
             deploy_dir.display(),
             peer.uid.as_raw()
         ));
@@ -114,20 +118,20 @@ pub(crate) fn send(deploy_dir: &Path, uid: u32, order: &Order) -> Result<Option<
     });
     match exchanged {
         Err(error) if error.kind() == ErrorKind::WouldBlock => fail(format!(
-            "the watcher (process {watcher_pid}) does not answer: it may be frozen, or \
-             its disk may hang"
+            "the host agent (process {watcher_pid}) is not responding: it may be frozen, or its \
+             disk may be hung"
         )),
-        // The watcher has ended just now.
+        // The agent has just exited.
         Ok(0) | Err(_) => Ok(None),
         Ok(_) => {
-            let report = serde_json::from_str(&line).cannot("read the answer of the watcher")?;
+            let report = serde_json::from_str(&line).cannot("read the host agent's response")?;
             Ok(Some(Answer { report, _stream: stream }))
         }
     }
 }
 
-/// Connects to the socket of the watcher.
-/// Sets the time limits first, because `connect` waits if the queue of a frozen watcher is full.
+/// Connects to the agent's socket. Sets the timeouts first, because `connect` blocks if a frozen
+/// agent's backlog is full.
 fn connect(deploy_dir: &Path) -> io::Result<UnixStream> {
     let (family, flags) = (AddressFamily::UNIX, SocketFlags::CLOEXEC);
     let socket = rustix::net::socket_with(family, SocketType::STREAM, flags, None)?;

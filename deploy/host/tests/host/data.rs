@@ -1,4 +1,4 @@
-//! The rules for replacing and removing the data of a node.
+//! Tests for replacing and removing a node's data.
 
 use paxos_host::layout;
 use paxos_host::protocol::{
@@ -19,10 +19,10 @@ fn set_aside() -> SetAside {
 fn data_of_a_running_node_is_never_touched() {
     let host = Host::plain();
     let (mut serve, _) = host.up();
-    serve.refuses(wipe("1f"), "still runs");
-    serve.refuses(set_aside(), "still runs");
-    serve.refuses(Format, "still runs");
-    serve.refuses(Retire { id: 1, configuration: 7 }, "still runs");
+    serve.refuses(wipe("1f"), "still running");
+    serve.refuses(set_aside(), "still running");
+    serve.refuses(Format, "still running");
+    serve.refuses(Retire { id: 1, configuration: 7 }, "still running");
     assert_eq!(host.sh("ls disk/data"), "identity\nstarts\ntrace\n");
     assert!(!serve.ask(SURVEY).supervisor.is_stopped);
 }
@@ -37,8 +37,8 @@ fn wipe_removes_only_the_expected_data() {
          touch ../elsewhere/kept backup-0123456789ab && ln -s ../elsewhere link",
     );
     let before = host.sh("ls disk/data");
-    serve.refuses(wipe("2f"), "other data than the plan expects");
-    serve.refuses(Wipe { incarnation: None }, "other data than the plan expects");
+    serve.refuses(wipe("2f"), "does not contain the data that the plan expects");
+    serve.refuses(Wipe { incarnation: None }, "does not contain the data that the plan expects");
     assert_eq!(host.sh("ls disk/data"), before);
     for _ in 0..2 {
         serve.ask(wipe("1f"));
@@ -84,7 +84,7 @@ fn backup_counts_only_if_it_is_complete_and_the_node_can_read_it() {
     assert_eq!(host.sh("stat -c %a disk/data disk/data/*"), "700\n600\n");
     serve.as_node("touch ../data/backup-2026.tar");
     let failure = serve.put(Place::Backup, b"three").unwrap_err();
-    assert!(failure.to_string().contains("backup-2026.tar to another folder"), "{failure}");
+    assert!(failure.to_string().contains("backup-2026.tar to another directory"), "{failure}");
     assert!(host.data.join("backup-2026.tar").exists());
 }
 
@@ -94,7 +94,7 @@ fn download_is_complete_or_fails_with_its_reason() {
     let (mut serve, _) = host.up();
     let download =
         |words: &[&str]| Download { arguments: words.iter().map(|it| it.to_string()).collect() };
-    // The simulated node prints the file `status` for the word `get`.
+    // For `get`, the simulated node prints the file `status`.
     serve.as_node(
         r#"printf '{"bytes":4}\ndataDIGEST' > ../data/status; echo damaged > ../data/old"#,
     );

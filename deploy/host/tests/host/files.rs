@@ -1,4 +1,4 @@
-//! Files arrive whole or not at all, and old ones are removed.
+//! Tests that files are written atomically, and that old ones are removed.
 
 use paxos_host::digest;
 use paxos_host::protocol::{Place, Put, Select, TextFile, WriteFile};
@@ -61,7 +61,7 @@ fn old_releases_and_settings_are_removed_unless_they_are_in_use() {
     let on_trial = host.begin_trial(&mut serve, "third").deployment;
     let mut unused = Vec::new();
     for day in 1..=5 {
-        // Files that are written quickly one after the other may have the same time.
+        // Files written in quick succession may have the same mtime.
         serve.as_node(&format!(
             "find releases/* node-* -prune -newermt 2001-01-01 -exec touch -d 2000-01-0{day} {{}} +"
         ));

@@ -1,4 +1,5 @@
-//! A host in a temporary folder. Its `PATH` has stand-ins for all tools that would change this machine.
+//! A simulated host in a temporary directory. Its `PATH` contains stubs for every tool that would
+//! modify the real machine.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, chown};
@@ -29,7 +30,7 @@ pub(crate) const RESTART: Start =
     Start { restarts: true, keeps_clients: false, trial: None, trial_seconds: 0 };
 pub(crate) const SURVEY: ReadSurvey = ReadSurvey { allows_systemd: false, forbids_cron: false };
 
-/// The program `cc` exists on this machine, because Cargo has linked this test with it.
+/// The simulated node binary. `cc` must be available, because Cargo used it to link this test.
 static NODE: LazyLock<Vec<u8>> = LazyLock::new(|| {
     let folder = tempfile::tempdir().unwrap();
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/host/node.c");
@@ -39,7 +40,7 @@ static NODE: LazyLock<Vec<u8>> = LazyLock::new(|| {
 
 pub(crate) struct Host {
     folder: tempfile::TempDir,
-    /// The account of the login, if it is not that of the test.
+    /// The login account, if it differs from the test's account.
     login: Option<u32>,
     mounts: Vec<PathBuf>,
     pub(crate) deploy: PathBuf,
@@ -54,10 +55,11 @@ impl Host {
         host
     }
 
-    /// Returns a blank host with a root login, or `None` if this test lacks the rights.
-    #[expect(clippy::print_stderr, reason = "a test says why it is skipped")]
+    /// Returns a blank host with a root login, or `None` if this test does not have the required
+    /// privileges.
+    #[expect(clippy::print_stderr, reason = "reports why the test is skipped")]
     pub(crate) fn with_root() -> Option<Host> {
-        // SAFETY: the call has no pointers. It concerns only this thread and its children.
+        // SAFETY: the call takes no pointers, and affects only this thread and its children.
         if unsafe { libc::unshare(libc::CLONE_NEWNS) } != 0 {
             eprintln!("skipped: this test needs root and a mount namespace");
             return None;
@@ -87,12 +89,13 @@ impl Host {
             data: path("disk/data"),
             folder,
         };
-        // Another account may not reach the folder of Cargo, so it needs a copy of the program.
+        // Copy the binary, because other accounts may not be able to access Cargo's target
+        // directory.
         let program = env!("CARGO_BIN_EXE_paxos-host");
         host.sh(&format!("chmod 755 . && mkdir disk bin && cp '{program}' bin/paxos-host"));
         host.sh("touch crontab && chmod 666 crontab");
         let table = host.path("crontab").display().to_string();
-        // The pause lets a second writer read the old table, unless it waits for a lock.
+        // The sleep gives a second writer time to read the old table, unless it waits for a lock.
         let crontab = format!("[ $1 = -l ] && exec cat {table}; sleep 0.1; cat > {table}");
         host.add_tool("crontab", &crontab);
         for tool in ["useradd", "systemctl", "loginctl", "reboot", "sudo"] {
@@ -121,13 +124,13 @@ impl Host {
         fs::read_to_string(self.path(name)).unwrap_or_default()
     }
 
-    /// Runs a line in the folder of the host, with the rights of the test.
+    /// Runs a shell command in the host's directory, with the test's privileges.
     #[track_caller]
     pub(crate) fn sh(&self, line: &str) -> String {
         sh(self.folder.path(), line)
     }
 
-    /// Returns a command for `paxos-host`, with the account and the environment of the login.
+    /// Returns a `paxos-host` command with the login's account and environment.
     pub(crate) fn command(&self) -> Command {
         let mut command = Command::new(self.path("bin/paxos-host"));
         command.env("PATH", self.path("bin")).env("HOME", self.path("disk")).current_dir("/");
@@ -152,7 +155,8 @@ impl Host {
         Setup { unit: "paxos-test.service".to_owned(), data_dir, ..Setup::default() }
     }
 
-    /// Copies a release and its settings. Both depend on `word`, which may break the node.
+    /// Uploads a release and its settings. Both are derived from `word`; some words make the node
+    /// misbehave.
     pub(crate) fn deployment(&self, serve: &mut Serve, word: &str) -> Deployment {
         let (program, text) = (program(word), format!("data_dir = {:?}\n# {word}\n", self.data));
         serve.put(Place::Release, &program).unwrap();
@@ -179,7 +183,7 @@ impl Host {
         (serve, first)
     }
 
-    /// Restarts the node on trial with a new deployment.
+    /// Restarts the node with a new, unconfirmed deployment.
     pub(crate) fn begin_trial(&self, serve: &mut Serve, word: &str) -> Trial {
         let trial = Trial { deployment: self.deployment(serve, word), is_rollback: false };
         serve.ask(on_trial(&trial, 600));
@@ -192,7 +196,7 @@ impl Host {
         trial.deployment
     }
 
-    /// Waits until a node runs this deployment, and has set up its signals.
+    /// Waits until a node is running this deployment and has installed its signal handlers.
     #[track_caller]
     pub(crate) fn await_node(&self, serve: &mut Serve, deployment: &Deployment) -> Process {
         eventually("the node", || {
@@ -203,13 +207,13 @@ impl Host {
         })
     }
 
-    /// Starts the watcher, as cron does at boot.
+    /// Starts the agent, as cron does at boot.
     pub(crate) fn boot(&self) -> std::process::Child {
         let mut command = self.command();
         command.arg("watch").arg(&self.deploy).stderr(std::process::Stdio::null()).spawn().unwrap()
     }
 
-    /// Returns the process ids of the watchers of this host.
+    /// Returns the pids of this host's agents.
     pub(crate) fn watchers(&self) -> Vec<u32> {
         self.processes("watch")
     }
@@ -253,7 +257,7 @@ fn sh(folder: &Path, line: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Returns a release of the simulated node. Each word makes another one.
+/// Returns a binary of the simulated node. Each `word` yields a different release.
 pub(crate) fn program(word: &str) -> Vec<u8> {
     [&NODE, word.as_bytes()].concat()
 }
@@ -282,7 +286,7 @@ pub(crate) fn kill(pid: u32) {
 
 /// Waits until the process is gone, or is a zombie.
 pub(crate) fn await_end(pid: u32) {
-    eventually("the end of a process", || {
+    eventually("the process exits", || {
         let state = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
         (state.is_empty() || state.contains(") Z ")).then_some(())
     });

@@ -1,4 +1,4 @@
-//! The operator lock of one host.
+//! Tests for a host's operator lock.
 
 use paxos_host::protocol::{
     BreakLock, Exec, Failure, Format, Place, ReleaseLock, RenewLock, ShowLock, Stop, TestLock,
@@ -25,7 +25,7 @@ fn second_command_gets_the_lock_only_after_the_first() {
     bob.lock("bob").unwrap();
     drop(bob);
     ann.lock("ann").unwrap();
-    assert_eq!(host.sh("stat -c %a disk/deploy/lock"), "600\n", "others could hold it for ever");
+    assert_eq!(host.sh("stat -c %a disk/deploy/lock"), "600\n", "others could hold it forever");
 }
 
 #[test]
@@ -42,7 +42,7 @@ fn request_is_finished_under_the_lock_after_the_end_of_the_connection() {
     let line = "until [ -e go ]; do sleep 0.05; done; touch finished".to_owned();
     ann.send(Exec { line, as_node: true, seconds: 120 }, &[]);
     ann.hang_up();
-    eventually("the end of the connection", || bob.ask(ShowLock).unwrap().is_ending.then_some(()));
+    eventually("the connection closes", || bob.ask(ShowLock).unwrap().is_ending.then_some(()));
     assert!(matches!(bob.lock("bob"), Err(Failure::Locked(held)) if held.is_ending));
     bob.as_node("touch go");
     eventually("the lock", || bob.lock("bob").ok());

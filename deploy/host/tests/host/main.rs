@@ -1,5 +1,6 @@
-//! Tests of the real `paxos-host`, in temporary folders and with a simulated node (`node.c`). The
-//! tests of root's work need root and a private mount namespace, and are skipped otherwise.
+//! Integration tests that run the real `paxos-host` in temporary directories, against a simulated
+//! node (`node.c`). Tests of privileged operations need root and a private mount namespace, and are
+//! skipped otherwise.
 
 mod data;
 mod files;

@@ -1,4 +1,4 @@
-//! A new `paxos-host` is on trial, like a new release.
+//! Tests that a new `paxos-host` must be confirmed, just like a new release.
 
 use std::fs;
 
@@ -10,7 +10,8 @@ use crate::host::{Host, START, SURVEY, former, name, on_trial, signal};
 use crate::serve::Serve;
 use test_support::wait::blocking::eventually;
 
-/// Returns a host that runs its first deployment, and has stored the watcher of the trial.
+/// Returns a host that is running its first deployment and has a new agent stored, but not yet
+/// started.
 fn prepared() -> (Host, Serve, Deployment, Trial) {
     let host = Host::plain();
     let (mut serve, first) = host.up();
@@ -27,10 +28,11 @@ fn installed(host: &Host) -> String {
     name(&fs::read(host.deploy.join(layout::PROGRAM)).unwrap())
 }
 
-/// Waits until only the watcher of `deployment` runs, and then until its node runs.
+/// Waits until the agent of `deployment` is the only one running, and then until its node is
+/// running.
 #[track_caller]
 fn await_confirmed(host: &Host, deployment: &Deployment) {
-    eventually("the confirmed watcher", || {
+    eventually("the confirmed agent", || {
         let [pid] = host.watchers()[..] else { return None };
         let running = name(&fs::read(format!("/proc/{pid}/exe")).ok()?);
         (running == deployment.watcher && host.processes("guard").is_empty()).then_some(())
@@ -63,8 +65,8 @@ fn new_watcher_is_installed_by_its_confirmation_and_taken_back_by_a_rollback() {
 fn host_returns_without_paxosctl_from_a_watcher_that_crashes_hangs_or_is_not_confirmed() {
     let (host, mut serve, first, trial) = prepared();
     for (fault, seconds, says) in [
-        (Some(Signal::KILL), 600, "has ended"),
-        (Some(Signal::STOP), 600, "does not answer"),
+        (Some(Signal::KILL), 600, "(paxos-host) exited"),
+        (Some(Signal::STOP), 600, "is not responding"),
         (None, 1, "did not confirm"),
     ] {
         serve.ask(on_trial(&trial, seconds));
@@ -93,7 +95,7 @@ fn watcher_that_never_answers_is_killed() {
     fs::write(program, hangs).unwrap();
     serve.as_node(&format!("mv watchers/{watcher} watchers/{}", name(hangs)));
     let deployment = Deployment { watcher: name(hangs), ..first.clone() };
-    serve.refuses(on_trial(&Trial { deployment, is_rollback: false }, 600), "does not answer");
+    serve.refuses(on_trial(&Trial { deployment, is_rollback: false }, 600), "is not responding");
     await_confirmed(&host, &first);
 }
 
@@ -107,7 +109,7 @@ fn undo_stop_and_power_cut_end_the_trial_of_a_watcher() {
 
     serve.ask(on_trial(&trial, 600));
     assert!(serve.ask(Stop).was_running);
-    eventually("the end of the guard", || host.processes("guard").is_empty().then_some(()));
+    eventually("the guard exits", || host.processes("guard").is_empty().then_some(()));
     assert!(!serve.ask(SURVEY).supervisor.is_watched);
 
     serve.ask(on_trial(&trial, 600));

@@ -1,11 +1,11 @@
-// A simulated paxos-node. It is no script, because paxos-host compares /proc/PID/exe with the release.
+// A fake paxos-node. It cannot be a script, because paxos-host compares /proc/PID/exe with the release.
 //
-// - A running node appends its pid to the file `starts` in its data folder. If the folder `journal`
-//   exists, the node keeps `journal/lock` open, with its pid in it.
-// - It ends with exit code 0 after SIGTERM, 74 after SIGUSR1, and 4 after SIGUSR2.
-// - With the settings of a gateway, SIGUSR1 only appends its pid to the file `retired`.
-// - The words `crashes` and `hangs` in its settings break it.
-// - It refuses access settings with the word `invalid`, and a backup with the word `damaged`.
+// - A running node appends its pid to the file `starts` in its data directory. If the directory `journal`
+//   exists, the node writes its pid to `journal/lock` and keeps that file open.
+// - It exits with code 0 on SIGTERM, 74 on SIGUSR1, and 4 on SIGUSR2.
+// - With gateway settings, SIGUSR1 only appends its pid to the file `retired`.
+// - It crashes or hangs if its settings contain the word `crashes` or `hangs`.
+// - It rejects access settings that contain the word `invalid`, and backups that contain `damaged`.
 
 #include <libgen.h>
 #include <signal.h>
@@ -14,8 +14,8 @@
 #include <string.h>
 #include <unistd.h>
 
-// Returns an empty text if the file cannot be read.
-static char *text_of(const char *path) {
+// Returns an empty string if the file cannot be read.
+static char *read_file(const char *path) {
     char *text = calloc(4096, 1);
     FILE *file = fopen(path, "r");
     if (file && fread(text, 1, 4095, file) == 0) text[0] = 0;
@@ -27,13 +27,13 @@ static int append(const char *path, const char *line) {
     return !file || fprintf(file, "%s\n", line) < 0 || fclose(file);
 }
 
-static void end(int number) {
+static void exit_on_signal(int number) {
     _exit(number == SIGUSR1 ? 74 : number == SIGUSR2 ? 4 : 0);
 }
 
 static char pid[16];
 
-static void retire(int number) {
+static void drain(int number) {
     append("retired", pid);
 }
 
@@ -42,9 +42,9 @@ static int run(const char *settings) {
         puts("the node has crashed");
         return 1;
     }
-    signal(SIGTERM, strstr(settings, "hangs") ? SIG_IGN : end);
-    signal(SIGUSR1, strstr(settings, "gateway]") ? retire : end);
-    signal(SIGUSR2, end);
+    signal(SIGTERM, strstr(settings, "hangs") ? SIG_IGN : exit_on_signal);
+    signal(SIGUSR1, strstr(settings, "gateway]") ? drain : exit_on_signal);
+    signal(SIGUSR2, exit_on_signal);
     snprintf(pid, sizeof pid, "%d", getpid());
     FILE *lock = fopen("journal/lock", "w");
     if (lock && (fputs(pid, lock) < 0 || fflush(lock))) return 1;
@@ -52,25 +52,25 @@ static int run(const char *settings) {
     for (;;) pause();
 }
 
-static int refuse(const char *path, const char *word) {
-    if (!strstr(text_of(path), word)) return puts("{}") < 0;
+static int reject(const char *path, const char *word) {
+    if (!strstr(read_file(path), word)) return puts("{}") < 0;
     fprintf(stderr, "the file is %s\n", word);
     return 2;
 }
 
-int main(int count, char **words) {
-    if (!strcmp(words[1], "--version")) return 0;
-    int reads_identity = !strcmp(words[1], "identity");
-    char *settings = text_of(words[reads_identity ? 3 : 2]), path[4096];
+int main(int argc, char **argv) {
+    if (!strcmp(argv[1], "--version")) return 0;
+    int reads_identity = !strcmp(argv[1], "identity");
+    char *settings = read_file(argv[reads_identity ? 3 : 2]), path[4096];
     if (sscanf(settings, "data_dir = \"%4000[^\"]", path) != 1 || chdir(path)) return 4;
-    if (reads_identity) return access("identity", R_OK) ? 4 : puts(text_of("identity")) < 0;
-    if (count == 3) return run(settings);
-    if (!strcmp(words[3], "get")) return puts(text_of("status")) < 0;
-    if (!strcmp(words[3], "backup")) return refuse(words[5], "damaged");
-    if (!strcmp(words[3], "format")) {
+    if (reads_identity) return access("identity", R_OK) ? 4 : puts(read_file("identity")) < 0;
+    if (argc == 3) return run(settings);
+    if (!strcmp(argv[3], "get")) return puts(read_file("status")) < 0;
+    if (!strcmp(argv[3], "backup")) return reject(argv[5], "damaged");
+    if (!strcmp(argv[3], "format")) {
         return append("identity",
             "{\"id\":1,\"cluster_uuid\":\"c0\",\"incarnation\":\"1f\",\"public_key\":\"ab\"}");
     }
-    snprintf(path, sizeof path, "%s/access.toml", dirname(words[2]));
-    return refuse(path, "invalid");
+    snprintf(path, sizeof path, "%s/access.toml", dirname(argv[2]));
+    return reject(path, "invalid");
 }

@@ -1,5 +1,5 @@
-//! A reboot that does not happen leaves no node down. The login of these tests is never root, and
-//! its `sudo` runs no program, so they cannot reboot this machine.
+//! Tests that a failed reboot does not leave the node down. These tests never log in as root, and
+//! their `sudo` is a stub, so they cannot reboot the real machine.
 
 use paxos_host::protocol::{Reboot, Stop, TestReboot};
 
@@ -9,8 +9,8 @@ use crate::host::{Host, SURVEY};
 fn node_runs_again_if_the_host_does_not_shut_down() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
-    serve.refuses(TestReboot, "may not reboot the host");
-    for (sudo, says) in [("echo inhibited; exit 1", "inhibited"), ("exit 0", "has not shut down")] {
+    serve.refuses(TestReboot, "not allowed to reboot the host");
+    for (sudo, says) in [("echo inhibited; exit 1", "inhibited"), ("exit 0", "did not shut down")] {
         host.add_tool("sudo", sudo);
         let before = host.await_node(&mut serve, &first).pid;
         serve.refuses(Reboot { seconds: 0 }, says);
@@ -18,6 +18,6 @@ fn node_runs_again_if_the_host_does_not_shut_down() {
     }
     serve.ask(TestReboot);
     serve.ask(Stop);
-    serve.refuses(Reboot { seconds: 0 }, "has not shut down");
+    serve.refuses(Reboot { seconds: 0 }, "did not shut down");
     assert_eq!(serve.ask(SURVEY).process, None);
 }

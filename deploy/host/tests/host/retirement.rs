@@ -1,4 +1,5 @@
-//! The trial of a gateway runs beside the confirmed process, which retires at the confirmation.
+//! Tests for gateway upgrades: the unconfirmed deployment runs alongside the confirmed process,
+//! which starts draining at the confirmation.
 
 use std::path::Path;
 
@@ -49,10 +50,10 @@ fn retired_process_keeps_its_release_and_outlives_its_successors() {
         kill(new.pid);
         host.await_node(&mut serve, &new.deployment);
     }
-    until("the old process retires", || has_retired(&host, &old));
+    until("the old process is draining", || has_retired(&host, &old));
     assert!(runs(&old) && serve.ask(SURVEY).releases.contains(&old.release));
     kill(old.pid);
-    until("the watcher forgets it", || serve.ask(SURVEY).supervisor.retired_count == 3);
+    until("the agent reaps it", || serve.ask(SURVEY).supervisor.retired_count == 3);
 }
 
 #[test]

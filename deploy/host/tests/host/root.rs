@@ -1,4 +1,5 @@
-//! After a login as root, no other account gains rights through `paxos-host`.
+//! Tests that no other account can escalate its privileges through a `paxos-host` that runs as
+//! root.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -37,7 +38,7 @@ fn as_account<T: Send + 'static>(
     })
 }
 
-/// The name must never change, because a watcher of an older release may still run.
+/// The name must never change, because an agent from an older release may still be running.
 fn socket_of_watcher(host: &Host) -> SocketAddr {
     let root = fs::metadata("/").unwrap();
     let place = format!("{:?} {}", (root.dev(), root.ino()), host.deploy.display());
@@ -45,7 +46,8 @@ fn socket_of_watcher(host: &Host) -> SocketAddr {
     SocketAddr::from_abstract_name(name).unwrap()
 }
 
-/// Answers each order with `report`, under the account `uid`, until the test program ends.
+/// Impersonates the agent as `uid`, responding to every request with `report` until the test
+/// process exits.
 fn pose_as_watcher(host: &Host, uid: u32, report: Value) {
     let address = socket_of_watcher(host);
     let listener = as_account(uid, move || UnixListener::bind_addr(&address).unwrap());
@@ -63,7 +65,8 @@ fn pose_as_watcher(host: &Host, uid: u32, report: Value) {
 fn node_owns_only_its_data_and_inherits_nothing_from_root() {
     let Some(host) = Host::with_root() else { return };
     host.up().0.ask(Stop);
-    // The profile of root has exported a secret, has opened a file, and has an open umask.
+    // Simulate a root profile that exports a secret, leaves a file open and sets a permissive
+    // umask.
     let mut login = Command::new("/bin/sh");
     login.args(["-c", "umask 0; exec 7<passwd; exec bin/paxos-host serve owner \"$@\"", "sh"]);
     login.args([&host.deploy, &host.data]).current_dir(host.path(""));
@@ -83,7 +86,7 @@ fn node_owns_only_its_data_and_inherits_nothing_from_root() {
     assert_eq!(serve.as_node("find . -writable -o ! -user root"), "");
     let modes = host.sh("stat -c '%u %g %a' disk/data disk/deploy/access.toml");
     assert_eq!(modes, format!("{PAXOS} {PAXOS} 700\n0 {PAXOS} 640\n"));
-    assert_eq!(host.boot().wait().unwrap().code(), Some(1), "root must run no watcher");
+    assert_eq!(host.boot().wait().unwrap().code(), Some(1), "the agent must refuse to run as root");
 }
 
 #[test]
@@ -124,11 +127,11 @@ fn forged_report_of_the_watcher_reaches_no_process_of_root() {
     let Some(host) = Host::with_root() else { return };
     let (mut serve, first) = host.up();
     serve.ask(Stop);
-    // The process ends with its input.
+    // The process exits when its stdin closes.
     let mut of_root = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
     let node = json!({ "pid": of_root.id(), "deployment": first, "uptime_seconds": 1, "is_ending": false });
     pose_as_watcher(&host, PAXOS, json!({ "node": node }));
-    // The installed program answers, and not the one of the named process.
+    // The installed binary must run, not the executable of the reported process.
     let arguments = ["get", "/status"].map(str::to_owned).to_vec();
     assert_eq!(serve.ask(AskNode { arguments, seconds: 60 }).stderr, "");
     assert_eq!(serve.ask(SURVEY).process.unwrap().release, "000000000000");
@@ -180,7 +183,7 @@ fn root_still_reads_and_stops_below_an_open_folder_but_uses_no_foreign_files() {
     assert!(serve.ask(Stop).was_running);
     host.sh("chown outsider disk/deploy/state.json");
     serve.refuses(START, "belongs to another account");
-    // Another account has replaced the folder by a link to a folder of root.
+    // Another account replaces the directory with a symlink to a root-owned directory.
     host.sh("mkdir vault; mv disk/deploy disk/old; ln -s ../vault disk/deploy; chown -h ops disk/deploy");
     for prepare in ["true", "chmod 755 disk; chown ops disk"] {
         host.sh(prepare);
@@ -222,7 +225,7 @@ fn another_account_can_neither_give_orders_nor_pose_as_the_watcher() {
     };
     assert_eq!(as_account(OUTSIDER, order).join().unwrap(), "");
     assert!(serve.ask(Stop).was_running);
-    eventually("the end of the watcher", || host.watchers().is_empty().then_some(()));
+    eventually("the agent exits", || host.watchers().is_empty().then_some(()));
     pose_as_watcher(&host, OUTSIDER, json!({}));
     serve.refuses(SURVEY, "under another account");
     serve.refuses(START, "under another account");
@@ -238,7 +241,7 @@ fn root_uses_no_deploy_folder_that_another_account_can_replace() {
         ("chmod 700 disk", "disk", Cause::Closed),
         ("chmod 750 disk", "disk", Cause::Closed),
         ("chown 61999 disk", "disk", Cause::Foreign),
-        // In a folder like /tmp, another account has come first.
+        // In a shared directory such as /tmp, another account created the path first.
         (
             "chmod 1777 disk; mkdir disk/deploy; chown ops disk/deploy",
             "disk/deploy",
@@ -249,7 +252,7 @@ fn root_uses_no_deploy_folder_that_another_account_can_replace() {
             "disk/deploy",
             Cause::Foreign,
         ),
-        // The open folder is in the middle of a chain of links.
+        // The world-writable directory is in the middle of a chain of symlinks.
         (
             "mkdir -m 777 open; ln -s ../bin open/link; ln -s $PWD/open/link disk/deploy",
             "open",
@@ -329,10 +332,10 @@ fn bootstrap_for_the_wrong_account_changes_nothing() {
         host.sh(prepare);
         let files = "find . -printf '%p %U %m\\n'";
         let before = host.sh(files);
-        // The second account does not exist, and the refusal must come before its creation.
+        // The second account does not exist, and the request must be rejected before it is created.
         for account in ["ops", "typo"] {
             let failure = bootstrap(&host, account).unwrap_err();
-            assert!(failure.to_string().contains("another account"), "{prepare}: {failure}");
+            assert!(failure.to_string().contains("an account other than"), "{prepare}: {failure}");
         }
         assert_eq!(host.sh(files), before, "{prepare}");
     }

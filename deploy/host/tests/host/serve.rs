@@ -1,4 +1,4 @@
-//! A process of `paxos-host serve`, and the requests to it.
+//! A test client that spawns `paxos-host serve` and sends it requests.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, ChildStdout, Command, Stdio};
@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 pub(crate) struct Serve {
     child: Child,
     from: BufReader<ChildStdout>,
-    /// The data of all answers so far.
+    /// The data frames of all responses so far.
     pub(crate) data: Vec<u8>,
 }
 
@@ -23,7 +23,7 @@ impl Serve {
         Serve { child, from, data: Vec::new() }
     }
 
-    /// Sends a request with the bytes behind it, and does not wait for the answer.
+    /// Sends a request and its payload without waiting for the response.
     pub(crate) fn send(&mut self, request: impl Request, bytes: &[u8]) {
         let request: AnyRequest = request.into();
         let line = serde_json::to_string(&request).unwrap() + "\n";
@@ -34,7 +34,7 @@ impl Serve {
         loop {
             let mut line = String::new();
             self.from.read_line(&mut line).unwrap();
-            match serde_json::from_str(&line).expect("paxos-host has ended") {
+            match serde_json::from_str(&line).expect("paxos-host exited") {
                 Frame::Data { bytes, .. } => {
                     (&mut self.from).take(bytes as u64).read_to_end(&mut self.data).unwrap();
                 }
@@ -54,10 +54,12 @@ impl Serve {
         self.try_ask(request).unwrap()
     }
 
-    /// Checks that the request fails, and that its error contains `words`.
+    /// Asserts that the request fails with an error that contains `words`.
     #[track_caller]
     pub(crate) fn refuses(&mut self, request: impl Request, words: &str) {
-        let Err(failure) = self.try_ask(request) else { panic!("no refusal with: {words}") };
+        let Err(failure) = self.try_ask(request) else {
+            panic!("expected an error containing: {words}")
+        };
         assert!(failure.to_string().contains(words), "{failure:?}");
     }
 
@@ -71,7 +73,7 @@ impl Serve {
         self.try_ask(TakeLock(Holder { who: who.to_owned(), ..Holder::default() }))
     }
 
-    /// Runs a line of `sh` under the account of the node, and returns its output.
+    /// Runs a shell command as the node's account and returns its output.
     #[track_caller]
     pub(crate) fn as_node(&mut self, line: &str) -> String {
         let output = self.ask(Exec { line: line.to_owned(), as_node: true, seconds: 60 });

@@ -1,4 +1,4 @@
-//! A deployment on trial stays only if `paxosctl` confirms it.
+//! Tests that an unconfirmed deployment is rolled back unless `paxosctl` confirms it.
 
 use paxos_host::protocol::{Confirm, Failure, Stop, Trial, Undo, WriteAccess};
 use rustix::process::Signal;
@@ -35,7 +35,10 @@ fn crash_on_trial_returns_to_the_confirmed_deployment_and_keeps_the_way_back() {
     let trial = host.begin_trial(&mut serve, "crashes");
     host.await_node(&mut serve, &second);
     let failed = serve.ask(Confirm(trial.clone())).unwrap();
-    assert!(failed.why.contains("exit code 1") && failed.why.contains("has crashed"), "{failed:?}");
+    assert!(
+        failed.why.contains("exited with code 1") && failed.why.contains("has crashed"),
+        "{failed:?}"
+    );
     assert_eq!(failed.returned_to, second);
     assert_eq!(serve.ask(Undo(trial)), Some(failed));
     assert_eq!(former(serve.ask(SURVEY)), Some(first));
@@ -139,7 +142,7 @@ fn rollback_of_a_trial_never_undoes_two_changes() {
     let second = host.update(&mut serve, "second");
     let third = host.begin_trial(&mut serve, "third");
     let rollback = Trial { deployment: former(serve.ask(SURVEY)).unwrap(), is_rollback: true };
-    // The host ends the trial between the plan and its execution.
+    // The host rolls back between planning and execution.
     serve.ask(Undo(third));
     serve.ask(on_trial(&rollback, 600));
     assert_eq!(serve.ask(Confirm(rollback)), None);
@@ -215,7 +218,9 @@ fn trial_is_undone_and_the_node_is_stopped_on_a_full_disk() {
     assert!(matches!(serve.try_ask(Confirm(trial.clone())), Err(Failure::Disk(_))));
     assert_eq!(serve.ask(SURVEY).supervisor.trial, Some(trial));
     kill(node.pid);
-    eventually("the former node", || serve.ask(SURVEY).process.filter(|it| it.deployment == first));
+    eventually("the previous deployment", || {
+        serve.ask(SURVEY).process.filter(|it| it.deployment == first)
+    });
     host.sh("cat /dev/zero >> disk/filler || true");
     serve.await_end();
     let stopped = host.locked().ask(Stop);

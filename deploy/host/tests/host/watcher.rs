@@ -1,4 +1,5 @@
-//! The watcher starts the node after a crash and at boot, unless this is useless or forbidden.
+//! Tests that the agent starts the node at boot and after a crash, unless that is pointless or
+//! forbidden.
 
 use std::fs;
 use std::process::{Command, Stdio};
@@ -22,8 +23,8 @@ fn crashed_node_is_started_again_and_a_running_one_is_left_alone() {
     assert_ne!(node.pid, crashed.pid);
     let started = serve.ask(START);
     assert_eq!((started.pid, started.is_new), (node.pid, false));
-    assert!(host.boot().wait().unwrap().success(), "a second watcher must end");
-    serve.refuses(KeepStopped, "still runs");
+    assert!(host.boot().wait().unwrap().success(), "a second agent must exit");
+    serve.refuses(KeepStopped, "still running");
     assert!(host.read("disk/data/trace/node.out.1").contains("killed by signal 9"));
 }
 
@@ -44,7 +45,7 @@ fn watcher_ends_after_a_final_exit_code_and_after_the_removal_of_its_node() {
 #[test]
 fn node_starts_again_after_sigterm_to_it_or_to_its_watcher() {
     let host = Host::plain();
-    // The watcher asks systemd, if this machine has one, whether it is shutting down.
+    // If this machine runs systemd, the agent asks it whether the host is shutting down.
     host.add_tool("systemctl", "echo running");
     let (mut serve, first) = host.up();
     let watchers = host.watchers();
@@ -55,7 +56,7 @@ fn node_starts_again_after_sigterm_to_it_or_to_its_watcher() {
     }
     let node = host.await_node(&mut serve, &first).pid;
     assert_eq!(host.watchers(), watchers);
-    // systemd stops the unit in this way.
+    // This is how systemd stops the unit.
     signal(watchers[0], Signal::INT);
     await_end(watchers[0]);
     await_end(node);
@@ -76,7 +77,7 @@ fn host_is_set_up_without_cron_if_the_inventory_or_cron_forbids_it() {
     assert_eq!(serve.ask(SetUp(Setup { forbids_cron: true, ..host.setup() })), Boot::None);
     let refusal = "You (ops) are not allowed to use this program (crontab)";
     host.add_tool("crontab", &format!("echo '{refusal}' >&2; exit 1"));
-    // No machine has this address, which is reserved for documents.
+    // No machine has this address, because it is reserved for documentation.
     let probe = serve.ask(RunProbe { listen: [192, 0, 2, 77].into(), ports: Vec::new(), syncs: 0 });
     assert!(probe.is_refused_by_cron && probe.lacks_listen_address, "{probe:?}");
     assert_eq!(serve.ask(SetUp(host.setup())), Boot::None);
@@ -103,20 +104,20 @@ fn node_starts_only_after_its_disk_was_mounted() {
     let (mut serve, first) = host.up();
     serve.ask(Stop);
     serve.as_node("mv ../data ../unmounted && mkdir ../data");
-    serve.refuses(START, "waits for the disk");
+    serve.refuses(START, "waiting for the disk");
     assert_eq!(host.sh("ls disk/data"), "", "the mount point must stay empty");
     serve.as_node("mv -T ../unmounted ../data");
     host.await_node(&mut serve, &first);
 }
 
-/// The node would start before it has its list of members.
+/// Otherwise the node would start before it has its member list.
 #[test]
 fn watcher_that_waits_for_a_lost_disk_does_not_start_a_new_node() {
     let host = Host::plain();
     let (mut serve, _) = host.up();
     serve.ask(Stop);
     serve.as_node("rm -r ../data");
-    serve.refuses(START, "waits for the disk");
+    serve.refuses(START, "waiting for the disk");
     serve.ask(Format);
     let supervisor = serve.ask(SURVEY).supervisor;
     assert!(supervisor.is_stopped && !supervisor.is_watched, "{supervisor:?}");
@@ -128,7 +129,7 @@ fn damaged_state_is_named_in_the_log_after_a_reboot() {
     host.up().0.as_node("echo '{' > state.json");
     host.cut_power();
     host.boot().wait().unwrap();
-    assert!(host.read("disk/data/trace/node.out").contains("state.json is missing or damaged"));
+    assert!(host.read("disk/data/trace/node.out").contains("state.json is missing or corrupt"));
 }
 
 #[test]
@@ -172,7 +173,7 @@ fn changed_program_and_changed_watcher_are_noticed() {
 #[ignore = "slow"]
 fn two_clusters_of_one_account_change_the_crontab_at_once() {
     let mut host = Host::plain();
-    // The process ends with its input.
+    // The process exits when its stdin closes.
     let mut cron = Command::new(host.add_tool("cron", "read line"));
     let mut cron = cron.stdin(Stdio::piped()).spawn().unwrap();
     fs::write(host.path("crontab"), "@daily tidy\n").unwrap();

@@ -1,4 +1,5 @@
-//! The CA of a cluster: two files on the operator's machine. No host ever gets its key.
+//! The cluster's certificate authority (CA): a certificate file and a key file on the operator's
+//! machine. The key is never sent to a host.
 
 use std::io::Write;
 use std::path::Path;
@@ -15,10 +16,10 @@ use super::{DAY, Pair, files};
 use crate::error::{Error, Kind, Result};
 use crate::{digest, local_file};
 
-/// Nothing warns before the CA expires, so it must outlive the cluster.
+/// There is no warning before the CA expires, so it must outlive the cluster.
 const AUTHORITY_DAYS: u32 = 100 * 365;
 const CERTIFICATE_DAYS: u32 = 365;
-/// A certificate is valid this long before it was made, because the clock of a client may be behind.
+/// How far a certificate's validity is backdated, in case a client's clock is behind.
 const BACKDATED: Duration = DAY;
 
 pub struct Authority {
@@ -27,31 +28,35 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// Writes the certificate and the key of a new CA. Never replaces a file.
+    /// Writes the certificate and key of a new CA. Never overwrites a file.
     pub fn create(ca: &Path, ca_key: &Path, now: SystemTime) -> Result<()> {
         if let Some(path) = [ca, ca_key].into_iter().find(|path| path.exists()) {
             return Err(Error::new(Kind::Guard, "cannot create a CA")
-                .because(format!("{} exists", path.display()))
-                .hint("name two new files with `tls.ca` and `tls.ca_key` in the inventory"));
+                .because(format!("{} already exists", path.display()))
+                .hint(
+                    "set `tls.ca` and `tls.ca_key` in the inventory to two paths that do not exist \
+                     yet",
+                ));
         }
         let key = new_key()?;
         let mut params = authority_params(&key);
         params.not_before = (now - BACKDATED).into();
         params.not_after = (now + DAY * AUTHORITY_DAYS).into();
         let certificate = params.self_signed(&key).map_err(cannot_make)?;
-        // Write the key first. A certificate without its key looks like the CA of another operator.
+        // Write the key first, because a certificate without its key would look like another
+        // operator's CA.
         write(ca_key, 0o600, &pem("PRIVATE KEY", key.serialized_der()))?;
         write(ca, 0o666, &pem("CERTIFICATE", certificate.der()))
     }
 
-    /// Reads the certificate and the key of an existing CA, and checks that they belong together.
+    /// Reads the certificate and key of an existing CA, and checks that they match.
     pub fn load(ca: &Path, ca_key: &Path) -> Result<Authority> {
         if !ca_key.exists() {
-            return Err(Error::usage("cannot make a certificate for the client port")
-                .because(format!("the key of the CA is not in {}", ca_key.display()))
+            return Err(Error::usage("cannot issue a certificate for the client port")
+                .because(format!("the CA key {} does not exist", ca_key.display()))
                 .hint(
-                    "get the key from the operator who has turned TLS on, or let this operator run \
-                     the command. If the key is lost, see `paxosctl up --help` for `--new-ca`",
+                    "get the key from the operator who enabled TLS, or ask them to run the \
+                     command. If the key is lost, see `--new-ca` in `paxosctl up --help`",
                 ));
         }
         let key = files::key_of(&files::chain(ca)?, ca_key)?;
@@ -60,7 +65,7 @@ impl Authority {
         Ok(Authority { issuer, trust: Trust::of(Some(ca))? })
     }
 
-    /// Makes a new key, and a certificate that is valid only for `names`.
+    /// Generates a new key and issues a certificate that is valid only for `names`.
     pub fn issue(&self, names: &[&str], now: SystemTime) -> Result<Pair> {
         let key = new_key()?;
         let owned = Vec::from_iter(names.iter().map(|name| (*name).to_owned()));
@@ -71,14 +76,14 @@ impl Authority {
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-        // Python 3.13 refuses a certificate without this extension.
+        // Python 3.13 rejects a certificate without this extension.
         params.use_authority_key_identifier_extension = true;
         let signed = params.signed_by(&key, &self.issuer).map_err(cannot_make)?;
         let chain = Chain::parse(&pem("CERTIFICATE", signed.der())).map_err(cannot_make)?;
         self.trust.verify(&chain, names, now).map_err(|error| {
             error.hint(
-                "`tls.ca_key` works only with a CA that `paxosctl` has created. For another CA, name \
-                 your own files with `tls.certificate` and `tls.key`",
+                "`tls.ca_key` works only with a CA created by `paxosctl`. To use another CA, \
+                 supply your own files with `tls.certificate` and `tls.key`",
             )
         })?;
         let key = Key::parse(&pem("PRIVATE KEY", key.serialized_der())).map_err(cannot_make)?;
@@ -86,13 +91,14 @@ impl Authority {
     }
 }
 
-/// Generates a P-256 key.
-/// The default curve, P-384, makes a handshake several times slower. After a failure, all clients need one.
+/// Generates a P-256 key. The default curve, P-384, makes handshakes several times slower, which
+/// matters when all clients reconnect after a failure.
 fn new_key() -> Result<KeyPair> {
     KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(cannot_make)
 }
 
-/// The name of a CA follows from its key. So clients can tell two CAs apart, and the key is enough to sign.
+/// Derives the CA's name from its key, so that clients can tell two CAs apart and signing needs
+/// only the key.
 fn authority_params(key: &KeyPair) -> CertificateParams {
     let name = format!("paxosctl CA {:.12}", digest::of_bytes(key.public_key_raw()));
     let mut params = CertificateParams::default();
@@ -102,7 +108,7 @@ fn authority_params(key: &KeyPair) -> CertificateParams {
     params
 }
 
-/// Writes a file atomically, and creates its folder if necessary.
+/// Writes a file atomically, creating its directory if necessary.
 fn write(path: &Path, mode: u32, text: &str) -> Result<()> {
     let write = || {
         std::fs::create_dir_all(local_file::folder_of(path))?;
@@ -114,5 +120,5 @@ fn write(path: &Path, mode: u32, text: &str) -> Result<()> {
 }
 
 fn cannot_make(cause: impl std::fmt::Display) -> Error {
-    Error::new(Kind::Internal, "cannot make a certificate").because(cause)
+    Error::new(Kind::Internal, "cannot generate a certificate").because(cause)
 }

@@ -10,7 +10,7 @@ use crate::error::{Error, Result};
 pub(super) fn cannot_use(path: &Path, cause: impl Display) -> Error {
     Error::usage(format!("cannot use {}", path.display()))
         .because(cause)
-        .hint("correct this file, or its path under `tls` in the inventory")
+        .hint("fix this file, or its path under `tls` in the inventory")
 }
 
 fn read(path: &Path) -> Result<String> {
@@ -22,7 +22,7 @@ pub(super) fn chain(path: &Path) -> Result<Chain> {
     Chain::parse(&read(path)?).map_err(|cause| cannot_use(path, cause))
 }
 
-/// Reads the key that belongs to `chain`.
+/// Reads a private key and checks that it matches `chain`.
 pub(super) fn key_of(chain: &Chain, path: &Path) -> Result<Key> {
     let key = Key::parse(&read(path)?).map_err(|cause| cannot_use(path, cause))?;
     chain.with_key(&key).map_err(|cause| cannot_use(path, cause))?;

@@ -1,7 +1,8 @@
-//! TLS for a Redis server that `paxosctl` has not installed.
+//! TLS client settings for an external Redis server, meaning one that `paxosctl` did not install.
 //!
-//! Redis uses OpenSSL, which accepts two kinds of certificates that rustls refuses: those of X.509 version 1,
-//! and that of a CA as a server's own. `openssl` makes both by default, so this module accepts them too.
+//! Redis uses OpenSSL, which accepts two kinds of certificates that rustls rejects: X.509 version 1
+//! certificates, and CA certificates used as server certificates. `openssl` generates both by
+//! default, so this module accepts them too.
 
 use std::io;
 use std::path::Path;
@@ -27,21 +28,22 @@ use yasna::{ASN1Result, BERReader, Tag};
 use super::trust::Trust;
 use crate::error::{Error, Result};
 
-/// How to connect to such a server. Without `ca` and `ca_folder`, the CAs of this machine count.
+/// TLS options for connecting to an external server. If neither `ca` nor `ca_folder` is set, the
+/// system's CAs are trusted.
 pub struct Foreign<'a> {
     pub ca: Option<&'a Path>,
     pub ca_folder: Option<&'a Path>,
-    /// The certificate of the client.
+    /// The client certificate.
     pub certificate: Option<&'a Path>,
-    /// `None` if the key is in the file of the certificate.
+    /// The client's private key. `None` if it is in the certificate file.
     pub key: Option<&'a Path>,
     pub checks_name: bool,
-    /// If false, the client accepts each certificate.
+    /// If false, any server certificate is accepted.
     pub checks_issuer: bool,
 }
 
 impl Foreign<'_> {
-    /// Builds the TLS settings: the trusted CAs, the checks of the server, and the client's
+    /// Builds the rustls configuration: trusted CAs, server verification, and the client
     /// certificate.
     pub fn client_config(&self) -> Result<Arc<ClientConfig>> {
         let mut roots = RootCertStore::empty();
@@ -69,16 +71,17 @@ impl Foreign<'_> {
     }
 }
 
-/// Reads a client's certificate chain and private key, and checks that they belong together.
+/// Reads a client's certificate chain and private key, and checks that they match.
 fn read_pair(certificate: &Path, key: &Path) -> Result<CertifiedKey> {
     let error = |path: &Path| Error::usage(format!("cannot use {}", path.display()));
     let read = |path| std::fs::read(path).map_err(|cause| error(path).because(cause));
     let chain = Vec::from_iter(CertificateDer::pem_slice_iter(&read(certificate)?).flatten());
     let Some(public_key) = chain.first().and_then(|own| public_key(own).ok()) else {
-        return Err(error(certificate).because("there is no certificate in PEM form"));
+        return Err(error(certificate).because("the file contains no PEM certificate"));
     };
     let private_key = Key::parse(&String::from_utf8_lossy(&read(key)?)).map_err(|cause| {
-        let hint = "name the key with `--key FILE`. `openssl pkey -in FILE` removes a passphrase";
+        let hint = "specify the key with `--key FILE`. To remove a passphrase, use \
+             `openssl pkey -in FILE`";
         error(key).because(cause).hint(hint)
     })?;
     let signer = default_provider().key_provider.load_private_key(private_key.der().clone_key());
@@ -89,15 +92,15 @@ fn read_pair(certificate: &Path, key: &Path) -> Result<CertifiedKey> {
     Ok(CertifiedKey::new(chain, signer))
 }
 
-/// Why a handshake has failed.
+/// Why a TLS handshake failed.
 pub enum Obstacle {
-    /// No trusted CA has signed the certificate of the server.
+    /// The server's certificate is not signed by a trusted CA.
     Issuer,
-    /// The certificate of the server lacks the expected name.
+    /// The server's certificate does not cover the expected name.
     Name,
-    /// The certificate of the server has another fault.
+    /// The server's certificate is invalid for another reason.
     Certificate,
-    /// The server has refused the client.
+    /// The server rejected the client.
     Client,
     Other,
 }
@@ -120,14 +123,15 @@ impl Obstacle {
 
 #[derive(Debug)]
 struct Verifier {
-    /// `None` accepts each certificate.
+    /// The trusted CAs. `None` accepts any certificate.
     roots: Option<RootCertStore>,
     checks_name: bool,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl Verifier {
-    /// Checks the time of a certificate, and that one of `roots` has signed it directly.
+    /// Checks that a certificate is within its validity period and is signed directly by one of
+    /// `roots`.
     fn verify_directly(
         &self,
         certificate: &CertificateDer<'_>,
@@ -135,7 +139,7 @@ impl Verifier {
         now: UnixTime,
     ) -> Result<(), CertificateError> {
         let signed = Signed::parse(certificate).map_err(|_| CertificateError::BadEncoding)?;
-        // This function cannot check the names to which a CA is limited.
+        // Skip CAs with name constraints, because this function cannot enforce them.
         let mut roots = roots.roots.iter().filter(|root| root.name_constraints.is_none());
         let algorithms = self.algorithms.all;
         if !roots.any(|root| {
@@ -152,8 +156,8 @@ impl Verifier {
 }
 
 impl ServerCertVerifier for Verifier {
-    /// Verifies as rustls does. But a certificate of version 1, or one that is marked as a CA, is valid
-    /// too if a trusted CA has signed it directly.
+    /// Verifies the certificate as rustls does, but also accepts a version 1 certificate or a CA
+    /// certificate if it is signed directly by a trusted CA.
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
@@ -168,7 +172,7 @@ impl ServerCertVerifier for Verifier {
             Err(webpki::Error::UnsupportedCertVersion)
         ) {
             self.verify_directly(certificate, roots, now)?;
-            // Version 1 has no list of names.
+            // Version 1 certificates have no subject alternative names.
             if self.checks_name {
                 let (expected, presented) = (name.to_owned(), Vec::new());
                 return Err(CertificateError::NotValidForNameContext { expected, presented }.into());
@@ -194,7 +198,8 @@ impl ServerCertVerifier for Verifier {
         Ok(ServerCertVerified::assertion())
     }
 
-    /// Checks the signature with the bare public key, because rustls refuses certificates of version 1.
+    /// Verifies the signature with the raw public key, because rustls rejects version 1
+    /// certificates.
     fn verify_tls12_signature(
         &self,
         message: &[u8],
@@ -224,8 +229,8 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-/// Extracts the public key of a certificate.
-/// webpki reads a certificate of version 1 only as that of a CA. This call trusts nothing.
+/// Extracts a certificate's public key. webpki can parse a version 1 certificate only as a trust
+/// anchor, but parsing it as one does not make it trusted.
 fn public_key(
     certificate: &CertificateDer<'_>,
 ) -> Result<SubjectPublicKeyInfoDer<'static>, CertificateError> {
@@ -233,7 +238,8 @@ fn public_key(
     Ok(webpki::spki_for_anchor(&parts.map_err(|_| CertificateError::BadEncoding)?))
 }
 
-/// Returns whether `key` has signed `message` with one of the `algorithms`.
+/// Returns whether `signature` is a valid signature of `message` by `key`, under any of the
+/// `algorithms`.
 fn verifies(
     key: &SubjectPublicKeyInfoDer<'_>,
     algorithms: &[&dyn SignatureVerificationAlgorithm],
@@ -244,7 +250,8 @@ fn verifies(
     algorithms.iter().any(|it| key.verify_signature(*it, message, signature).is_ok())
 }
 
-/// The parts of a certificate that show who has signed it, and for which Unix times (RFC 5280, 4.1).
+/// The parts of a certificate that are needed to verify its signature and its validity period (RFC
+/// 5280, 4.1). Times are Unix timestamps in seconds.
 struct Signed {
     body: Vec<u8>,
     signature: Vec<u8>,
@@ -253,8 +260,9 @@ struct Signed {
 }
 
 impl Signed {
-    /// Parses DER. A certificate is a sequence of body, algorithm and signature. The body begins with
-    /// an optional version, the serial number, the algorithm, the issuer and the validity.
+    /// Parses a DER certificate, which is a sequence of body, algorithm and signature. The body
+    /// starts with an optional version, followed by the serial number, algorithm, issuer and
+    /// validity.
     fn parse(certificate: &[u8]) -> ASN1Result<Signed> {
         let (body, signature) = yasna::parse_der(certificate, |reader| {
             reader.read_sequence(|parts| {
@@ -273,7 +281,7 @@ impl Signed {
                 }
                 let validity =
                     parts.next().read_sequence(|it| Ok((time(it.next())?, time(it.next())?)))?;
-                // Skip the other fields, because the parser refuses unread data.
+                // Skip the remaining fields, because the parser rejects trailing data.
                 while parts.read_optional(|other| other.read_der())?.is_some() {}
                 Ok(validity)
             })

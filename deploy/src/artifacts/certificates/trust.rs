@@ -1,4 +1,4 @@
-//! Verifies certificates as a client does.
+//! Verifies certificates the way a client would.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -18,40 +18,39 @@ use crate::error::{Error, Result};
 pub struct Trust(pub(super) RootCertStore);
 
 impl Trust {
-    /// Trusts the certificates in the file `ca`. Without a file, trusts the CAs of this machine.
+    /// Trusts the certificates in the file `ca`, or the system's CAs if it is `None`.
     pub fn of(ca: Option<&Path>) -> Result<Trust> {
         let Some(path) = ca else { return Ok(Trust(certificate::roots(None))) };
-        let error =
-            Error::usage(format!("cannot read the certificate of the CA in {}", path.display()));
+        let error = Error::usage(format!("cannot read the CA certificate {}", path.display()));
         let text = std::fs::read(path).map_err(|cause| error.clone().because(cause))?;
         let roots = certificate::roots(Some(&text));
         if roots.is_empty() {
-            return Err(error.because("there is no certificate in PEM form"));
+            return Err(error.because("the file contains no PEM certificate"));
         }
         Ok(Trust(roots))
     }
 
-    /// Trusts the certificates in all files of a folder.
+    /// Trusts all certificates found in the files of a directory.
     pub(super) fn of_folder(path: &Path) -> Result<Trust> {
-        let error =
-            Error::usage(format!("cannot read the certificates of CAs in {}", path.display()));
+        let error = Error::usage(format!("cannot read the CA certificates in {}", path.display()));
         let mut roots = RootCertStore::empty();
         for entry in std::fs::read_dir(path).map_err(|cause| error.clone().because(cause))? {
-            // The folder may also have keys, and files that this account cannot read.
+            // The directory may also contain keys, and files that this account cannot read.
             if let Some(trust) = entry.ok().and_then(|it| Trust::of(Some(&it.path())).ok()) {
                 roots.extend(trust.0.roots);
             }
         }
         if roots.is_empty() {
-            return Err(error.because("no file has a certificate in PEM form"));
+            return Err(error.because("no file contains a PEM certificate"));
         }
         Ok(Trust(roots))
     }
 
-    /// Returns whether none of these CAs has signed the chain, which must be valid at the time `at`.
+    /// Returns true if none of the trusted CAs signed the chain. The chain must be valid at time
+    /// `at`.
     pub(super) fn lacks_issuer_of(&self, chain: &Chain, at: SystemTime) -> bool {
         use CertificateError::{BadSignature, UnknownIssuer};
-        let leaf = ParsedCertificate::try_from(chain.own()).expect("`Chain` has parsed it");
+        let leaf = ParsedCertificate::try_from(chain.own()).expect("`Chain` already parsed it");
         let at = UnixTime::since_unix_epoch(at.duration_since(UNIX_EPOCH).unwrap_or_default());
         let algorithms = default_provider().signature_verification_algorithms.all;
         let intermediates = chain.intermediates();
@@ -71,18 +70,19 @@ impl Trust {
         certificate::client_config(self.0)
     }
 
-    /// Returns an error if a client that connects to any of `names` would refuse the chain.
+    /// Returns an error if a client that connects to any of `names` would reject the chain.
     pub fn verify(&self, chain: &Chain, names: &[&str], now: SystemTime) -> Result<()> {
-        let error = || Error::usage("clients would refuse the certificate");
+        let error = || Error::usage("clients would reject the certificate");
         let refusal = |cause| error().because(explain(&cause)).hint(remedy(&cause, names));
-        let leaf = ParsedCertificate::try_from(chain.own()).expect("`Chain` has parsed it");
+        let leaf = ParsedCertificate::try_from(chain.own()).expect("`Chain` already parsed it");
         let now = UnixTime::since_unix_epoch(now.duration_since(UNIX_EPOCH).unwrap_or_default());
         let algorithms = default_provider().signature_verification_algorithms.all;
         let intermediates = chain.intermediates();
         verify_server_cert_signed_by_trust_anchor(&leaf, &self.0, intermediates, now, algorithms)
             .map_err(refusal)?;
         for name in names {
-            let invalid = |_| error().because(format!("no certificate can have the name {name}"));
+            let invalid =
+                |_| error().because(format!("{name} is not a valid name for a certificate"));
             verify_server_name(&leaf, &ServerName::try_from(*name).map_err(invalid)?)
                 .map_err(refusal)?;
         }
@@ -90,11 +90,11 @@ impl Trust {
     }
 }
 
-/// Returns the names in a certificate. rustls lists them only in the error for another name, as
-/// `DnsName("db")` or `IpAddress(10.0.0.1)`.
+/// Returns the names that a certificate covers. rustls exposes them only in its name mismatch
+/// error, formatted as `DnsName("db")` or `IpAddress(10.0.0.1)`.
 pub(super) fn names_in(chain: &Chain) -> Vec<String> {
     use CertificateError::NotValidForNameContext;
-    let leaf = ParsedCertificate::try_from(chain.own()).expect("`Chain` has parsed it");
+    let leaf = ParsedCertificate::try_from(chain.own()).expect("`Chain` already parsed it");
     let wrong_name = ServerName::try_from("name.invalid").expect("this is a DNS name");
     let Err(rustls::Error::InvalidCertificate(NotValidForNameContext { presented, .. })) =
         verify_server_name(&leaf, &wrong_name)
@@ -106,7 +106,7 @@ pub(super) fn names_in(chain: &Chain) -> Vec<String> {
     presented.iter().filter_map(bare_name).collect()
 }
 
-/// Returns the hint for a certificate that was refused with `cause`, and must be valid for `names`.
+/// Returns the hint for a certificate that must be valid for `names` and was rejected with `cause`.
 fn remedy(cause: &rustls::Error, names: &[&str]) -> String {
     use CertificateError::{BadSignature, ExpiredContext, NotValidYetContext, UnknownIssuer};
     use rustls::Error::InvalidCertificate;
@@ -115,21 +115,21 @@ fn remedy(cause: &rustls::Error, names: &[&str]) -> String {
         Vec::from_iter(names.iter().map(|name| format!("{}:{name}", name_type(name)))).join(",");
     match cause {
         InvalidCertificate(ExpiredContext { .. } | NotValidYetContext { .. }) => {
-            "get a new certificate, or correct the clock of this machine".to_owned()
+            "get a new certificate, or fix this machine's clock".to_owned()
         }
         InvalidCertificate(UnknownIssuer | BadSignature) => {
-            "name the certificate of its CA with `tls.ca` in the inventory, and append those of \
-             intermediate CAs to the file"
+            "set `tls.ca` in the inventory to the issuing CA's certificate, and append any \
+             intermediate CA certificates to the certificate file"
                 .to_owned()
         }
         InvalidCertificate(cause) if is_marked_as_ca(cause) => format!(
-            "run `openssl req -x509` with `-addext basicConstraints=critical,CA:FALSE` and `-addext \
-             subjectAltName={names}`, and put the certificate into the file `tls.ca` too. Or let \
-             paxosctl make the certificates, with `tls.ca` and `tls.ca_key`"
+            "run `openssl req -x509` with `-addext basicConstraints=critical,CA:FALSE` and \
+             `-addext subjectAltName={names}`, and also add the certificate to the `tls.ca` file. \
+             Alternatively, set `tls.ca` and `tls.ca_key` to let paxosctl issue the certificates"
         ),
         _ => format!(
-            "get a certificate for servers with `subjectAltName={names}`. Clients need `advertise` \
-             of the host, and `tls.names`"
+            "get a server certificate with `subjectAltName={names}`. It must cover the host's \
+             `advertise` address and `tls.names`"
         ),
     }
 }

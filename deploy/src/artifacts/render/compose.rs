@@ -1,4 +1,4 @@
-//! Generates a Docker Compose project, with one container for each node and each client.
+//! Generates a Docker Compose project with one container per node and per client.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -15,24 +15,24 @@ const CLIENT: &str = include_str!("../../../compose/client.yml");
 
 pub const SERVERS_MAX: u32 = 9;
 pub const CLIENTS_MAX: u32 = 100;
-/// Path of a node's folder inside its container.
+/// The node's directory inside its container.
 pub const FOLDER: &str = "/paxos";
 
 #[derive(Clone, Debug)]
 pub struct Project<'a> {
     pub servers: u32,
     pub clients: u32,
-    /// The settings of the nodes: the name of a preset, or the path of a file.
+    /// The node settings: a preset name or a file path.
     pub config: &'a str,
-    /// First three bytes of the private network's address.
+    /// The first three octets of the private network's address.
     pub network: [u8; 3],
-    /// `uid:gid` of the user. The containers run under this account, so the user can remove their
-    /// files.
+    /// The user's `uid:gid`. The containers run under this account so that the user can delete
+    /// their files.
     pub user: String,
-    /// Digest of `paxos-node` and `xtask`. The name of the image contains it, so new programs
-    /// get a new image.
+    /// The digest of `paxos-node` and `xtask`. It is part of the image name, so new binaries result
+    /// in a new image.
     pub digest: &'a str,
-    /// Client port of the first node on this machine. The port of each further node is 10 higher.
+    /// The first node's client port on this machine. Each subsequent node's port is 10 higher.
     pub base_port: u16,
 }
 
@@ -43,7 +43,7 @@ impl Project<'_> {
 
     fn address(&self, last: u32) -> Ipv4Addr {
         let [a, b, c] = self.network;
-        let last = u8::try_from(last).expect("the last number is at most 100 + CLIENTS_MAX");
+        let last = u8::try_from(last).expect("the last octet is at most 100 + CLIENTS_MAX");
         Ipv4Addr::new(a, b, c, last)
     }
 
@@ -52,8 +52,8 @@ impl Project<'_> {
     }
 }
 
-/// Returns the inventory of the containers. Clients need no password, because only this machine can
-/// reach the nodes.
+/// Returns the inventory for the containers. Clients need no password, because only this machine
+/// can reach the nodes.
 pub fn inventory(project: &Project<'_>) -> Result<Inventory> {
     let config = toml::Value::from(project.config).to_string();
     let mut text = format!(
@@ -67,13 +67,12 @@ pub fn inventory(project: &Project<'_>) -> Result<Inventory> {
         let address = project.node_address(id);
         text += &format!("\n[[host]]\nname = \"n{id}\"\nid = {id}\naddress = \"{address}\"\n");
     }
-    hosts::parse(&text, "the inventory of the containers", Path::new("/")).map_err(|problems| {
-        Error::usage("cannot create the inventory of the containers").because(problems)
-    })
+    hosts::parse(&text, "the container inventory", Path::new("/"))
+        .map_err(|problems| Error::usage("cannot create the container inventory").because(problems))
 }
 
-/// Returns the text of `docker-compose.yml`. Each node has a block of 10 ports on this machine. The
-/// addresses of the clients begin at .101, above those of the nodes.
+/// Returns the contents of `docker-compose.yml`. Each node gets a block of 10 ports on this
+/// machine. Client addresses start at .101, above the node addresses.
 pub fn project(project: &Project<'_>) -> String {
     let targets: Vec<String> =
         (1..=project.servers).map(|id| format!("\"{}:6379\"", project.node_address(id))).collect();

@@ -1,5 +1,5 @@
-//! Replaces each `{{name}}` in a template by its value. Panics if a placeholder has no value, or if
-//! a value has no placeholder.
+//! Minimal templating: replaces each `{{name}}` with its value. Panics if a placeholder has no
+//! value or a value has no placeholder.
 
 pub(super) fn fill(template: &str, values: &[(&str, &str)]) -> String {
     let mut out = String::with_capacity(template.len());

@@ -1,14 +1,14 @@
-//! Waits until a removed node has stopped by itself, and has left a tombstone on its disk: a file
-//! that prevents another start. If the node was down when it was removed, this step writes the
-//! tombstone. If the node does not stop, this step stops it. That is safe because a removed node
+//! Waits until a removed node has exited and left a tombstone on its disk, a file that prevents it
+//! from starting again. If the node was down when it was removed, this step writes the tombstone.
+//! If the node does not exit on its own, this step stops it, which is safe because a removed node
 //! no longer votes.
 //!
-//! First, a quorum of the remaining voters must report the new configuration. Until then, they may
-//! still need the removed node: they may wait for its promise, or it may be the only node that
-//! knows the new configuration.
+//! Before that, a quorum of the remaining voters must report the new configuration. Until then they
+//! may still need the removed node: they may be waiting for its promise, or it may be the only node
+//! that knows the new configuration.
 //!
-//! The host may already belong to another node, so only a disk with the identity of the removed
-//! node gets the tombstone.
+//! The host may already belong to another node, so the tombstone is written only to a disk that has
+//! the removed node's identity.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,10 +23,10 @@ use crate::learn::{cluster_state, facts};
 use crate::plan::HostPlan;
 use crate::reach::fleet::Member;
 
-/// Maximum time until the node stops by itself, and until a quorum reports the new configuration.
+/// Timeout for the node to exit on its own, and for a quorum to report the new configuration.
 const STOPS_WITHIN: Duration = Duration::from_secs(20);
 
-/// Makes sure that a removed node has stopped, and that a tombstone file prevents another start.
+/// Ensures that a removed node has stopped and that a tombstone prevents it from starting again.
 pub(crate) async fn run(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
     let poll = cluster_state::poll(STOPS_WITHIN);
     let mut found = facts::read(member).await?;
@@ -34,32 +34,32 @@ pub(crate) async fn run(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Resu
         found = facts::read(member).await?;
     }
     let has_stopped_itself = found.process.is_none() && found.is_removed;
-    // The number goes only into a new tombstone.
+    // The configuration number is needed only to write a new tombstone.
     let configuration =
         if has_stopped_itself { 0 } else { known_by_a_quorum(run, &plan.name).await? };
     if found.process.is_some() {
-        run.progress.step(&plan.name, "still runs; stopping it now");
+        run.progress.step(&plan.name, "still running; stopping it now");
         stop_node(run, member).await?;
     }
-    let doing = "record the removal on the disk of the node";
+    let doing = "record the removal on the node's disk";
     let has_tombstone = member.ask(doing, Retire { id: plan.id, configuration }).await?;
     let text = match has_tombstone {
-        true if has_stopped_itself => "has stopped permanently",
-        true => "has stopped; a mark on its disk prevents another start",
+        true if has_stopped_itself => "stopped permanently",
+        true => "stopped; a tombstone on its disk prevents it from starting again",
         false => "has no data on this host",
     };
     run.progress.step(&plan.name, text);
     Ok(())
 }
 
-/// Waits until a quorum of the voters in the newest configuration reports this configuration.
-/// Returns the number of the configuration.
+/// Waits until a quorum of the newest configuration's voters reports that configuration, and
+/// returns its number.
 async fn known_by_a_quorum(run: &Run<'_>, leaving: &str) -> Result<u32> {
     let poll = cluster_state::poll(STOPS_WITHIN);
     loop {
         let now = cluster_state::read(run.fleet).await;
         let Some(newest) = now.configuration() else {
-            let doing = "find out which nodes know of the removal";
+            let doing = "determine which nodes know about the removal";
             return Err(now.no_leader(doing));
         };
         let unaware = unaware(newest, now.statuses());
@@ -71,19 +71,19 @@ async fn known_by_a_quorum(run: &Run<'_>, leaving: &str) -> Result<u32> {
             return Err(Error::new(Kind::Guard, "cannot stop the removed node yet")
                 .on(leaving)
                 .because(format!(
-                    "{leaving} must not stop before a quorum knows of its removal, but {} did not \
-                     confirm it",
+                    "{leaving} must keep running until a quorum knows about its removal, but {} \
+                     did not confirm it",
                     unaware.join(" and "),
                 ))
                 .hint(format!(
-                    "{leaving} is no longer a member, but still runs: start the other nodes with \
-                     `paxosctl up`, then run the same command again"
+                    "{leaving} is no longer a member, but is still running: start the other nodes \
+                     with `paxosctl up`, then run the same command again"
                 )));
         }
     }
 }
 
-/// Returns the voters of the configuration `newest` that do not have it on disk yet.
+/// Returns the voters of the configuration `newest` that have not persisted it yet.
 fn unaware<'a>(
     newest: &Configuration,
     statuses: impl Iterator<Item = &'a NodeStatus>,
@@ -112,9 +112,9 @@ mod tests {
         NodeStatus { id, configuration, ..NodeStatus::default() }
     }
 
-    /// The cluster had two voters, and its leader n2 was removed. Only n2 knows the new
-    /// configuration. If n2 stopped now, n1 would wait forever for the promise of n2. So `unaware`
-    /// must return n1 until n1 knows the new configuration.
+    /// The cluster had two voters, and the leader, n2, was removed. Only n2 knows the new
+    /// configuration. If n2 stopped now, n1 would wait forever for its promise, so `unaware` must
+    /// return n1 until n1 knows the new configuration.
     #[test]
     fn removed_node_runs_until_a_quorum_knows_of_the_removal() {
         let removed = knows(2, 7, &[1]);

@@ -1,5 +1,5 @@
-//! Waits until the nodes have replaced their snapshots of an older store version. The nodes do this by
-//! themselves, so an interruption of this step does no harm.
+//! Waits until the nodes have replaced their snapshots from an older store version. The nodes do
+//! this automatically, so it is safe to interrupt this step.
 
 use api::messages::{Verb, message};
 
@@ -9,7 +9,7 @@ use crate::learn::cluster_state;
 use crate::plan::Step;
 use crate::reach::fleet::Member;
 
-/// Waits until the node has no snapshot that is older than `store_version`.
+/// Waits until the node has no snapshot older than `store_version`.
 pub(crate) async fn run(run: &Run<'_>, member: &Member, store_version: u32) -> Result<()> {
     let name = &member.host.name;
     let poll = cluster_state::poll(run.catch_up_within);
@@ -19,7 +19,7 @@ pub(crate) async fn run(run: &Run<'_>, member: &Member, store_version: u32) -> R
         let obstacle = match report.status() {
             Some(status) if status.store_version_on_disk >= store_version => break,
             Some(_) => "the node still has an older snapshot",
-            None => "the node does not answer",
+            None => "the node is not responding",
         };
         run.progress.tick(name, obstacle);
         if !poll.next_try().await {
@@ -29,6 +29,6 @@ pub(crate) async fn run(run: &Run<'_>, member: &Member, store_version: u32) -> R
                 .hint(message!(Verb::Logs.on(name), " shows the reason")));
         }
     }
-    run.progress.step(name, format!("needs only store version {store_version} now"));
+    run.progress.step(name, format!("now requires only store version {store_version}"));
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Gives the hosts their settings for backups, and tries these settings.
+//! Installs the backup settings on the hosts, and tests them by sending a backup.
 
 use std::time::{Duration, Instant};
 
@@ -18,25 +18,26 @@ use crate::reach::fleet::Member;
 const DOING: &str = "send a backup with the new settings";
 const ASK_EVERY: Duration = Duration::from_millis(500);
 const STARTS_WITHIN: Duration = Duration::from_secs(90);
-/// The job has a shorter time limit of its own. This one is for a host that lies.
+/// The backup job has its own, shorter timeout. This one guards against a host that falsely reports
+/// a running job.
 const ENDS_WITHIN: Duration = Duration::from_secs(48 * 3600);
 
-/// Writes the settings of the inventory, or removes them if it has none.
+/// Writes the inventory's backup settings, or removes them from the host if the inventory has none.
 pub(crate) async fn write(run: &Run<'_>, member: &Member, _: &HostPlan) -> Result<()> {
     write_with(run, member, None).await
 }
 
-/// Writes the settings for backups. With a `test_id`, the host also sends a backup now.
+/// Writes the backup settings. If `test_id` is set, the host also sends a backup immediately.
 async fn write_with(run: &Run<'_>, member: &Member, test_id: Option<String>) -> Result<()> {
     let backup = run.inventory.backup.as_ref();
     let request = WriteBackupJob {
         settings: backup.map(|backup| backup_job::settings(backup, test_id)),
         environment: backup.map_or(Ok(BackupEnvironment::Remove), backup_job::environment)?,
     };
-    member.ask("write the settings for backups", request).await
+    member.ask("write the backup settings", request).await
 }
 
-/// Lets the host send a backup now. Its watcher starts the job, so the test runs in the same sandbox
+/// Has the host send a backup now. Its agent starts the job, so the test runs in the same sandbox
 /// as all later backups.
 pub(crate) async fn try_once(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
     let error = || member.session.error(Kind::Remote, DOING);
@@ -46,7 +47,8 @@ pub(crate) async fn try_once(run: &Run<'_>, member: &Member, plan: &HostPlan) ->
     let report = await_end(run, member, &test_id).await?;
     if let Some(failure) = report.failure {
         let error = error().because(failure.reason).hint(format!(
-            "correct [backup], its variables or the storage. Only {} has got the new settings",
+            "fix [backup], its environment variables or the storage. Only {} received the new \
+             settings",
             plan.name
         ));
         let has_sandbox =
@@ -64,10 +66,10 @@ pub(crate) async fn try_once(run: &Run<'_>, member: &Member, plan: &HostPlan) ->
 fn sandbox_hint(run: &Run<'_>, member: &Member) -> Message {
     let (name, unit) = (&member.host.name, render::setup(run.inventory, &member.host).unit);
     message!(
-        "if the storage is a folder of the host: the sandbox of systemd hides /home and /tmp, and \
-         makes all other folders read-only, except data_dir. Prefer storage on another machine. To \
-         allow a folder, run `systemctl edit {unit}` as root on {name}, and add the lines \
-         [Service] and ReadWritePaths=FOLDER. Then run ",
+        "if the storage is a directory on the host: the systemd sandbox hides /home and /tmp, and \
+         makes every other directory except data_dir read-only. Prefer storage on another machine. \
+         To allow a directory, run `systemctl edit {unit}` as root on {name}, and add the lines \
+         [Service] and ReadWritePaths=DIRECTORY. Then run ",
         Verb::Stop.on(name),
         " and ",
         Verb::Start.on(name),
@@ -75,12 +77,13 @@ fn sandbox_hint(run: &Run<'_>, member: &Member) -> Message {
     )
 }
 
-/// Waits for the report of the backup `test_id`. Gives up if no job runs for `STARTS_WITHIN`.
+/// Waits for the report of the backup `test_id`. Fails if no job is seen running for
+/// `STARTS_WITHIN`.
 async fn await_end(run: &Run<'_>, member: &Member, test_id: &str) -> Result<Report> {
     let poll = Poll::within(ENDS_WITHIN, ASK_EVERY);
     let mut seen_running_at = Instant::now();
     while seen_running_at.elapsed() < STARTS_WITHIN && poll.next_try().await {
-        run.fail_if_stopped("the end of the backup, which the host continues")?;
+        run.fail_if_stopped("completion of the backup, which continues on the host")?;
         let node = cluster_state::read_one(member.clone()).await?;
         match node.status().and_then(|status| status.backup.as_ref()) {
             Some(report) if report.test_id.as_deref() == Some(test_id) => return Ok(report.clone()),
@@ -88,6 +91,7 @@ async fn await_end(run: &Run<'_>, member: &Member, test_id: &str) -> Result<Repo
             _ => {}
         }
     }
-    let error = member.session.error(Kind::Remote, DOING).because("the job reports no result");
+    let error =
+        member.session.error(Kind::Remote, DOING).because("the backup job reported no result");
     Err(error.hint(message!(Verb::Logs.on(&member.host.name), " shows the reason")))
 }

@@ -1,6 +1,6 @@
-//! Waits until a new learner has caught up. The nodes are read at slightly different times while
-//! clients write, so their slots in one reading cannot be compared. Therefore the learner must have
-//! applied the highest slot that was chosen at the previous reading.
+//! Waits until a new learner has caught up. The nodes are polled at slightly different times while
+//! clients keep writing, so slots from the same poll cannot be compared. Instead, the learner must
+//! have applied the highest slot that was chosen at the previous poll.
 
 use std::time::{Duration, Instant};
 
@@ -12,18 +12,19 @@ use crate::execute::steps::exit::exited;
 use crate::learn::cluster_state::{self, NodeReport, NodeState, judge};
 use crate::plan::{HostPlan, Step};
 
-/// Time between two progress lines if the output is not a terminal.
+/// Interval between progress lines when the output is not a terminal.
 const SAY_EVERY: Duration = Duration::from_secs(5);
-/// A node that is found down again after this time has failed.
+/// A node that is seen down again this long after it was first seen down has failed.
 const DOWN_MAX: Duration = Duration::from_millis(250);
-/// A lost ssh connection does not come back. So the step ends if no reading has worked for this time.
+/// A lost ssh connection is not reestablished, so the step fails if no poll succeeds for this long.
 const UNREAD_MAX: Duration = Duration::from_secs(10);
 
-/// Waits until the new learner has caught up. Fails if it exits, cannot be read, or takes too long.
+/// Waits until the new learner has caught up. Fails if it exits, its status cannot be read, or the
+/// wait times out.
 pub(crate) async fn run(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
     let began = Instant::now();
     let mut printed_at = Instant::now();
-    // The highest chosen slot of the previous reading.
+    // The highest chosen slot at the previous poll.
     let mut goal_slot = None;
     let mut stopped_at = None;
     let mut unread_since = None;
@@ -34,25 +35,25 @@ pub(crate) async fn run(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
         let chosen_slot = now.chosen_slot().unwrap_or(0);
         let learner = now.hosts.iter().find(|(member, _)| member.host.id == plan.id);
         let obstacle = match learner {
-            None => "ssh does not reach the host".to_owned(),
+            None => "the host is unreachable over ssh".to_owned(),
             Some((member, NodeReport::Stopped)) => {
-                // The host may start the node again after a crash.
+                // The host may restart the node after a crash.
                 if stopped_at.get_or_insert_with(Instant::now).elapsed() > DOWN_MAX {
                     return Err(exited(member).await);
                 }
-                "the node does not run".to_owned()
+                "the node is not running".to_owned()
             }
-            Some((_, NodeReport::Silent)) => "the node does not answer yet".to_owned(),
+            Some((_, NodeReport::Silent)) => "the node is not responding yet".to_owned(),
             Some((_, NodeReport::Running(status)))
                 if status.configuration.member(plan.id).is_none() =>
             {
-                "the node does not know yet that it is a member".to_owned()
+                "the node does not yet know that it is a member".to_owned()
             }
             Some((_, report @ NodeReport::Running(status))) => {
                 match judge(report, goal_slot.unwrap_or(chosen_slot), 0, true) {
                     NodeState::CaughtUp if goal_slot.is_some() => {
                         let (seconds, slot) = (began.elapsed().as_secs_f64(), status.applied_slot);
-                        let text = format!("has caught up after {seconds:.1} s, at slot {slot}");
+                        let text = format!("caught up after {seconds:.1} s, at slot {slot}");
                         run.progress.step(&plan.name, text);
                         return Ok(());
                     }
@@ -82,7 +83,7 @@ pub(crate) async fn run(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
                 .because(format!("after {within:?}: {obstacle}"))
                 .hint(message!(
                     Verb::Logs.on(&plan.name),
-                    " shows the reason; `--catch-up TIME` waits longer"
+                    " shows the reason; use `--catch-up TIME` to wait longer"
                 )));
         }
     }

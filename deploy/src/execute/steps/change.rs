@@ -1,4 +1,5 @@
-//! Changes the membership, the cluster settings and the addresses of members in the log.
+//! Steps that change the configuration in the replicated log: membership, cluster settings and
+//! member addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,8 +16,8 @@ use crate::plan::cluster_settings::ClusterSettings;
 use crate::plan::{HostPlan, Step};
 use crate::reach::fleet::Member;
 
-/// Sends `change` to the leader, and waits until the configuration satisfies `is_done`.
-/// Returns the status of the leader after the change.
+/// Sends `change` to the leader, and waits until the configuration satisfies `is_done`. Returns the
+/// leader's status after the change.
 async fn ask_leader(
     run: &Run<'_>,
     doing: &str,
@@ -41,19 +42,18 @@ pub(crate) async fn add_learner(run: &Run<'_>, member: &Member, plan: &HostPlan)
             http: host.http_endpoint(),
         },
     };
-    // Name the voter that this node replaces. Otherwise, the leader refuses a new node with the
+    // Identify the voter that this node replaces. Otherwise the leader rejects a new node with the
     // same name or address.
     let in_place_of = plan.steps.iter().find_map(|step| match step {
         Step::ReplaceVoter { old, .. } => Some(old.to_string()),
         _ => None,
     });
-    // Leave out the store version if it is 1, because every release supports it.
+    // Omit store version 1, which every release supports.
     let store_version_newest = identity.store_version_newest.filter(|newest| *newest > 1);
     let change = MemberChange::Add { node, in_place_of, store_version_newest };
     let is_done = |c: &Configuration| c.member(plan.id).is_some();
     let leader = ask_leader(run, doing, is_done, change).await?;
-    // Another run may have added a member with the same id but with another disk. Report this as an
-    // error.
+    // Another run may have added a member with the same id but a different disk, which is an error.
     if let Some(leader) = run.fleet.member(leader.id) {
         let list = admin::members(leader).await?;
         let added = list.members.iter().find(|entry| entry.id == plan.id);
@@ -61,11 +61,14 @@ pub(crate) async fn add_learner(run: &Run<'_>, member: &Member, plan: &HostPlan)
             return Err(member
                 .session
                 .error(Kind::Guard, doing)
-                .because(format!("id {} already belongs to a member with another disk", plan.id))
-                .hint("in the inventory, give this host an id that was never used"));
+                .because(format!(
+                    "id {} already belongs to a member with a different disk",
+                    plan.id
+                ))
+                .hint("give this host an id in the inventory that has never been used"));
         }
     }
-    run.progress.step(&plan.name, "is a learner now");
+    run.progress.step(&plan.name, "is now a learner");
     Ok(())
 }
 
@@ -93,8 +96,8 @@ pub(crate) async fn raise_store_version(run: &Run<'_>, to: u32) -> Result<()> {
     Ok(())
 }
 
-/// Changes the addresses of a member in the log to those that it has now. If there is no leader, first
-/// tells each member the new addresses of all others, so that they can elect a leader.
+/// Updates a member's addresses in the log to the ones it currently has. If there is no leader,
+/// first sends each member the new addresses of all the others so that they can elect one.
 pub(crate) async fn change_addresses(
     run: &Run<'_>,
     plan: &HostPlan,
@@ -113,14 +116,14 @@ pub(crate) async fn change_addresses(
     set_addresses(run, plan, now).await
 }
 
-/// Changes the addresses of one member in the log. The other members keep their open connections,
-/// and use the new addresses after the restart of this member.
+/// Changes one member's addresses in the log. The other members keep their open connections, and
+/// use the new addresses once this member restarts.
 pub(super) async fn set_addresses(run: &Run<'_>, plan: &HostPlan, to: &Addresses) -> Result<()> {
     let is_done = |c: &Configuration| c.member(plan.id).is_some_and(|member| to.are_of(member));
     let addresses = api::admin::Addresses::new(&to.peer, &to.client, &to.http);
     let change = MemberChange::Move { member: plan.id.to_string(), to: addresses };
-    ask_leader(run, "change addresses of members in the log", is_done, change).await?;
-    run.progress.step(&plan.name, format!("clients now find this node at {}", to.client));
+    ask_leader(run, "change member addresses in the log", is_done, change).await?;
+    run.progress.step(&plan.name, format!("clients now reach this node at {}", to.client));
     Ok(())
 }
 
@@ -128,12 +131,12 @@ pub(crate) async fn promote(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
     run.check_quorum_after_change(1, &BTreeSet::new()).await?;
     let change = MemberChange::Promote(plan.id.to_string());
     let is_done = |c: &Configuration| c.is_voter(plan.id);
-    ask_leader(run, "make the node a voter", is_done, change).await?;
-    run.progress.step(&plan.name, "is a voter now");
+    ask_leader(run, "promote the node to voter", is_done, change).await?;
+    run.progress.step(&plan.name, "is now a voter");
     Ok(())
 }
 
-/// Makes the node of `plan` a voter and removes the voter with the id `old`, in one change.
+/// Promotes the node of `plan` to voter and removes the voter with id `old`, in a single change.
 pub(crate) async fn replace_voter(
     run: &Run<'_>,
     plan: &HostPlan,
@@ -145,7 +148,7 @@ pub(crate) async fn replace_voter(
     let change = MemberChange::Replace { old: old.to_string(), new: plan.id.to_string() };
     let is_done = |c: &Configuration| c.is_voter(plan.id) && c.member(old).is_none();
     ask_leader(run, "replace the old voter with the new node", is_done, change).await?;
-    let text = format!("is a voter now; {old_name} (id {old}) is no longer a member");
+    let text = format!("is now a voter; {old_name} (id {old}) is no longer a member");
     run.progress.step(&plan.name, text);
     Ok(())
 }
@@ -163,8 +166,9 @@ pub(crate) async fn remove_member(run: &Run<'_>, plan: &HostPlan) -> Result<()> 
     Ok(())
 }
 
-/// If the member to remove is the leader, transfers leadership first, so that clients need not wait
-/// for an election. If no other node can lead, the member stays the leader until it is removed.
+/// If the member being removed is the leader, transfers leadership first so that clients do not
+/// have to wait for an election. If no other node can take over, it remains the leader until it is
+/// removed.
 async fn transfer_leadership_from(run: &Run<'_>, id: u32, name: &str) -> Result<()> {
     let now = cluster_state::read(run.fleet).await;
     let leads = now.leader().is_some_and(|(_, status)| status.id == id);
@@ -175,7 +179,7 @@ async fn transfer_leadership_from(run: &Run<'_>, id: u32, name: &str) -> Result<
     match admin::transfer_leadership(run.fleet, None, Some(id)).await {
         Ok(moved) => run.progress.step(name, format!("transferred leadership to {}", moved.to)),
         Err(error) if error.kind == Kind::Guard => {
-            run.progress.step(name, format!("stays the leader until it is removed: {error}"));
+            run.progress.step(name, format!("remains the leader until it is removed: {error}"));
         }
         Err(error) => return Err(error),
     }

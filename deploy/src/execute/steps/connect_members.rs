@@ -1,7 +1,7 @@
-//! Uses ssh to help members that cannot find the leader. A member that was down while the
-//! membership changed may know only removed nodes, and does not know which new nodes it can trust
-//! (PITFALLS 113). If most hosts have new addresses, the members do not find each other at all.
-//! Then there is no leader that could change the addresses in the log.
+//! Reconnects members that cannot find the leader, by sending them addresses over ssh. A member
+//! that was down during membership changes may know only removed nodes, and cannot tell which new
+//! nodes to trust (PITFALLS 113). If most hosts have new addresses, the members cannot find each
+//! other at all, so there is no leader to change the addresses in the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,8 +15,8 @@ use crate::reach::fleet::Member;
 use api::admin::{Addresses, Node, Request};
 use api::status::{Ballot, NodeStatus, Role};
 
-/// Helps running nodes that have an old membership and no contact with a leader. They get the address of
-/// a guide: the leader, or else a node with the newest membership.
+/// Reconnects *lost* nodes: running nodes with an outdated membership and no contact with a leader.
+/// Sends them the address of the leader or, if there is none, of a node with the newest membership.
 pub(super) async fn connect_lost(run: &Run<'_>, readings: &[(Member, NodeReport)]) -> Result<()> {
     let statuses =
         || readings.iter().filter_map(|(member, report)| Some((member, report.status()?)));
@@ -36,36 +36,40 @@ pub(super) async fn connect_lost(run: &Run<'_>, readings: &[(Member, NodeReport)
     for member in lost {
         let text = match introduce(member, guide_entry, &guide_entry.peer).await? {
             Ok(()) => {
-                format!("reached no current member, so it got the address of {}", guide_entry.name)
+                format!(
+                    "could not reach any current member, so it was given the address of {}",
+                    guide_entry.name
+                )
             }
-            Err(said) => format!("refuses the address of {}: {said}", guide_entry.name),
+            Err(said) => format!("rejected the address of {}: {said}", guide_entry.name),
         };
         run.progress.step(&member.host.name, text);
     }
     Ok(())
 }
 
-/// Returns how well the node on the host `host_id` can guide lost nodes. Returns `None` if it names
-/// another id: they would trust its key under this id, also after the removal of the host.
+/// Ranks the node on host `host_id` as a contact for lost nodes; higher is better. Returns `None`
+/// if the node reports a different id, because lost nodes would trust its key under that id even
+/// after the host is removed.
 fn rank(host_id: u32, status: &NodeStatus) -> Option<(Option<Ballot>, u32)> {
     let ballot = (status.role == Role::Leader).then_some(status.ballot);
     (status.id == host_id).then_some((ballot, status.configuration.number))
 }
 
 /// Returns whether a node needs the address of a current member. `newest` is the number of the
-/// newest configuration. If all other members have new addresses, the node may still hear the
-/// leader, but cannot answer it. Then the node reports that it is isolated.
+/// newest configuration. If all other members have new addresses, the node may still hear from the
+/// leader but be unable to reply, in which case it reports that it is isolated.
 fn is_lost(status: &NodeStatus, newest: u32) -> bool {
     (status.leader.is_none() || status.alone.is_some()) && status.configuration.number < newest
 }
 
-/// Tells each running node the new peer addresses of the others, until there is a leader. `moved`
-/// contains these addresses by node id.
+/// Sends each running node the new peer addresses of the others, until a leader is elected. `moved`
+/// maps node ids to those addresses.
 pub(super) async fn announce_addresses(run: &Run<'_>, moved: &BTreeMap<u32, String>) -> Result<()> {
     let poll = cluster_state::poll(run.healthy_within);
     let mut told_ids = BTreeSet::new();
     loop {
-        run.fail_if_stopped("tell the nodes the new addresses")?;
+        run.fail_if_stopped("send the new addresses to the nodes")?;
         let now = cluster_state::read(run.fleet).await;
         if now.leader().is_some() {
             return Ok(());
@@ -80,13 +84,13 @@ pub(super) async fn announce_addresses(run: &Run<'_>, moved: &BTreeMap<u32, Stri
                 let Some(peer) = its_members.iter().find(|peer| peer.id == *id) else { continue };
                 let text = match introduce(member, peer, address).await? {
                     Ok(()) => format!("now knows the new address of {}: {address}", peer.name),
-                    Err(refusal) => format!("refuses the new address of {}: {refusal}", peer.name),
+                    Err(refusal) => format!("rejected the new address of {}: {refusal}", peer.name),
                 };
                 run.progress.step(&member.host.name, text);
             }
         }
         if !poll.next_try().await {
-            let doing = "the members do not find each other at their new addresses";
+            let doing = "the members cannot reach each other at their new addresses";
             return Err(Error::new(Kind::Unavailable, doing)
                 .because("the nodes have not elected a leader")
                 .hint("`paxosctl logs` shows the reason"));
@@ -94,7 +98,7 @@ pub(super) async fn announce_addresses(run: &Run<'_>, moved: &BTreeMap<u32, Stri
     }
 }
 
-/// Tells the node on `to` the `address` of `peer`. Returns `Ok(Err(reason))` if the node refuses
+/// Sends the `address` of `peer` to the node on `to`. Returns `Ok(Err(reason))` if the node rejects
 /// it.
 async fn introduce(to: &Member, peer: &MemberConfig, address: &str) -> Result<Result<(), String>> {
     let meet = Request::Meet(Node {
@@ -124,7 +128,7 @@ mod tests {
     fn isolated_node_that_hears_the_leader_needs_an_address() {
         let mut status = NodeStatus { leader: Some(1), ..NodeStatus::default() };
         status.configuration.number = 4;
-        // This node only lags: it is connected to other members.
+        // This node is merely lagging: it is connected to other members.
         assert!(!is_lost(&status, 5));
         status.alone = Some("this node is isolated".to_owned());
         assert!(is_lost(&status, 5) && !is_lost(&status, 4));

@@ -1,4 +1,4 @@
-//! Creates, replaces and removes the data folders of nodes.
+//! Creates, replaces and removes the nodes' data directories.
 
 use paxos_host::protocol::{Format, KeepStopped, Place, SetAside, TextFile, Wipe};
 
@@ -8,22 +8,24 @@ use crate::execute::run::Run;
 use crate::plan::{HostPlan, Step};
 use crate::reach::fleet::Member;
 
-/// If the folder already has an identity, the node's program refuses to format it.
+/// Formats the data directory. `paxos-node` refuses to format one that already has an identity.
 pub(crate) async fn format(_: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
-    // A joining node must not start before it is a member, so remove the list of a former node.
+    // A joining node must not start before it is a member, so remove any member list left by a
+    // previous node.
     if plan.steps.contains(&Step::AddLearner) {
         member.write_file(TextFile::Members, None).await?;
     }
-    member.ask("format the data folder", Format).await
+    member.ask("format the data directory", Format).await
 }
 
-/// Moves the data of the former nodes into folders `replaced-TIME`, where it stays until the operator
-/// or `destroy` removes it.
+/// Moves the previous nodes' data into `replaced-TIME` directories, where it stays until the
+/// operator or `destroy` removes it.
 pub(crate) async fn set_aside(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
-    // Before any data is moved, keep all nodes stopped, because a host may be about to start its node.
+    // Mark all nodes as stopped before moving any data, because a host may be about to start its
+    // node.
     let is_planned = |host: &hosts::Host| hosts.iter().any(|plan| plan.id == host.id);
     let keep_stopped =
-        async |member: Member| member.ask("keep the former node stopped", KeepStopped).await;
+        async |member: Member| member.ask("keep the previous node stopped", KeepStopped).await;
     run.fleet.all(is_planned, keep_stopped).await?;
     run.on_each(hosts, async |run, member, plan| {
         let backup = plan.steps.iter().find_map(|step| match step {
@@ -31,14 +33,14 @@ pub(crate) async fn set_aside(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> 
             _ => None,
         });
         let request = SetAside { backup };
-        let folder = member.ask("set the former data aside", request).await?;
-        run.progress.step(&plan.name, format!("the former data is in {folder:.200}"));
+        let folder = member.ask("set the old data aside", request).await?;
+        run.progress.step(&plan.name, format!("the old data is in {folder:.200}"));
         Ok(())
     })
     .await
 }
 
-/// Copies a backup into the data folder of a new node. The node's program checks it there.
+/// Copies a backup into a new node's data directory, where `paxos-node` verifies it.
 pub(crate) async fn copy_backup(run: &Run<'_>, member: &Member, file: &BackupFile) -> Result<()> {
     let doing = format!("copy the backup {}", file.path.display());
     let on_sent = run.progress.transfer(&member.host.name, "copy");

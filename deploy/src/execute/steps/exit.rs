@@ -1,4 +1,4 @@
-//! The error for a process that has ended while a step waited for it.
+//! Builds the error for a process that exited while a step was waiting for it.
 
 use api::messages::{Verb, message};
 use paxos_host::protocol::ReadLogs;
@@ -11,7 +11,7 @@ use crate::reach::ssh::last_lines;
 
 const LAST_LINES: usize = 12;
 
-/// Returns the error for a node whose host knows why it cannot start.
+/// Returns the error for a node that cannot start, if its host knows the reason.
 pub(crate) async fn failed_start(member: &Member) -> Option<Error> {
     let found = facts::read(member).await.ok()?;
     let failure = StartFailure::of(&member.host, &found)?;
@@ -19,8 +19,8 @@ pub(crate) async fn failed_start(member: &Member) -> Option<Error> {
     Some(failure.error(Kind::Remote, &doing, &member.host, &found))
 }
 
-/// Returns the error for a process that has exited unexpectedly: the known reason, or else the end
-/// of its log.
+/// Returns the error for a process that exited unexpectedly. It includes the reason if known, and
+/// the tail of the log otherwise.
 pub(crate) async fn exited(member: &Member) -> Error {
     if let Some(error) = failed_start(member).await {
         return error;
@@ -29,8 +29,8 @@ pub(crate) async fn exited(member: &Member) -> Error {
     let log_end = member.session.collect("read the end of the log", request).await;
     let log_end = last_lines(&log_end.unwrap_or_default(), 2 * LAST_LINES);
     let role = member.host.role();
-    Error::new(Kind::Remote, format!("the {role} has stopped unexpectedly"))
+    Error::new(Kind::Remote, format!("the {role} stopped unexpectedly"))
         .on(&*member.host.name)
-        .because(format!("the {role} has exited; the end of its log:\n{log_end}"))
+        .because(format!("the {role} exited; last lines of its log:\n{log_end}"))
         .hint(message!(Verb::Logs.on(&member.host.name), " shows the full log"))
 }

@@ -1,4 +1,4 @@
-//! Installs releases and settings on the hosts, and the service that runs the node.
+//! Installs releases, settings and the service that runs the node on the hosts.
 
 use std::time::SystemTime;
 
@@ -15,7 +15,7 @@ use crate::reach::audit;
 use crate::reach::fleet::Member;
 
 pub(crate) async fn upload(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
-    let release = plan.release.as_ref().expect("a plan with the step Upload has a release");
+    let release = plan.release.as_ref().expect("a plan with an Upload step has a release");
     let name = release.name();
     run.progress.step(&plan.name, format!("copy {name} ({} KiB)", release.bytes >> 10));
     let on_sent = run.progress.transfer(&plan.name, "copy");
@@ -23,13 +23,13 @@ pub(crate) async fn upload(run: &Run<'_>, member: &Member, plan: &HostPlan) -> R
     member.session.upload(&doing, &release.path, Place::Release, &release.digest, &on_sent).await
 }
 
-/// Writes the change into the history of each host, before the change takes effect. This does not
-/// count as a completed step, because it changes no node.
+/// Records the change in each host's history before it takes effect. This does not count as a
+/// completed step because it changes no node.
 pub(crate) async fn record(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
     let author = Author { who: audit::operator().into(), when: rfc3339(SystemTime::now()).into() };
     let plan_of = |host: &Host| hosts.iter().find(|plan| plan.id == host.id);
     let write = async |member: Member| {
-        let plan = plan_of(&member.host).expect("the plan contains each chosen host");
+        let plan = plan_of(&member.host).expect("the plan contains every selected host");
         let mut history = plan.history.clone();
         history.record(author.clone(), &plan.transition.differences(), plan.goes_back());
         member.write_file(TextFile::History, Some(history.to_json())).await
@@ -37,12 +37,12 @@ pub(crate) async fn record(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
     run.fleet.all(|host| plan_of(host).is_some(), write).await.map(drop)
 }
 
-/// Only writes the new settings to the hosts. They take effect with the following start or restart, so
-/// this does not count as a completed step.
+/// Writes the new settings to the hosts without activating them. They take effect at the next start
+/// or restart, so this does not count as a completed step.
 pub(crate) async fn prepare_trial(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
     let plan_of = |host: &Host| hosts.iter().find(|plan| plan.id == host.id);
     let write = async |member: Member| {
-        let plan = plan_of(&member.host).expect("the plan contains each chosen host");
+        let plan = plan_of(&member.host).expect("the plan contains every selected host");
         write_settings(&member, plan).await
     };
     run.fleet.all(|host| plan_of(host).is_some(), write).await.map(drop)
@@ -50,7 +50,7 @@ pub(crate) async fn prepare_trial(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<
 
 pub(crate) async fn select(_: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
     write_settings(member, plan).await?;
-    let deployment = plan.deployment.clone().expect("a plan with the step Deploy has a deployment");
+    let deployment = plan.deployment.clone().expect("a plan with a Deploy step has a deployment");
     member.ask("select the release and settings", Select(deployment)).await
 }
 
@@ -72,15 +72,15 @@ pub(crate) async fn set_up_supervisor(
 ) -> Result<()> {
     let setup = render::setup(run.inventory, &member.host);
     let role = run.plan.role;
-    let text = match member.ask(&format!("set up the service of the {role}"), SetUp(setup)).await? {
-        Boot::None => format!("nothing starts the {role} at boot: `paxosctl check` says why"),
+    let text = match member.ask(&format!("set up the {role} service"), SetUp(setup)).await? {
+        Boot::None => format!("the {role} will not start at boot: `paxosctl check` explains why"),
         boot => format!("{boot} starts the {role} at boot"),
     };
     run.progress.step(&plan.name, text);
     Ok(())
 }
 
-/// Saves a copy of the inventory on the host, for the case that the original is lost.
+/// Saves a copy of the inventory on the host in case the original is lost.
 pub(crate) async fn copy_inventory(run: &Run<'_>, member: &Member, _: &HostPlan) -> Result<()> {
     member.write_file(TextFile::Preset, render::preset_file(run.inventory)?).await?;
     member.write_file(TextFile::Inventory, Some(run.inventory.text.clone())).await

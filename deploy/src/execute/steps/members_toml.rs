@@ -1,5 +1,5 @@
-//! Writes `members.toml`, the list of members that a new node reads at its first start. It is sent
-//! only over ssh, because the nodes trust the public keys in this list.
+//! Writes `members.toml`, the member list that a new node reads when it first starts. The list is
+//! sent only over ssh, because nodes trust the public keys in it.
 
 use std::collections::BTreeMap;
 
@@ -16,8 +16,8 @@ use crate::reach::fleet::Member;
 const FILE: &str = crate::layout::MEMBERS;
 const IDENTITY_SECONDS_MAX: u64 = 20;
 
-/// Writes the first list of members. It comes only from the inventory and from the identity of each
-/// disk. Returns an error if a host already has another list.
+/// Writes the initial member list, which is derived only from the inventory and each disk's
+/// identity. Fails if a host already has a different list.
 pub(crate) async fn write_initial(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
     let read_identity_and_list = async |member: Member| {
         let text =
@@ -40,8 +40,8 @@ pub(crate) async fn write_initial(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<
     run.on_each(hosts, write).await
 }
 
-/// Writes `members.toml` for a node that joins an existing cluster. The leader reports the current
-/// members.
+/// Writes `members.toml` for a node that joins an existing cluster, using the members that the
+/// leader reports.
 pub(crate) async fn write_current(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
     let (leader, _) =
         admin::await_leader(run.fleet, &Step::WriteCurrentMembers.words(run.plan.role).title)
@@ -49,8 +49,8 @@ pub(crate) async fn write_current(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<
     let members = admin::members(&leader).await?;
     let write = async |_: &Run<'_>, member: &Member, _: &_| {
         let mut members = members.clone();
-        // Leave out the member with the address of this host. It is the new node itself, or a
-        // former node.
+        // Omit the member with this host's address, which is either the new node itself or a
+        // previous node.
         members.members.retain(|known| known.peer != member.host.peer_endpoint());
         member.write_file(TextFile::Members, Some(members.to_toml())).await
     };
@@ -63,8 +63,8 @@ pub(super) async fn identity(member: &Member) -> Result<Identity> {
         .await
 }
 
-/// Returns the first list of members. `written` holds the names of the hosts that already have a
-/// list, each with its list. These lists are only compared, because a host may have forged its list.
+/// Builds the initial member list. `written` holds the name and list of each host that already has
+/// one. Those lists are compared but never reused, because a host may have forged its list.
 fn first_list(
     inventory: &hosts::Inventory,
     cluster_uuid: &str,
@@ -72,17 +72,17 @@ fn first_list(
     written: &[(String, String)],
 ) -> Result<String> {
     let refusal = |name: &str, cause: &str| {
-        Error::new(Kind::Guard, "cannot write the first list of members").on(name).because(cause).hint(
+        Error::new(Kind::Guard, "cannot write the initial member list").on(name).because(cause).hint(
             "if the first `up` was interrupted, run it again with the same hosts and addresses, or \
-             begin again after `paxosctl destroy`. If the cluster has run before, start its other \
+             start over after `paxosctl destroy`. If the cluster has run before, start its other \
              nodes with `paxosctl start -n NODES` first",
         )
     };
     for host in &inventory.hosts {
         let cause = match identities.get(&host.id) {
-            None => "this host was skipped, or the list on another host leaves it out",
+            None => "this host was skipped, or is missing from the member list on another host",
             Some(identity) if identity.cluster_uuid != cluster_uuid => {
-                "the disk of this node belongs to another cluster"
+                "this node's disk belongs to another cluster"
             }
             Some(_) => continue,
         };
@@ -90,13 +90,13 @@ fn first_list(
     }
     let text = render::members_toml(inventory, cluster_uuid, identities)?;
     let members = config::Members::parse(&text, FILE).map_err(|problems| {
-        Error::new(Kind::Remote, "a host has sent an invalid identity").because(problems)
+        Error::new(Kind::Remote, "a host sent an invalid identity").because(problems)
     })?;
     let differs = |list: &str| config::Members::parse(list, FILE).ok().as_ref() != Some(&members);
     match written.iter().find(|(_, list)| differs(list)) {
         Some((name, _)) => Err(refusal(
             name,
-            "members.toml on this host does not match the inventory and the disks of the nodes",
+            "members.toml on this host does not match the inventory and the nodes' disks",
         )),
         None => Ok(text),
     }

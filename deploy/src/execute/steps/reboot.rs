@@ -1,7 +1,8 @@
-//! Reboots one machine, and waits until all nodes have caught up. This step never starts a node: the
-//! boot must do this, as it would after a power cut.
+//! Reboots one machine and waits until all nodes have caught up. This step never starts a node: the
+//! host must start it at boot, as it would after a power failure.
 //!
-//! The machine forgets its operator lock. The other hosts keep other operators out meanwhile.
+//! The machine loses its operator lock in the reboot. Meanwhile, the locks on the other hosts keep
+//! other operators out.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -20,27 +21,27 @@ use crate::reach::fleet::Member;
 use crate::reach::lock;
 use crate::reach::ssh::Absence;
 
-/// The pause between two logins doubles from the first value to the second, because some firewalls
-/// block a client that connects often.
+/// The delay between ssh login attempts doubles from the minimum to the maximum, because some
+/// firewalls block clients that connect too often.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(8);
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 const SHUTS_DOWN_WITHIN: Duration = Duration::from_secs(120);
 
-/// One host of the machine, with what it was before the reboot.
+/// One of the hosts on the machine, with its state before the reboot.
 struct Rebooted<'a> {
     member: &'a Member,
     machine: Machine,
     holder: Holder,
-    /// True for the one host that gets the order. It ends its node before the reboot.
+    /// True for the one host that receives the reboot request. It stops its node before rebooting.
     gets_order: bool,
 }
 
-/// Reboots the one machine that `hosts` share, and waits until all nodes are healthy again.
+/// Reboots the machine that `hosts` share, and waits until all nodes are healthy again.
 pub(crate) async fn run(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
     let mut rebooted = Vec::new();
     for plan in hosts {
-        let member = run.fleet.member(plan.id).expect("a plan has only connected hosts");
+        let member = run.fleet.member(plan.id).expect("a plan contains only connected hosts");
         let holder = lock::look(member).await?.unwrap_or_default().holder;
         let machine = facts::read(member).await?.machine;
         let is_first = rebooted.is_empty();
@@ -64,15 +65,16 @@ pub(crate) async fn run(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
     reboot_and_wait.await.map_err(|error| with_hosts_left(run, hosts[0], error))
 }
 
-/// Sends the order to reboot to the first host. An absence stands for a session while its host is away.
-/// Returns when all hosts of the machine have booted, and this command holds their locks again.
+/// Sends the reboot request to the first host. While a host is down, an `Absence` blocks other
+/// requests on its session. Returns once all hosts on the machine have booted and this command has
+/// reacquired their locks.
 async fn reboot(run: &Run<'_>, hosts: &[Rebooted<'_>], began: Instant) -> Result<()> {
     let mut absences = join_all(hosts.iter().map(|host| host.member.session.absence())).await;
     run.progress.step(&hosts[0].member.host.name, "rebooting");
     let request = Reboot { seconds: run.boots_within.min(SHUTS_DOWN_WITHIN).as_secs() };
     match absences[0].ask("reboot the host", request).await {
         Err(error) if error.kind != Kind::Ssh => return Err(error),
-        // A reboot ends the connection.
+        // The reboot closes the connection, so an ssh error is expected.
         _ => {}
     }
     let waits =
@@ -80,7 +82,7 @@ async fn reboot(run: &Run<'_>, hosts: &[Rebooted<'_>], began: Instant) -> Result
     Error::merge(join_all(waits).await.into_iter().filter_map(Result::err).collect())
 }
 
-/// Repeats the login until the host has booted. Then the run uses the new connection.
+/// Retries the ssh login until the host has booted, then switches the run to the new connection.
 async fn await_boot(
     run: &Run<'_>,
     host: &Rebooted<'_>,
@@ -96,22 +98,24 @@ async fn await_boot(
         let cause = match log_in(host, &absence).await {
             Ok(Login::Booted(member)) => {
                 absence.end(member.session).await;
-                run.progress.step(name, format!("back after {} s", began.elapsed().as_secs()));
+                run.progress
+                    .step(name, format!("back online after {} s", began.elapsed().as_secs()));
                 return Ok(());
             }
             Ok(Login::OrderWasLost) => {
-                return Err(Error::new(Kind::Ssh, "the host has not rebooted")
+                return Err(Error::new(Kind::Ssh, "the host did not reboot")
                     .on(&**name)
-                    .because("the connection was lost, but the node still runs")
+                    .because("the connection was lost, but the node is still running")
                     .hint("check the host and the network, then run the command again"));
             }
             Err(error) => error.causes.first().map_or(error.doing.clone(), ToString::to_string),
         };
         if began.elapsed() > run.boots_within {
-            let doing = format!("the host is not back {:?} after its reboot", run.boots_within);
+            let doing =
+                format!("the host did not come back within {:?} of the reboot", run.boots_within);
             return Err(Error::new(Kind::Ssh, doing).on(&**name).because(cause).hint(
-                "look at its console. When it boots, it starts its node by itself. For slow hosts, \
-                 raise `--boot-within`",
+                "check its console. Once it boots, it starts its node automatically. For slow \
+                 hosts, increase `--boot-within`",
             ));
         }
     }
@@ -120,45 +124,45 @@ async fn await_boot(
 enum Login {
     /// The new connection holds the operator lock.
     Booted(Box<Member>),
-    /// The node still runs, so the host never got the order to reboot.
+    /// The node is still running, so the host never received the reboot request.
     OrderWasLost,
 }
 
-/// Connects again, and finds out whether the host has booted. An error means that it is not back yet.
+/// Reconnects and checks whether the host has booted. An error means that it is not back yet.
 async fn log_in(host: &Rebooted<'_>, absence: &Absence<'_>) -> Result<Login> {
     let member = Member { host: host.member.host.clone(), session: absence.connect().await? };
-    // A host holds the former lock as long as it works on the order.
-    member.ask("take the operator lock again", TakeLock(host.holder.clone())).await?;
+    // A host holds the previous lock for as long as it is handling the reboot request.
+    member.ask("reacquire the operator lock", TakeLock(host.holder.clone())).await?;
     let found = facts::read(&member).await?;
     if machine::has_booted(&host.machine, &found.machine) {
         Ok(Login::Booted(Box::new(member)))
     } else if host.gets_order && found.process.is_some() {
         Ok(Login::OrderWasLost)
     } else {
-        Err(Error::new(Kind::Remote, "it answers, but has not booted"))
+        Err(Error::new(Kind::Remote, "the host is responding but has not rebooted yet"))
     }
 }
 
-/// Waits until the booted host has started its node, because sshd may start earlier.
+/// Waits until the booted host has started its node, which may happen after sshd starts.
 async fn await_node(run: &Run<'_>, member: &Member, began: Instant) -> Result<()> {
     let poll = Poll::until(began + run.boots_within, LOOK_EVERY);
-    while member.ask("read the status of the node", ReadStatus).await? == Page::Stopped {
+    while member.ask("read the node's status", ReadStatus).await? == Page::Stopped {
         run.fail_if_stopped("wait until the host has started its node")?;
         if !poll.next_try().await {
-            let doing = "the host has booted, but has not started its node".to_owned();
+            let doing = "the host booted but did not start its node".to_owned();
             return Err(Error { doing, ..exited(member).await });
         }
     }
     Ok(())
 }
 
-/// Adds a hint that names the host `failed` and all hosts that would reboot after it.
+/// Adds a hint that lists the host `failed` and all hosts that were due to reboot after it.
 fn with_hosts_left(run: &Run<'_>, failed: &HostPlan, error: Error) -> Error {
     let mut reboots = run.plan.schedule();
     reboots.retain(|it| matches!(it.step, Step::Reboot { .. }));
     let left = reboots.iter().flat_map(|it| &it.hosts).skip_while(|host| host.id != failed.id);
     let names = Vec::from_iter(left.map(|host| &*host.name)).join(",");
     error.and_hint(format!(
-        "`paxosctl restart --reboot -n {names}` reboots only the unfinished hosts"
+        "`paxosctl restart --reboot -n {names}` reboots only the remaining hosts"
     ))
 }

@@ -1,18 +1,19 @@
-//! Restarts a running node. Before the restart, this step checks that the remaining voters are a
-//! quorum. After it, this step waits until all nodes have caught up. A gateway or a monitor has
-//! no quorum, and [`super::service::wait`] is its health check.
+//! Restarts a running node. The step first checks that the remaining voters form a quorum, and
+//! afterward waits until all nodes have caught up. Gateways and the monitor have no quorum; their
+//! health check is [`super::service::wait`].
 //!
-//! A restart with another release or settings is a trial: without a confirmation, the host returns to
-//! the former release and settings by itself. If the cluster does not become healthy in time, another
-//! node may be the cause. So the next step depends only on the restarted node:
+//! A restart with a different release or settings begins an *unconfirmed deployment*: unless
+//! `paxosctl` confirms it, the host automatically rolls back to the previous release and settings.
+//! If the cluster does not become healthy in time, another node may be the cause, so the outcome
+//! depends only on the restarted node:
 //!
-//! - The restarted node is not healthy: this step returns the node to its former release and
-//!   settings. A node that knows no leader counts as not healthy, because the restart may have
-//!   caused this. So does a node that had memory for more data before its restart, and has none now.
-//! - The restarted node is healthy: this step confirms the trial.
-//! - The state of the restarted node is unknown, for example because the connection was lost: the
-//!   trial continues, and the next run can still confirm it. The trial also continues if this run
-//!   was asked to stop.
+//! - If it is unhealthy, the step rolls it back. A node with no known leader counts as unhealthy,
+//!   because the restart may be the cause. So does a node that was below its memory limit before
+//!   the restart and is now at the limit.
+//! - If it is healthy, the step confirms the deployment.
+//! - If its state is unknown, for example because the connection was lost, the deployment stays
+//!   unconfirmed and the next run can still confirm it. The same applies if this run was asked to
+//!   stop.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -32,8 +33,8 @@ use crate::reach::ssh::excerpt;
 
 const LAST_LINES_OF_CAUSE: usize = 13;
 
-/// Restarts one node or service, and waits until it is healthy. A new release or new settings run on
-/// trial: they are confirmed if they work, and undone otherwise.
+/// Restarts one node or service and waits until it is healthy. A new release or new settings are
+/// confirmed if they work, and rolled back otherwise.
 pub(crate) async fn restart(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
     if member.host.is_node() {
         crate::execute::scrub::before_stop(run, member).await?;
@@ -64,9 +65,9 @@ pub(crate) async fn restart(run: &Run<'_>, member: &Member, plan: &HostPlan) -> 
         return Err(error);
     }
     if let Some(error) = restart_error {
-        let which = if plan.goes_back() { "former" } else { "new" };
+        let which = if plan.goes_back() { "previous" } else { "new" };
         return Err(error.because(format!(
-            "{} is healthy after its restart, and keeps the {which} release and settings",
+            "{} is healthy after its restart and keeps the {which} release and settings",
             plan.name
         )));
     }
@@ -78,7 +79,7 @@ struct FailedRestart {
     error: Error,
 }
 
-/// The state of the restarted node, if the restart has failed.
+/// The state of the restarted node after a failed restart.
 #[derive(PartialEq)]
 enum Restarted {
     Healthy,
@@ -96,7 +97,8 @@ impl Restarted {
     }
 }
 
-/// Restarts the node on trial, and waits until the cluster is healthy. The trial stays open.
+/// Restarts the node with the new deployment and waits until the cluster is healthy. Leaves the
+/// deployment unconfirmed.
 async fn restart_on_trial_and_wait(
     run: &Run<'_>,
     member: &Member,
@@ -121,7 +123,8 @@ async fn restart_on_trial_and_wait(
             }
         }
     };
-    // A node that was full before must not fail its trial, or no update would work in a full cluster.
+    // A node that was already at its memory limit must not be rolled back for that, or a full
+    // cluster could never be upgraded.
     if let Some(own) = statuses.iter().find(|status| status.id == plan.id)
         && own.lacks_memory()
         && !lacked_memory
@@ -139,13 +142,13 @@ async fn restart_on_trial_and_wait(
 
 fn without_memory(plan: &HostPlan, status: &NodeStatus) -> Error {
     let [data, limit] = [status.store_bytes, status.store_limit_bytes].map(mebibytes);
-    Error::new(Kind::Remote, "the node had no memory for more data, so writes were refused")
+    Error::new(Kind::Remote, "the node reached its memory limit, so writes were rejected")
         .on(&*plan.name)
         .because(format!("the data needs {data}, but the new limit is {limit}"))
         .hint("raise `store_bytes_max`, or delete keys first")
 }
 
-/// Writes the former addresses of a node into the log again, after a failed trial.
+/// Restores a node's previous addresses in the log after a failed deployment.
 async fn restore_addresses(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
     let Some((former, _)) = plan.new_addresses() else { return Ok(()) };
     let moved = BTreeMap::from([(plan.id, former.peer.clone())]);
@@ -153,12 +156,12 @@ async fn restore_addresses(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
     change::set_addresses(run, plan, former).await
 }
 
-/// Ends a node's trial after the restart has failed with `error`. If the node itself is healthy, it
-/// keeps the release and settings. Otherwise, it returns to the former ones. Returns the failed trial,
-/// if it has failed, and the error of the restart.
+/// Resolves a node's unconfirmed deployment after the restart failed with `error`. Confirms it if
+/// the node itself is healthy, and rolls it back otherwise. Returns the failed deployment, if any,
+/// along with the restart error.
 ///
-/// If the state of the node is unknown or the run was asked to stop, returns an error without
-/// ending the trial.
+/// If the node's state is unknown or the run was asked to stop, returns an error and leaves the
+/// deployment unconfirmed.
 async fn end_trial(
     run: &Run<'_>,
     member: &Member,
@@ -178,7 +181,7 @@ async fn end_trial(
     }
     let mut error = match undo(member, trial).await {
         Ok(Some(failed_trial)) => return Ok((Some(failed_trial), error)),
-        // The restart has failed before the trial began.
+        // The restart failed before the deployment began.
         Ok(None) => error,
         Err(host_error) => error.and(host_error),
     };
@@ -186,15 +189,15 @@ async fn end_trial(
     Err(error)
 }
 
-/// Waits until the started nodes are healthy. If this fails, undoes the trial of each node that has
-/// failed itself. The error says what has become of each trial.
+/// Waits until the started nodes are healthy. On failure, rolls back the unconfirmed deployment of
+/// each node that itself failed. The error reports the state of each deployment.
 pub(crate) async fn await_started(run: &Run<'_>) -> Result<()> {
     let on_trial =
         Vec::from_iter(run.plan.hosts.iter().filter(|it| it.steps.contains(&Step::Confirm)));
     let steady_for = if on_trial.is_empty() { Duration::ZERO } else { TRIAL_WATCHED_FOR };
     let Err(mut error) = wait_healthy::wait_for_all(run, steady_for).await else { return Ok(()) };
     for plan in on_trial {
-        // Such an error means that the node has ended, or that its watcher hangs.
+        // Such an error means that the node exited or that its agent is hung.
         let shows_node_failure =
             |it: &Error| it.kind == Kind::Remote && it.host.as_deref() == Some(&plan.name);
         if (shows_node_failure(&error) || error.others.iter().any(shows_node_failure))
@@ -211,14 +214,15 @@ pub(crate) async fn await_started(run: &Run<'_>) -> Result<()> {
 
 fn trial_to_confirm(plan: &HostPlan) -> Trial {
     let trial = plan.new_trial().or_else(|| plan.trial.clone());
-    trial.expect("a plan with the step Confirm has a trial")
+    trial.expect("a plan with a Confirm step has an unconfirmed deployment")
 }
 
-/// Confirms a trial that a start has begun, or that an interrupted run has left. Undoes it instead if it
-/// seems to have left the node without memory for more data.
+/// Confirms a deployment begun by a start or left by an interrupted run. Rolls it back instead if
+/// it appears to have put the node at its memory limit.
 pub(crate) async fn confirm_trial(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
     let trial = trial_to_confirm(plan);
-    // It is not known whether the node was full before its trial, so the other nodes stand in for it.
+    // Whether the node was at its limit before the deployment is unknown, so use the other nodes as
+    // the baseline.
     let is_on_trial =
         |id| run.plan.hosts.iter().any(|it| it.id == id && it.steps.contains(&Step::Confirm));
     let state = cluster_state::read(run.fleet).await;
@@ -238,26 +242,26 @@ pub(crate) async fn confirm_trial(run: &Run<'_>, member: &Member, plan: &HostPla
     }
 }
 
-/// Returns `Some` if it is too late, because the trial has failed already.
+/// Confirms the deployment. Returns `Some` if it has already failed and can no longer be confirmed.
 async fn confirm(member: &Member, trial: Trial) -> Result<Option<FailedTrial>> {
-    member.ask("keep the new release and settings", Confirm(trial)).await
+    member.ask("confirm the new release and settings", Confirm(trial)).await
 }
 
-/// Lets the trial fail. Returns `None` if the trial has not begun.
+/// Rolls back the unconfirmed deployment. Returns `None` if it never began.
 async fn undo(member: &Member, trial: Trial) -> Result<Option<FailedTrial>> {
-    member.ask("return to the former release and settings", Undo(trial)).await
+    member.ask("roll back to the previous release and settings", Undo(trial)).await
 }
 
 fn report_failed_trial(run: &Run<'_>, plan: &HostPlan, failed: &FailedTrial) -> Error {
     let (name, former) = (&plan.name, &failed.returned_to.release);
-    run.progress.step(name, format!("went back to release {former} and its former settings"));
+    run.progress.step(name, format!("rolled back to release {former} and its previous settings"));
     let role = run.plan.role;
     Error::new(Kind::Remote, format!("the {role} does not work with its new release and settings"))
         .on(&**name)
         .because(excerpt(&failed.why, LAST_LINES_OF_CAUSE))
-        .because(format!("{name} runs release {former} and its former settings again"))
+        .because(format!("{name} is running release {former} with its previous settings again"))
         .hint(format!(
-            "correct this release or its settings, then run the command again. If the {role} only needs \
-             more time to load its data, add `--settle 10m`",
+            "fix this release or its settings, then run the command again. If the {role} only \
+             needs more time to load its data, add `--settle 10m`",
         ))
 }

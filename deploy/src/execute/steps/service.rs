@@ -1,4 +1,4 @@
-//! The work that only a gateway or a monitor needs. All other steps are those of a node.
+//! Steps specific to gateways and the monitor. They share all other steps with nodes.
 
 use std::time::{Duration, Instant};
 
@@ -17,9 +17,11 @@ use crate::role::report::{self, Report};
 const BETWEEN_READINGS: Duration = Duration::from_millis(250);
 
 pub(crate) async fn claim(run: &Run<'_>, member: &Member, _: &HostPlan) -> Result<()> {
-    // For an installed gateway, the plan shows the path as a changed setting.
+    // For a gateway that is already installed, the plan shows the path as a changed setting
+    // instead.
     if let Some(path) = member.host.socket() {
-        run.progress.step(&member.host.name, format!("gets the Unix socket {}", path.display()));
+        run.progress
+            .step(&member.host.name, format!("will listen on the Unix socket {}", path.display()));
     }
     let mark = role::settings::mark(run.inventory, &member.host);
     member.write_file(TextFile::Companion, Some(mark)).await
@@ -32,13 +34,13 @@ pub(crate) async fn write_alert_secrets(
 ) -> Result<()> {
     match alerts::wanted_secrets(&run.inventory.monitoring.alerts)? {
         WantedSecrets::Known(secrets) => {
-            member.ask("write the secrets for alerts", WriteAlertSecrets(secrets)).await
+            member.ask("write the alert secrets", WriteAlertSecrets(secrets)).await
         }
         WantedSecrets::Unknown(error) => Err(error),
     }
 }
 
-/// Waits until the service has reported no problem for the time `steady_for`.
+/// Waits until the service has reported no problems for `steady_for`.
 pub(super) async fn wait(
     run: &Run<'_>,
     member: &Member,
@@ -46,19 +48,21 @@ pub(super) async fn wait(
     steady_for: Duration,
 ) -> Result<()> {
     let (name, role) = (&member.host.name, member.host.role());
-    let failed = || Error::new(Kind::Remote, format!("the {role} does not work")).on(&**name);
+    let failed = || Error::new(Kind::Remote, format!("the {role} is not healthy")).on(&**name);
     let mut healthy_since = None;
     loop {
-        run.fail_if_stopped(&format!("wait until the {role} works"))?;
+        run.fail_if_stopped(&format!("wait until the {role} is healthy"))?;
         let problem = match report::read_through_ssh(member).await? {
             Report::Stopped => return Err(exited(member).await),
-            Report::Silent => Some("it does not answer".to_owned()),
+            Report::Silent => Some("it is not responding".to_owned()),
             Report::Running(status) if status.lacks_prometheus() => {
-                return Err(failed().because("its host lacks Prometheus").hint(message!(
-                    Verb::Check.on(name),
-                    " names the package. Install it, and run ",
-                    Verb::Restart.on(name)
-                )));
+                return Err(failed().because("Prometheus is not installed on its host").hint(
+                    message!(
+                        Verb::Check.on(name),
+                        " shows the package to install. Install it, then run ",
+                        Verb::Restart.on(name)
+                    ),
+                ));
             }
             Report::Running(status) => status.problem,
         };

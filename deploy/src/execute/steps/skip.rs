@@ -1,4 +1,4 @@
-//! Lets stopped nodes leave out a request.
+//! Steps of `paxosctl skip`, which makes stopped nodes skip a request in their log.
 
 use api::crash::Position;
 use api::format::harmless;
@@ -11,8 +11,8 @@ use crate::manage::survivors;
 use crate::plan::HostPlan;
 use crate::reach::fleet::Member;
 
-/// Fails if a member may have applied the request at `position`. Members in `unchecked` need no proof.
-/// The plan has checked this too, but the nodes still ran then.
+/// Fails if a member may have applied the request at `position`. Members in `unchecked` are exempt.
+/// The planner made the same check, but the nodes were still running then.
 pub(crate) async fn check(
     run: &Run<'_>,
     hosts: &[&HostPlan],
@@ -25,7 +25,8 @@ pub(crate) async fn check(
     let stopped = run.plan.stopped_hosts(run.inventory);
     crashes::refuse_applied(&stopped, position, unchecked, &facts).map_err(with_start_hint)?;
 
-    // The inventory may lack a member. While no node runs, only the disks know the members.
+    // A member may be missing from the inventory. With no node running, the membership is known
+    // only from the disks.
     let ids = Vec::from_iter(hosts.iter().map(|host| host.id));
     let disks = survivors::survey(run.fleet, &ids, &[]).await.into_iter().map(|(_, disk)| disk);
     let disks = disks.collect::<Result<Vec<_>>>().map_err(with_start_hint)?;
@@ -34,7 +35,7 @@ pub(crate) async fn check(
     for member in &newest.members {
         let name = harmless(&member.name);
         if !run.takes_part(member.id) && !unchecked.contains(&name) {
-            let why = "it is a member, but no host of the inventory has its data";
+            let why = "it is a member, but no host in the inventory has its data";
             return Err(with_start_hint(crashes::unknown(&name, why)));
         }
     }
@@ -42,5 +43,5 @@ pub(crate) async fn check(
 }
 
 pub(crate) async fn leave_out(member: &Member, position: Position) -> Result<()> {
-    member.ask("leave out the request", SkipRequest { position: position.to_string() }).await
+    member.ask("skip the request", SkipRequest { position: position.to_string() }).await
 }

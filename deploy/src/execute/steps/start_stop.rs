@@ -1,5 +1,5 @@
-//! Starts nodes that are down, and stops running nodes. After SIGTERM, a node transfers its
-//! leadership and syncs its journal. If it does not stop in time, it is killed with SIGKILL.
+//! Starts and stops nodes. On SIGTERM, a node transfers leadership and fsyncs its journal. If it
+//! does not exit in time, it is killed with SIGKILL.
 
 use std::collections::BTreeSet;
 
@@ -12,8 +12,8 @@ use crate::learn::facts;
 use crate::plan::{Goal, HostPlan};
 use crate::reach::fleet::Member;
 
-/// Starts or restarts the node, on trial if the plan says so. The host finishes this even if the ssh
-/// connection is lost.
+/// Starts or restarts the node, as an unconfirmed deployment if the plan says so. The host
+/// completes the operation even if the ssh connection is lost.
 pub(crate) async fn start(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
     let restarts = plan.restarts();
     let request = Start {
@@ -39,7 +39,7 @@ pub(crate) async fn stop(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
     run.on_each(hosts, async |run, member, _| stop_node(run, member).await).await
 }
 
-/// Stops the process without a quorum check, and prints how it has ended.
+/// Stops the process without a quorum check, and reports the outcome.
 pub(super) async fn stop_node(run: &Run<'_>, member: &Member) -> Result<()> {
     let doing = format!("stop the {}", run.plan.role);
     let Stopped { was_running, was_killed, is_recorded } = match run.plan.goal {
@@ -47,33 +47,34 @@ pub(super) async fn stop_node(run: &Run<'_>, member: &Member) -> Result<()> {
         _ => member.ask(&doing, Stop).await?,
     };
     let outcome = match (was_running, was_killed) {
-        (_, true) => &format!("killed, because it did not stop within {} s", STOP_BOUND.as_secs()),
+        (_, true) => &format!("killed because it did not stop within {} s", STOP_BOUND.as_secs()),
         (true, _) => "stopped",
         (false, _) => "not running",
     };
     let warning = if is_recorded {
         ""
     } else {
-        "; its host cannot write this down, and starts it at the next boot"
+        "; its host could not record the stop and will start it at the next boot"
     };
     run.progress.step(&member.host.name, format!("{outcome}{warning}"));
     Ok(())
 }
 
-/// Stops the node that ran on this host before the host got another id. This node may still be a
-/// voter, so check the quorum first.
+/// Stops the node that ran on this host before the host was given a new id. That node may still be
+/// a voter, so the quorum is checked first.
 pub(crate) async fn stop_former(run: &Run<'_>, member: &Member, pid: u32) -> Result<()> {
     let found = facts::read(member).await?;
     if let Some(process) = found.process.as_ref().filter(|process| process.pid != pid) {
-        return Err(Error::new(Kind::Outdated, "cannot stop the former node")
+        return Err(Error::new(Kind::Outdated, "cannot stop the previous node")
             .on(&*member.host.name)
             .because(format!(
-                "the node now runs as process {}, but the plan was made for process {pid}",
+                "the node is now running as process {}, but the plan was made for process {pid}",
                 process.pid
             ))
             .hint("nothing was done; run the command again"));
     }
-    // If the node does not answer, its id is unknown. Assume the id of the member that this change removes.
+    // If the node is not responding, its id is unknown. Assume that it is the member this change
+    // removes.
     let leaving = run.plan.change.as_ref().and_then(|change| change.leaves.as_ref());
     let former = found.status.map(|status| status.id).or(leaving.map(|member| member.id));
     run.check_quorum(&BTreeSet::from([former.unwrap_or(0)])).await?;

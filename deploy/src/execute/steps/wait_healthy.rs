@@ -1,5 +1,5 @@
-//! Waits until the cluster is healthy: there is a leader, and every node has caught up. If a node has
-//! exited, the step fails immediately, with its last output.
+//! Waits until the cluster is healthy: it has a leader, and every node has caught up. If a node
+//! exits, the step fails immediately and shows the node's last output.
 
 use std::time::{Duration, Instant};
 
@@ -13,24 +13,26 @@ use crate::learn::cluster_state::{self, NodeReport, NodeState, judge};
 use crate::plan::{HostPlan, Step};
 use crate::reach::fleet::Member;
 
-/// A new release or new settings must stay healthy for this time before they are confirmed. It is the
-/// only fixed wait: a release that crashes later stays, and needs a `rollback`.
+/// How long a new release or new settings must stay healthy before they are confirmed. This is the
+/// only fixed wait: a release that crashes later stays installed and needs a manual `rollback`.
 pub(crate) const TRIAL_WATCHED_FOR: Duration = Duration::from_secs(2);
-/// Time between two calls of `connect_lost`, which helps nodes that know no current member.
+/// Interval between calls to `connect_lost`, which reconnects nodes that know no current member.
 const CONNECT_EVERY: Duration = Duration::from_secs(2);
 const SAY_EVERY: Duration = Duration::from_millis(500);
 
-/// Says what happens to a trial that this run leaves behind.
+/// Explains what will happen to a deployment that this run leaves unconfirmed.
 pub(crate) fn describe_open_trial(run: &Run<'_>, plan: &HostPlan) -> String {
     let (name, seconds) = (&plan.name, run.trial_seconds());
     match plan.new_trial().or_else(|| plan.trial.clone()).is_some_and(|trial| trial.is_rollback) {
         true => format!(
-            "{name} runs its former release and settings on trial. To keep them, run `paxosctl \
-             rollback` again within {seconds} s of its start. Otherwise, the host undoes the rollback"
+            "{name} is running its previous release and settings, but the rollback is unconfirmed. \
+             To confirm it, run `paxosctl rollback` again within {seconds} s of its start. \
+             Otherwise, the host undoes the rollback"
         ),
         false => format!(
-            "{name} runs the new release and settings on trial. To keep them, run `paxosctl up` again \
-             within {seconds} s of its start. Otherwise, the host returns to the former ones"
+            "{name} is running the new release and settings, but the deployment is unconfirmed. To \
+             confirm it, run `paxosctl up` again within {seconds} s of its start. Otherwise, the \
+             host rolls back automatically"
         ),
     }
 }
@@ -39,8 +41,8 @@ pub(crate) async fn wait_for_all(run: &Run<'_>, steady_for: Duration) -> Result<
     wait(run, Instant::now() + run.healthy_within, steady_for, |host| run.takes_part(host.id)).await
 }
 
-/// Waits until the nodes of the hosts that `which` accepts have been healthy for the time `steady_for`,
-/// and returns their statuses. Ignores all other nodes.
+/// Waits until the nodes on the hosts selected by `which` have been healthy for `steady_for`, and
+/// returns their statuses. Ignores all other nodes.
 pub(crate) async fn wait(
     run: &Run<'_>,
     deadline: Instant,
@@ -50,7 +52,7 @@ pub(crate) async fn wait(
     if let Some(member) = run.fleet.service() {
         return super::service::wait(run, member, deadline, steady_for).await.map(|()| Vec::new());
     }
-    // The highest chosen slot of the previous reading.
+    // The highest chosen slot at the previous poll.
     let mut goal_slot = None;
     let mut healthy_since = None;
     let mut last_printed = String::new();
@@ -61,7 +63,7 @@ pub(crate) async fn wait(
         let readings = read(run, &which).await?;
         let statuses = || readings.iter().filter_map(|(_, report)| report.status());
         let unmet = unmet_conditions(&readings, goal_slot.unwrap_or(0)).join("; ");
-        // The first reading cannot show that a node has caught up, because it has no goal.
+        // The first poll has no target slot, so it cannot show that a node has caught up.
         if !unmet.is_empty() || goal_slot.is_none() {
             healthy_since = None;
         } else if healthy_since.get_or_insert_with(Instant::now).elapsed() >= steady_for {
@@ -71,8 +73,8 @@ pub(crate) async fn wait(
             }
             return Ok(statuses().cloned().collect());
         }
-        // `highest_known_slot` includes reports of other nodes, so a lag is visible even if `which`
-        // accepts only one node.
+        // `highest_known_slot` includes what other nodes report, so lag is visible even if `which`
+        // selects only one node.
         goal_slot = statuses().map(|it| it.chosen_slot.max(it.highest_known_slot)).max();
         if !unmet.is_empty() {
             if Instant::now() > deadline {
@@ -91,15 +93,15 @@ pub(crate) async fn wait(
                 printed_at = Instant::now();
             }
         }
-        // Under load, a healthy node needs a moment to apply the slots of the last reading. Frequent
-        // readings would find it behind sooner or later, and its time would begin again.
+        // Under load, even a healthy node needs a moment to apply the slots seen at the last poll.
+        // Frequent polling would eventually catch it lagging and reset its timer.
         let pause =
             if healthy_since.is_some() { steady_for / 2 } else { cluster_state::BETWEEN_READINGS };
         tokio::time::sleep(pause).await;
     }
 }
 
-/// Reads the nodes that `which` accepts. Fails if one of them cannot be asked, or has exited.
+/// Polls the nodes selected by `which`. Fails if one of them cannot be queried or has exited.
 async fn read(
     run: &Run<'_>,
     which: impl Fn(&hosts::Host) -> bool,
@@ -113,17 +115,18 @@ async fn read(
     Ok(now.hosts)
 }
 
-/// Returns the reasons why the cluster is not healthy yet. `goal` is the chosen slot of the previous
-/// reading.
+/// Returns the reasons why the cluster is not healthy yet. `goal` is the chosen slot at the
+/// previous poll.
 fn unmet_conditions(readings: &[(Member, NodeReport)], goal: u64) -> Vec<String> {
     let mut unmet = Vec::new();
     for (member, report) in readings {
         let name = &member.host.name;
         match judge(report, goal, 0, true) {
-            // No wait brings a data folder back. The quorum guard does not count such a node.
+            // Waiting cannot bring back a lost data directory. The quorum guard does not count such
+            // a node.
             NodeState::CaughtUp | NodeState::LostData => {}
-            NodeState::Silent => unmet.push(format!("{name} does not answer yet")),
-            NodeState::CutOff => unmet.push(format!("{name} knows no leader yet")),
+            NodeState::Silent => unmet.push(format!("{name} is not responding yet")),
+            NodeState::CutOff => unmet.push(format!("{name} has no leader yet")),
             state => unmet.push(format!("{name} {state}")),
         }
     }
@@ -131,7 +134,7 @@ fn unmet_conditions(readings: &[(Member, NodeReport)], goal: u64) -> Vec<String>
         Vec::from_iter(readings.iter().filter_map(|(_, report)| report.status()?.leader));
     leaders.dedup();
     if leaders.len() > 1 {
-        unmet.push("the nodes do not agree yet which node leads".to_owned());
+        unmet.push("the nodes do not agree on a leader yet".to_owned());
     }
     unmet
 }

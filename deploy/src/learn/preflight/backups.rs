@@ -1,4 +1,4 @@
-//! Checks that the voters have the program for backups, and that this machine has its variables.
+//! Preflight checks for the scheduled backup job.
 
 use hosts::{Backup, Inventory};
 use paxos_host::protocol::{BackupEnvironment, FindProgram};
@@ -7,12 +7,13 @@ use super::{Finding, Outcome};
 use crate::artifacts::backup_job;
 use crate::reach::fleet::{Fleet, Member};
 
-/// Checks that each voter has the program that sends backups, and that this machine has its variables.
+/// Checks that the executable that sends backups is installed on each voter, and that its
+/// environment file is available on this machine.
 pub(super) async fn check(inventory: &Inventory, fleet: &Fleet) -> Vec<Finding> {
     let Some(backup) = &inventory.backup else { return Vec::new() };
     let program = &backup.send[0];
     let search = async |member: Member| {
-        member.ask("search the program for backups", FindProgram(program.clone())).await
+        member.ask("look up the backup executable", FindProgram(program.clone())).await
     };
     let mut findings = Vec::from_iter(missing_environment(backup));
     for (member, is_found) in fleet.each(|host| host.votes(), search).await {
@@ -21,7 +22,7 @@ pub(super) async fn check(inventory: &Inventory, fleet: &Fleet) -> Vec<Finding> 
             Ok(false) => (
                 Outcome::Fail,
                 format!(
-                    "the node cannot run {program}: install it, or write its full path into `send`"
+                    "the node cannot run {program}: install it, or use its full path in `send`"
                 ),
             ),
             Err(error) => (Outcome::Fail, error.to_string()),
@@ -31,11 +32,12 @@ pub(super) async fn check(inventory: &Inventory, fleet: &Fleet) -> Vec<Finding> 
     findings
 }
 
-/// Warns if this machine cannot read the file with the variables for backups.
+/// Warns if the environment file for backups cannot be read on this machine.
 fn missing_environment(backup: &Backup) -> Option<Finding> {
     let path = backup.environment.as_ref()?.display();
-    let message =
-        format!("this machine cannot read {path}, so `up` gives the hosts no new variables");
+    let message = format!(
+        "this machine cannot read {path}, so `up` will not update the variables on the hosts"
+    );
     let finding = Finding::new("cluster", "backup", Outcome::Warn, message);
     matches!(backup_job::environment(backup), Ok(BackupEnvironment::Keep)).then_some(finding)
 }

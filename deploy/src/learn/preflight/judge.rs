@@ -1,4 +1,5 @@
-//! Judges the results of the checks on the hosts: pass, warn or fail, and how to fix the problem.
+//! Evaluates what the preflight checks collected from the hosts. Each check passes, warns or fails,
+//! and says how to fix the problem.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use crate::reach::diagnosis;
 const SYNC_WARN_MS: f64 = 10.0;
 const SYNC_FAIL_MS: f64 = 100.0;
 const DISK_WARN_BYTES: u64 = 2 << 30;
-/// Snapshots and the journal need this many times the size of the data.
+/// Snapshots and the journal need this multiple of the data size in disk space.
 const DISK_PER_DATA: u64 = 6;
 const DISK_FAIL_BYTES: u64 = 256 << 20;
 /// A release and two copies of `paxos-host` need about this much space in `deploy_dir`.
@@ -24,7 +25,7 @@ const INODES_FAIL: u64 = 1_000;
 const CLOCK_WARN_MS: i64 = 500;
 const CLOCK_FAIL_MS: i64 = 30_000;
 const NOFILE_WARN: u64 = 65_536;
-/// With a lower limit, the node does not start (`LIMIT_MIN` in `node/src/os/descriptors.rs`).
+/// The node refuses to start with a lower limit (`LIMIT_MIN` in `node/src/os/descriptors.rs`).
 const NOFILE_FAIL: u64 = 512;
 
 type Judgement = (Outcome, Message);
@@ -41,7 +42,7 @@ fn fail(message: impl Into<Message>) -> Judgement {
     (Outcome::Fail, message.into())
 }
 
-/// Returns the findings of all checks that concern only this host.
+/// Returns the findings of all checks that involve only this host.
 pub(super) fn host(
     host: &Host,
     architectures: &[String],
@@ -72,13 +73,13 @@ pub(super) fn host(
     findings
 }
 
-/// Fails if the node program is built only for other architectures than `arch`.
+/// Fails if the node binary is not available for the architecture `arch`.
 fn arch(architectures: &[String], arch: &str) -> Judgement {
     if architectures.is_empty() || architectures.iter().any(|built| built == arch) {
         return pass(arch);
     }
     fail(format!(
-        "the host has the architecture {arch}, but the program is built for {}: {}",
+        "the host's architecture is {arch}, but the binary is built for {}: {}",
         architectures.join(", "),
         crate::artifacts::release::FOR_BOTH_PROCESSORS
     ))
@@ -93,16 +94,16 @@ fn login(host: &Host, facts: &Facts) -> Judgement {
     }
 }
 
-/// Judges the limit of open files: that of a new login, and that of the running process.
+/// Checks the open file limit, both for a new login session and for the running process.
 fn nofile(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
     let role = host.role();
     let needed = host.limits.nofile.unwrap_or(NOFILE_WARN);
     if facts.supervisor.offered == Boot::System {
-        return pass(format!("systemd sets the limit of open files for the {role}"));
+        return pass(format!("systemd sets the open file limit for the {role}"));
     }
     let is_set_in_inventory = host.limits.nofile.is_some();
     let login_limit = probe.nofile;
-    // Without a running process, only the limit of the login matters.
+    // If no process is running, only the login session's limit matters.
     let process_limit = probe.nofile_of_node.unwrap_or(u64::MAX);
     if login_limit >= needed {
         // `paxosctl up` restarts the node with the limit from the inventory.
@@ -110,20 +111,20 @@ fn nofile(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
             return pass(login_limit.to_string());
         }
         return warn(format!(
-            "the running {role} may open only {process_limit} files, but it needs {needed}: it was started \
-             with a lower limit than a login has. Raise the limit for cron and systemd too, then \
-             restart the host"
+            "the running {role} can open only {process_limit} files, but needs {needed}: it was \
+             started with a lower limit than a login session has. Raise the limit for cron and \
+             systemd too, then reboot the host"
         ));
     }
     let is_fatal = is_set_in_inventory || login_limit < NOFILE_FAIL;
     let fail_or_warn = if is_fatal { fail } else { warn };
     fail_or_warn(format!(
-        "the limit of open files is {login_limit}, but the {role} needs {needed}: raise the limit in \
+        "the open file limit is {login_limit}, but the {role} needs {needed}: raise the limit in \
          /etc/security/limits.conf"
     ))
 }
 
-/// Judges the offset of the host's clock, after the error of the measurement is subtracted.
+/// Checks the host's clock offset, allowing for the measurement error.
 fn clock(examined: &Examined) -> Judgement {
     let (offset, error_ms) = (examined.clock_offset_ms, examined.clock_doubt_ms);
     let remedy = ": install chrony or systemd-timesyncd to synchronize the clock";
@@ -134,11 +135,11 @@ fn clock(examined: &Examined) -> Judgement {
     };
     (
         result,
-        message!("the clock differs from this machine by {offset:+} ms (±{error_ms} ms){remedy}"),
+        message!("the clock differs from this machine's by {offset:+} ms (±{error_ms} ms){remedy}"),
     )
 }
 
-/// Warns if a logout would kill the process. A service of systemd is safe from this.
+/// Warns if logging out would kill the process. systemd services are not affected.
 fn logind(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
     let role = host.role();
     let user = &facts.user;
@@ -153,9 +154,9 @@ fn logind(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
     ))]
 }
 
-/// Returns one failure for each trouble with the deploy folder or the data folder, or else one pass.
+/// Checks the deploy and data directories. Returns one failure per problem, or a single pass.
 fn folders(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
-    // An honest host names at most one trouble for each of its two folders.
+    // A well-behaved host reports at most one problem for each of its two directories.
     let troubles = facts.troubles.iter().chain(probe.troubles.iter().take(2));
     let diagnoses = troubles.map(|trouble| diagnosis::of(host, trouble));
     let troubles = Vec::from_iter(diagnoses.map(|it| fail(message!(it.cause, ": ", it.remedy))));
@@ -166,7 +167,7 @@ fn folders(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
     troubles
 }
 
-/// Reports folders that can lose their files, or that are on an unsuitable file system.
+/// Reports directories that can lose their files or are on an unsuitable file system.
 fn storage(host: &Host, examined: &Examined, allows_volatile: bool) -> Vec<Judgement> {
     let role = host.role();
     let remedy = diagnosis::CHOOSE_A_DISK;
@@ -174,9 +175,9 @@ fn storage(host: &Host, examined: &Examined, allows_volatile: bool) -> Vec<Judge
     for folder in examined.facts.volatile_folders(host) {
         found.push(match allows_volatile {
             true => warn(folder),
-            false => {
-                fail(format!("{folder}: {remedy}, or accept this with `--allow volatile-storage`"))
-            }
+            false => fail(format!(
+                "{folder}: {remedy}, or accept the risk with `--allow volatile-storage`"
+            )),
         });
     }
     for (folder, path) in [(Folder::Data, &host.data_dir), (Folder::Deploy, &host.deploy_dir)] {
@@ -188,31 +189,32 @@ fn storage(host: &Host, examined: &Examined, allows_volatile: bool) -> Vec<Judge
         }
         if examined.probe.mounted_by_hand.contains(&folder) {
             found.push(warn(format!(
-                "the disk of {} is not in /etc/fstab, so the {role} may not start after a reboot: add \
-                 the disk there",
+                "the file system of {} is not in /etc/fstab, so the {role} may not start after a \
+                 reboot: add an entry for it",
                 path.display()
             )));
         }
     }
     if examined.probe.is_data_copy_on_write {
         found.push(warn(format!(
-            "{} is on a copy-on-write file system (btrfs, ZFS or bcachefs). If such disks are full, \
-             even deletions and reads stop: prefer ext4 or XFS, or always keep space free",
+            "{} is on a copy-on-write file system (btrfs, ZFS or bcachefs). When such a disk is \
+             full, even deletions and reads stop: prefer ext4 or XFS, or always keep some space \
+             free",
             host.data_dir.display()
         )));
     }
     found
 }
 
-/// Judges whether the process starts by itself after a reboot.
+/// Checks whether the process starts automatically after a reboot.
 fn boot(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
     let role = host.role();
     let wants_autostart = host.supervisor != hosts::Supervisor::None;
     if wants_autostart && facts.supervisor.offered == Boot::None && probe.is_refused_by_cron {
         let account = if facts.user == "root" { NODE_ACCOUNT } else { &facts.user };
         return fail(format!(
-            "nothing can start the {role} when this host starts, because cron refuses the account \
-             {account}: add it to /etc/cron.allow if this file exists, or remove it from \
+            "the {role} cannot be started at boot, because the account {account} is not allowed to \
+             use cron: add it to /etc/cron.allow if that file exists, or remove it from \
              /etc/cron.deny"
         ));
     }
@@ -221,7 +223,7 @@ fn boot(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
     }
     if !wants_autostart {
         return pass(format!(
-            "nothing starts the {role} at boot, because of supervisor = \"none\""
+            "the {role} is not started at boot, because the inventory sets supervisor = \"none\""
         ));
     }
     let Facts { supervisor, init, .. } = facts;
@@ -232,23 +234,23 @@ fn boot(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
         "systemd" if host.supervisor.allows_systemd() => diagnosis::allow_services(host),
         _ => "install cron, or run `paxosctl start` after each reboot".into(),
     };
-    warn(message!("nothing can start the {role} when this host starts: ", remedy))
+    warn(message!("the {role} cannot be started at boot: ", remedy))
 }
 
-/// Returns one failure for each reason why the host cannot listen on its ports, or else one pass.
+/// Checks that the host can listen on its ports. Returns one failure per problem, or a single pass.
 pub(super) fn ports(host: &Host, probe: &Probe) -> Vec<Judgement> {
     let role = host.role();
     let (mut failures, mut usable) = (Vec::new(), Vec::new());
     if probe.lacks_listen_address {
         failures.push(fail(format!(
-            "the host has no address {}: correct or remove `listen` in the inventory",
+            "the host does not have the address {}: fix or remove `listen` in the inventory",
             host.listen
         )));
     }
     for ((key, port), (_, port_use)) in host.ports().into_iter().zip(&probe.ports) {
         if port < probe.lowest_port {
             failures.push(fail(format!(
-                "only root may listen on port {port}: choose a {key} from {} in the inventory",
+                "only root can listen on port {port}: set {key} to {} or higher in the inventory",
                 probe.lowest_port
             )));
         }
@@ -262,47 +264,48 @@ pub(super) fn ports(host: &Host, probe: &Probe) -> Vec<Judgement> {
                 continue;
             }
             PortUse::Process { pid, name } => format!("{:.20} (pid {pid})", harmless_text(name)),
-            PortUse::Unknown => "a process of another user".to_owned(),
+            PortUse::Unknown => "another user's process".to_owned(),
         };
         failures.push(fail(format!(
-            "port {port} is used by {holder}: stop that program, or choose another {key} in the inventory"
+            "port {port} is used by {holder}: stop that process, or choose another {key} in the \
+             inventory"
         )));
     }
     if failures.is_empty() { vec![pass(usable.join(", "))] } else { failures }
 }
 
-/// Judges the free space and the free inodes of the data folder.
+/// Checks the free space and free inodes for the data directory.
 fn disk(host: &Host, facts: &Facts) -> Judgement {
     let data_dir = host.data_dir.display();
     let Some(Disk { free_bytes: free, free_inodes: inodes }) = facts.data_disk else {
-        return warn(format!("cannot find out the free space of {data_dir}"));
+        return warn(format!("cannot determine the free space for {data_dir}"));
     };
     let gib = free as f64 / (1_u64 << 30) as f64;
     if inodes < INODES_FAIL {
-        fail(format!("only {inodes} inodes are left for {data_dir}: delete files on that disk"))
+        fail(format!("only {inodes} inodes left for {data_dir}: delete files on that disk"))
     } else if free < DISK_FAIL_BYTES {
-        fail(format!("only {gib:.2} GiB are free for {data_dir}: delete files on that disk"))
+        fail(format!("only {gib:.2} GiB free for {data_dir}: delete files on that disk"))
     } else if free < DISK_WARN_BYTES {
-        warn(format!("only {gib:.1} GiB are free for {data_dir}: delete files on that disk soon"))
+        warn(format!("only {gib:.1} GiB free for {data_dir}: delete files on that disk soon"))
     } else {
         let data_gib = ((free - DISK_WARN_BYTES) / DISK_PER_DATA) as f64 / (1_u64 << 30) as f64;
         pass(format!("{gib:.1} GiB free for {data_dir}: room for {data_gib:.1} GiB of data"))
     }
 }
 
-/// Returns a failure if the deploy folder has no room for the programs, or else nothing.
+/// Fails if the deploy directory has too little space for the binaries. Otherwise reports nothing.
 fn deploy_disk(host: &Host, probe: &Probe) -> Vec<Judgement> {
     let Some(disk) = probe.deploy_disk.filter(|disk| disk.free_bytes < DEPLOY_FAIL_BYTES) else {
         return Vec::new();
     };
     let (free, deploy_dir) = (mebibytes(disk.free_bytes), host.deploy_dir.display());
     vec![fail(format!(
-        "only {free} are free for the programs in {deploy_dir}: delete files on that disk"
+        "only {free} free for the binaries in {deploy_dir}: delete files on that disk"
     ))]
 }
 
-/// Returns the 99th percentile of the fastest part of the measurements. A slow disk is slow in every
-/// part, but a busy machine with a fast disk is slow only in some parts.
+/// Splits the measurements into groups and returns the lowest 99th percentile among them. A slow
+/// disk is slow in every group, whereas a busy machine with a fast disk is slow only in some.
 fn best_p99(times: &[f64]) -> f64 {
     let p99 = |part: &[f64]| sorted(part)[(part.len() - 1) * 99 / 100];
     times.chunks(SYNCS / SAMPLES).map(p99).min_by(f64::total_cmp).unwrap_or_default()
@@ -314,13 +317,14 @@ fn sorted(times: &[f64]) -> Vec<f64> {
     times
 }
 
-/// Judges how long the data disk needs for a sync. Returns nothing if no disk was measured.
+/// Checks the fsync latency of the data disk. Reports nothing if no disk was measured.
 fn sync_latency(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
-    // These syncs reach no disk. The check `storage` reports this.
+    // Here fsync never reaches a disk, which the `storage` check reports.
     if matches!(facts.volatile_data_dir, Some(Volatile::InMemory | Volatile::NeverSynced)) {
         return Vec::new();
     }
-    // Nothing was measured if the folder is not writable. The check `folders` reports this already.
+    // Nothing was measured if the directory is not writable. The directory check already reports
+    // that.
     if probe.syncs_us.is_empty() {
         return Vec::new();
     }
@@ -328,22 +332,22 @@ fn sync_latency(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
     let count = seconds.len();
     let p99_ms = best_p99(&seconds) * 1_000.0;
     let median_ms = sorted(&seconds)[count / 2] * 1_000.0;
-    let numbers = format!("p99 {p99_ms:.2} ms, median {median_ms:.2} ms of {count} syncs");
+    let numbers = format!("p99 {p99_ms:.2} ms, median {median_ms:.2} ms over {count} fsyncs");
     let data_dir = host.data_dir.display();
     vec![if p99_ms >= SYNC_FAIL_MS {
         fail(format!(
-            "{numbers}: the disk is too slow, because every write waits for a sync. Put {data_dir} \
-             on a faster disk"
+            "{numbers}: the disk is too slow, because every write waits for an fsync. Put \
+             {data_dir} on a faster disk"
         ))
     } else if p99_ms >= SYNC_WARN_MS {
-        warn(format!("{numbers}: writes will be slow. A separate disk for {data_dir} helps"))
+        warn(format!("{numbers}: writes will be slow. Consider a dedicated disk for {data_dir}"))
     } else {
         pass(numbers)
     }]
 }
 
-/// Compares the hosts. Reports two hosts that are the same machine, cloned machines, and clocks
-/// that differ.
+/// Runs the checks that compare hosts: two hosts that are the same machine, cloned machines, and
+/// clock skew.
 pub(super) fn together(hosts: &[(Arc<Host>, Examined)]) -> Vec<Finding> {
     let mut findings = Vec::from_iter(shared_machine(hosts));
     findings.extend(cloned_machines(hosts));
@@ -351,16 +355,18 @@ pub(super) fn together(hosts: &[(Arc<Host>, Examined)]) -> Vec<Finding> {
     findings
 }
 
-/// Reports the first host that would use a port or a folder of another host on the same machine.
+/// Reports the first host that would share a port or directory with another host on the same
+/// machine.
 fn shared_machine(hosts: &[(Arc<Host>, Examined)]) -> Option<Finding> {
     let machines =
         Vec::from_iter(hosts.iter().map(|(host, examined)| (&**host, &examined.facts.machine)));
     let (host, why) = machine::find_conflict(&machines)?;
-    let message = format!("{why}: correct the address of this host in the inventory");
+    let message = format!("{why}: fix this host's address in the inventory");
     Some(Finding::new(&host.name, "machine", Outcome::Fail, message))
 }
 
-/// Warns of each host that has the machine id of an earlier host, but is another machine.
+/// Warns about each host that has the same machine id as an earlier host but is a different
+/// machine.
 fn cloned_machines(hosts: &[(Arc<Host>, Examined)]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (position, (host, examined)) in hosts.iter().enumerate() {
@@ -374,9 +380,9 @@ fn cloned_machines(hosts: &[(Arc<Host>, Examined)]) -> Vec<Finding> {
         });
         if let Some((original, _)) = original {
             let message = format!(
-                "this host has the same machine id as {}: one machine is a copy of the other. This \
-                 harms no node, but DHCP may give both machines the same address: run \
-                 `rm /etc/machine-id; systemd-machine-id-setup` on this host",
+                "this host has the same machine id as {}: one machine is a clone of the other. \
+                 This does not affect the nodes, but DHCP may assign both machines the same \
+                 address: run `rm /etc/machine-id; systemd-machine-id-setup` on this host",
                 original.name
             );
             findings.push(Finding::new(&host.name, "machine-id", Outcome::Warn, message));
@@ -385,7 +391,7 @@ fn cloned_machines(hosts: &[(Arc<Host>, Examined)]) -> Vec<Finding> {
     findings
 }
 
-/// Warns if two clocks are far apart, even after the errors of the measurements are subtracted.
+/// Warns if two clocks are far apart, even allowing for measurement errors.
 fn differing_clocks(hosts: &[(Arc<Host>, Examined)]) -> Option<Finding> {
     let (host_behind, behind) = hosts.iter().min_by_key(|(_, it)| it.clock_offset_ms)?;
     let (host_ahead, ahead) = hosts.iter().max_by_key(|(_, it)| it.clock_offset_ms)?;
@@ -395,8 +401,8 @@ fn differing_clocks(hosts: &[(Arc<Host>, Examined)]) -> Option<Finding> {
         return None;
     }
     let message = format!(
-        "the clock is {apart_ms} ms ahead of {}: keys may expire too early or too late after \
-         a change of leader",
+        "the clock is {apart_ms} ms ahead of {}: keys may expire too early or too late after a \
+         leader change",
         host_behind.name
     );
     Some(Finding::new(&host_ahead.name, "clocks", Outcome::Warn, message))
@@ -425,7 +431,8 @@ mod tests {
         Examined { facts, probe, clock_offset_ms: 0, clock_doubt_ms: 0 }
     }
 
-    /// Checks all findings that do not pass, for a sound host after `change`.
+    /// Applies `change` to a healthy host, and asserts that `expect` lists exactly the findings
+    /// that do not pass.
     #[track_caller]
     fn check(change: impl FnOnce(&mut Examined), expect: &[(&str, Outcome, &str)]) {
         let mut examined = sound();
@@ -449,7 +456,10 @@ mod tests {
         check(|it| it.probe.ports[0].1 = held("redis"), &[("ports", Fail, "redis (pid 812)")]);
         check(|it| it.probe.ports[1].1 = held("etcd"), &[("ports", Fail, "peer_port")]);
         check(|it| it.probe.ports[0].1 = PortUse::Unknown, &[("ports", Fail, "another user")]);
-        check(|it| it.probe.lowest_port = 6380, &[("ports", Fail, "client_port from 6380")]);
+        check(
+            |it| it.probe.lowest_port = 6380,
+            &[("ports", Fail, "client_port to 6380 or higher")],
+        );
         check(|it| it.probe.lacks_listen_address = true, &[("ports", Fail, "`listen`")]);
         let disk = |free_bytes, free_inodes| Some(Disk { free_bytes, free_inodes });
         check(|it| it.facts.data_disk = disk(1 << 30, 9_999), &[("disk", Warn, "that disk soon")]);
@@ -462,7 +472,7 @@ mod tests {
         check(|it| it.facts.supervisor.has_lost_boot_entry = true, &[("boot", Warn, "up -n n1")]);
         check(|it| it.probe.syncs_us.fill(20_000), &[("fsync", Warn, "p99 20.00 ms")]);
         check(|it| it.probe.syncs_us.fill(500_000), &[("fsync", Fail, "faster disk")]);
-        // Half of the syncs are slow, as on a busy machine. The other half is fast, so the check
+        // Half of the fsyncs are slow, as on a busy machine. The other half are fast, so the check
         // must not report a slow disk.
         check(|it| it.probe.syncs_us[..SYNCS / 2].fill(500_000), &[]);
         check(|it| it.probe.kills_user_processes = true, &[("logind", Warn, "linger ACCOUNT")]);
@@ -489,9 +499,16 @@ mod tests {
         check(|it| it.facts.volatile_deploy_dir = temporary, &[("storage", Fail, "/opt/paxos is")]);
         check(|it| it.probe.mounted_by_hand = vec![Folder::Data], &[("storage", Warn, "fstab")]);
         let small = Some(Disk { free_bytes: 1 << 20, free_inodes: 9_999 });
-        check(|it| it.probe.deploy_disk = small, &[("disk", Fail, "programs in /opt/paxos")]);
+        check(|it| it.probe.deploy_disk = small, &[("disk", Fail, "binaries in /opt/paxos")]);
         for (offered, expect) in [
-            (Boot::None, &[("boot", Fail, "account ops: add it to /etc/cron.allow")][..]),
+            (
+                Boot::None,
+                &[(
+                    "boot",
+                    Fail,
+                    "account ops is not allowed to use cron: add it to /etc/cron.allow",
+                )][..],
+            ),
             (Boot::User, &[]),
         ] {
             let refused = |it: &mut Examined| {

@@ -1,9 +1,10 @@
-//! Finds firewalls. Each host tries the ports of all other hosts, and this machine tries the ports
-//! for clients and for HTTP, on the routes that other commands take. No port is opened for this, so it
-//! works with and without running nodes.
+//! Detects firewalls. Each host probes the ports of all other hosts, and this machine probes the
+//! client and HTTP ports over the same routes that other commands use. The check opens no ports, so
+//! it works whether or not the nodes are running.
 //!
-//! A port is blocked if a connection gets no answer. A refused connection shows a firewall only
-//! while a program listens on the port, because a closed port gives the same answer.
+//! A port is blocked if a connection attempt gets no response. A refused connection indicates a
+//! firewall only if a process is listening on the port, because a closed port also refuses
+//! connections.
 
 use std::net::SocketAddr;
 
@@ -30,9 +31,9 @@ enum Answer {
 /// The result of connecting to one port.
 #[derive(Clone, Debug)]
 struct Attempt {
-    /// The name of a host.
+    /// The name of the connecting host.
     from: String,
-    /// The id of the host that has the port.
+    /// The id of the target host.
     to: u32,
     port: u16,
     answer: Answer,
@@ -44,24 +45,24 @@ struct Attempt {
 struct OwnAttempt {
     to: u32,
     port: Port,
-    /// The `host:port` of the route.
+    /// The `host:port` that this machine's route uses.
     address: String,
     answer: Answer,
-    /// The answer at `advertise`, which may be another address.
+    /// The result at `advertise`, which may be a different address.
     advertised: Answer,
 }
 
 #[derive(Debug, Default)]
 struct Network {
     attempts: Vec<Attempt>,
-    /// The id of the host and the port, for each port on which a program listens.
+    /// The host id and port number of each port on which a process is listening.
     listeners: Vec<(u32, u16)>,
     from_here: Vec<OwnAttempt>,
-    /// One warning for each host that could not try the ports of the others.
+    /// One warning for each host that could not probe the other hosts.
     untried: Vec<Finding>,
 }
 
-/// Tries the ports of all hosts, from each other and from this machine. Reports blocked ports and
+/// Probes the ports of all hosts, from each other and from this machine. Reports blocked ports and
 /// round-trip times.
 pub(super) async fn check(inventory: &Inventory, fleet: &Fleet) -> Vec<Finding> {
     let targets = targets(inventory, fleet);
@@ -79,7 +80,7 @@ pub(super) async fn check(inventory: &Inventory, fleet: &Fleet) -> Vec<Finding> 
     findings
 }
 
-/// Returns the findings of `check` that keep the nodes from reaching each other.
+/// Returns only those findings of `check` that prevent the nodes from reaching each other.
 pub(crate) async fn blocked_peer_ports(inventory: &Inventory, fleet: &Fleet) -> Vec<Finding> {
     let targets = targets(inventory, fleet);
     let network = try_from_hosts(&targets, fleet).await;
@@ -87,7 +88,7 @@ pub(crate) async fn blocked_peer_ports(inventory: &Inventory, fleet: &Fleet) -> 
 }
 
 /// Returns true if none of the `addresses` accepts a connection from this machine, and at least one
-/// does not even refuse it.
+/// does not respond at all.
 pub async fn are_blocked(addresses: Vec<String>) -> bool {
     let targets = addresses.into_iter().map(|address| target(address, 1)).collect();
     let connections = connect_from_here(targets).await;
@@ -97,22 +98,22 @@ pub async fn are_blocked(addresses: Vec<String>) -> bool {
 
 pub(crate) async fn connect_from_here(targets: Vec<Target>) -> Vec<Connection> {
     let connected = tokio::task::spawn_blocking(move || connect_all(&targets)).await;
-    connected.expect("an attempt to connect does not panic")
+    connected.expect("a connection attempt does not panic")
 }
 
 pub(super) fn target(address: String, attempts: usize) -> Target {
     Target { address, attempts, reads_status: false }
 }
 
-/// Returns the hosts whose ports are tried. A host that ssh does not reach is left out, because it
-/// may be switched off.
+/// Returns the hosts to probe. Hosts that are unreachable over ssh are omitted, because they may be
+/// powered off.
 fn targets<'a>(inventory: &'a Inventory, fleet: &Fleet) -> Vec<&'a Host> {
     let has_failed =
         |host: &Host| fleet.unasked.iter().any(|error| error.host.as_deref() == Some(&host.name));
     inventory.hosts.iter().filter(|host| !has_failed(host)).collect()
 }
 
-/// Lets each connected host try the ports of `targets`, and merges the results.
+/// Has each connected host probe the ports of `targets`, and merges the results.
 async fn try_from_hosts(targets: &[&Host], fleet: &Fleet) -> Network {
     let mut network = Network::default();
     for (member, outcome) in
@@ -125,7 +126,7 @@ async fn try_from_hosts(targets: &[&Host], fleet: &Fleet) -> Network {
             }
             Err(error) => {
                 let why = Message::join(&error.causes, "; ");
-                let message = format!("the connections to the other hosts were not checked: {why}");
+                let message = format!("connectivity to the other hosts was not checked: {why}");
                 network.untried.push(finding(&member.host.name, Outcome::Warn, message));
             }
         }
@@ -133,7 +134,7 @@ async fn try_from_hosts(targets: &[&Host], fleet: &Fleet) -> Network {
     network
 }
 
-/// Lets one host try all ports of the other `hosts`, and report on which ports it listens.
+/// Has one host probe all ports of the other `hosts` and report which ports it is listening on.
 async fn try_from(member: &Member, hosts: &[&Host]) -> Result<Network> {
     let own = &member.host;
     let others = || hosts.iter().copied().filter(|other| other.id != own.id);
@@ -142,13 +143,13 @@ async fn try_from(member: &Member, hosts: &[&Host]) -> Result<Network> {
         others().flat_map(|host| [(host, host.client_port), (host, host.http_port)]),
     );
     let mut network = Network::default();
-    // The peer ports have a round of their own, because their times are measured.
+    // Peer ports are probed in a separate round, because their round-trip times are measured.
     for (ports, attempts) in [(peer_ports, SAMPLES), (public_ports, 1)] {
         let targets = ports
             .iter()
             .map(|(host, port)| target(endpoint(&host.advertise, *port), attempts))
             .collect();
-        let reach = member.ask("try the ports of the other hosts", Connect(targets)).await?;
+        let reach = member.ask("probe the ports of the other hosts", Connect(targets)).await?;
         for ((host, port), connection) in ports.into_iter().zip(&reach.connections) {
             network.attempts.push(Attempt::new(&own.name, host, port, connection));
         }
@@ -159,7 +160,8 @@ async fn try_from(member: &Member, hosts: &[&Host]) -> Result<Network> {
     Ok(network)
 }
 
-/// Tries one port of each host: on the route of this machine, and at `advertise` if that differs.
+/// Probes one port of each host over this machine's route, and also at `advertise` if that is a
+/// different address.
 async fn try_from_here(inventory: &Inventory, fleet: &Fleet, port: Port) -> Vec<OwnAttempt> {
     let routes = Routes::find(inventory, port).await;
     let attempt = async |host: &Host| {
@@ -198,7 +200,7 @@ impl Attempt {
     }
 }
 
-/// Returns whether the node serves only programs on its own host.
+/// Returns whether the node serves only clients on its own host.
 fn is_private(host: &Host) -> bool {
     host.is_loopback() || host.listen.is_loopback()
 }
@@ -207,7 +209,8 @@ fn finding(node: &str, result: Outcome, message: String) -> Finding {
     Finding::new(node, "reach", result, message)
 }
 
-/// Names the hosts of `attempts`. If there are no `others`, the text is the same for each target.
+/// Lists the source hosts of `attempts`. If there are no `others`, returns a generic phrase, so
+/// that the message is the same for every target.
 fn sources(attempts: &[&Attempt], others: &[&Attempt]) -> String {
     if attempts.len() > 1 && others.is_empty() {
         return "the other hosts".to_owned();
@@ -216,7 +219,8 @@ fn sources(attempts: &[&Attempt], others: &[&Attempt]) -> String {
 }
 
 impl Network {
-    /// Returns whether no firewall was in the way. A refusal is normal if no program listens.
+    /// Returns true if no firewall interfered. A refused connection is normal if nothing is
+    /// listening.
     fn has_reached(&self, host: &Host, port: u16, answer: Answer) -> bool {
         match answer {
             Answer::Open => true,
@@ -225,21 +229,22 @@ impl Network {
         }
     }
 
-    /// Returns the attempts of hosts that have reached this port, and those that were blocked.
+    /// Splits the other hosts' attempts on this port into those that reached it and those that were
+    /// blocked.
     fn reached_and_blocked(&self, host: &Host, port: u16) -> (Vec<&Attempt>, Vec<&Attempt>) {
         let attempts = self.attempts.iter().filter(|it| it.to == host.id && it.port == port);
         attempts.partition(|attempt| self.has_reached(host, port, attempt.answer))
     }
 
-    /// Reports the round-trip time between each two hosts.
-    /// Only the longest round trip can be a warning, because the remedy is the same for all.
+    /// Reports the round-trip time between each pair of hosts. Only the longest one can be a
+    /// warning, because the fix is the same for all.
     fn round_trips(&self, hosts: &[&Host], is_wan: bool) -> Vec<Finding> {
         let mut trips = Vec::new();
         for host in hosts {
             let (reached, _) = self.reached_and_blocked(host, host.peer_port);
             for attempt in reached {
                 let Some(ms) = attempt.took_ms else { continue };
-                let message = format!("{} answers in {ms:.1} ms", host.name);
+                let message = format!("{} responds in {ms:.1} ms", host.name);
                 trips.push((ms, finding(&attempt.from, Outcome::Pass, message)));
             }
         }
@@ -249,7 +254,7 @@ impl Network {
             finding.message = finding
                 .message
                 .clone()
-                .and(": for hosts this far apart, write config = \"wan\" in the inventory");
+                .and(": for hosts this far apart, set config = \"wan\" in the inventory");
         }
         trips.into_iter().map(|(_, finding)| finding).collect()
     }
@@ -265,14 +270,14 @@ impl Network {
         (!blocked.is_empty()).then(|| finding(&host.name, Outcome::Fail, message))
     }
 
-    /// Judges the ports for clients and for HTTP. A blocked port is only a warning, because the
-    /// firewall may admit the clients from other machines.
+    /// Evaluates the client and HTTP ports. A blocked port is only a warning, because the firewall
+    /// may admit clients on other machines.
     fn public_ports(&self, host: &Host) -> Vec<Finding> {
         let attempts = self.from_here.iter().filter(|own| own.to == host.id && !is_private(host));
         attempts.map(|own| self.public_port(host, own)).collect()
     }
 
-    /// Judges the attempt of this machine to reach the client port or the HTTP port of `host`.
+    /// Evaluates this machine's attempt to reach the client or HTTP port of `host`.
     fn public_port(&self, host: &Host, attempt: &OwnAttempt) -> Finding {
         let (name, users) = match attempt.port {
             Port::Client => ("client", "`call`, `bench`, `import` and Redis clients"),
@@ -289,30 +294,32 @@ impl Network {
                 sources(&blocked, &reached) + " and "
             };
             let text = format!(
-                "cannot be reached from {also_blocked}this machine (at {address}): if {users} must work \
-                 here, {}",
+                "cannot be reached from {also_blocked}this machine (at {address}): if {users} need \
+                 to work from here, {}",
                 remedy(host, attempt)
             );
             return port_finding(Outcome::Warn, text);
         }
         if attempt.port == Port::Client && !self.has_reached(host, port, attempt.advertised) {
-            let text = "answers this machine at `address`, but not at `advertise`. `paxosctl` and plain \
-                        Redis clients work here. Run Sentinel and Cluster clients in the network of the \
-                        hosts, because nodes send them to `advertise`";
+            let text = "is reachable from this machine at `address`, but not at `advertise`. \
+                        `paxosctl` and plain Redis clients work from here. Run Sentinel and \
+                        Cluster clients in the hosts' network, because the nodes redirect them to \
+                        `advertise`";
             return port_finding(Outcome::Warn, text.to_owned());
         }
-        port_finding(Outcome::Pass, format!("answers this machine at {address}"))
+        port_finding(Outcome::Pass, format!("is reachable from this machine at {address}"))
     }
 }
 
-/// Says how this machine gets to a port that it cannot reach.
+/// Suggests how to make a port reachable from this machine.
 fn remedy(host: &Host, attempt: &OwnAttempt) -> &'static str {
     let tried_public_address = attempt.address != attempt.port.advertised(host);
     if tried_public_address && attempt.answer == Answer::Closed && !host.listen.is_unspecified() {
-        "remove `listen` from the inventory. The node then listens on all addresses, also the public one"
+        "remove `listen` from the inventory, so that the node listens on all addresses, including \
+         the public one"
     } else if !tried_public_address && (host.address != host.advertise || !host.ssh.jump.is_empty())
     {
-        "connect this machine to the network of the hosts, and open the port in the firewall"
+        "connect this machine to the hosts' network, and open the port in the firewall"
     } else {
         "open it in the firewall"
     }
@@ -330,8 +337,8 @@ mod tests {
         hosts::parse(&text, "t", std::path::Path::new("/tmp")).unwrap().hosts[0].clone()
     }
 
-    /// Returns the warnings and failures about `n1`. `other` is an attempt of n2 with the port of `n1`.
-    /// `here` is the answer of its client port to this machine.
+    /// Returns the warnings and failures for `n1`. `other` is an attempt by n2 to connect to a port
+    /// of `n1`. `here` is the result of connecting to its client port from this machine.
     fn problems(
         n1: &Host,
         listens: bool,
@@ -362,7 +369,7 @@ mod tests {
             (true, (7380, open(400)), None, "", ""),
             (true, (7380, closed()), None, peer, "from n2:"),
             (false, (7380, blocked()), None, peer, "from n2:"),
-            (false, (7380, open(80_000)), None, "Warn n1 answers in 80.0 ms", "wan"),
+            (false, (7380, open(80_000)), None, "Warn n1 responds in 80.0 ms", "wan"),
             (false, (6379, blocked()), Some(Blocked), client, "from n2 and this machine"),
             (true, (6379, open(1)), Some(Closed), client, "from this machine"),
             (true, (6379, blocked()), Some(Open), "", ""),
@@ -383,7 +390,7 @@ mod tests {
             (&cloud, "192.0.2.1:6379", Open, "Run Sentinel and Cluster clients in"),
             (&cloud, "192.0.2.1:6379", Closed, "open it in the firewall"),
             (&narrow, "192.0.2.1:6379", Closed, "remove `listen`"),
-            (&cloud, "10.0.0.1:6379", Blocked, "connect this machine to the network"),
+            (&cloud, "10.0.0.1:6379", Blocked, "connect this machine to the hosts' network"),
         ] {
             let address = address.to_owned();
             let own =

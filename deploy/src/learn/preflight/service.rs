@@ -1,4 +1,4 @@
-//! Checks the host of a gateway or a monitor.
+//! Preflight checks for the host of a gateway or monitor.
 
 use hosts::{Host, Inventory, Monitor};
 use paxos_host::protocol::{Connect, Connection, FindProgram, RunProbe};
@@ -11,7 +11,8 @@ use crate::reach::fleet::Member;
 use crate::role;
 use crate::role::report::connect;
 
-/// Runs all checks on the host of a gateway or a monitor. Fails if the host cannot be reached or read.
+/// Runs all checks on the host of a gateway or monitor. Fails if the host cannot be reached or
+/// queried.
 pub async fn check_service(
     inventory: &Inventory,
     architectures: &[String],
@@ -20,7 +21,7 @@ pub async fn check_service(
     let fleet = connect(inventory, host).await?;
     let member = &fleet.members[0];
     let examined = examine(member.clone()).await?;
-    // A service stores no data of the cluster.
+    // A service stores no cluster data.
     let allows_volatile = true;
     let mut findings = judge::host(host, architectures, allows_volatile, &examined);
     findings.retain(|finding| applies_to_service(finding.check, host, &examined.facts));
@@ -34,22 +35,22 @@ pub async fn check_service(
     Ok(findings)
 }
 
-/// Returns whether a check for nodes also matters for this gateway or monitor.
+/// Returns whether a node check also applies to this gateway or monitor.
 fn applies_to_service(check: &str, host: &Host, facts: &Facts) -> bool {
     let is_monitor = host.monitor().is_some();
     match check {
         "clock" => is_monitor,
         "nofile" => !is_monitor,
-        // The ports of a running monitor belong to its children.
+        // A running monitor's ports are held by its child processes.
         "ports" if is_monitor => facts.process.is_none(),
         _ => true,
     }
 }
 
-/// Fails if the service could not listen on one of its ports.
+/// Fails if the service would not be able to listen on one of its ports.
 ///
-/// Call this before a start. The watcher would try again for ever, and take the port when its owner restarts.
-/// The clients of that program would then write to this cluster.
+/// Call this before starting the service. Otherwise the agent would retry forever and grab the port
+/// when its current owner restarts, and that process's clients would then write to this cluster.
 pub async fn refuse_taken_ports(member: &Member) -> Result<()> {
     let host = &member.host;
     let ports = host.ports().into_iter().map(|(_, port)| port).collect();
@@ -63,7 +64,7 @@ pub async fn refuse_taken_ports(member: &Member) -> Result<()> {
     Error::merge(failed.map(error).collect())
 }
 
-/// Checks that Prometheus, Grafana and Alertmanager are installed on the host of the monitor.
+/// Checks that Prometheus, Grafana and Alertmanager are installed on the monitor host.
 async fn check_packages(
     inventory: &Inventory,
     member: &Member,
@@ -81,14 +82,19 @@ async fn check_packages(
     {
         let mut is_found = false;
         for program in command.programs {
-            is_found |= member.ask("search a program", FindProgram((*program).to_owned())).await?;
+            is_found |=
+                member.ask("look up an executable", FindProgram((*program).to_owned())).await?;
         }
         let (name, get_it) = (command.name, command.get_it);
         let if_missing = if is_needed { Outcome::Fail } else { Outcome::Warn };
         if is_found {
             report("packages", Outcome::Pass, format!("{name} is installed"));
         } else {
-            report("packages", if_missing, format!("the host lacks {name} ({get_it})"));
+            report(
+                "packages",
+                if_missing,
+                format!("{name} is not installed on the host ({get_it})"),
+            );
         }
     }
     Ok(findings)
@@ -99,34 +105,37 @@ fn has_receivers(inventory: &Inventory, monitor: &Monitor) -> bool {
         || !inventory.monitoring.alerts.receivers.integrations().is_empty()
 }
 
-/// Judges whether alerts can reach a person. Invalid settings or secrets give an error.
+/// Checks whether alerts can be delivered to a receiver. Returns an error if the settings or
+/// secrets are invalid.
 async fn check_alerts(
     inventory: &Inventory,
     member: &Member,
     monitor: &Monitor,
     facts: &Facts,
 ) -> Result<(Outcome, String)> {
-    // Only the errors of these three calls matter.
+    // These three calls are made only for their errors.
     role::settings::access(inventory, &member.host)?;
     alerts::secrets_differ(&inventory.monitoring.alerts, facts)?;
     alerts::check_own_config(member, facts).await?;
     let reported = facts.service_status.as_ref().and_then(|status| status.alerts.as_ref());
-    // Failing deliveries are no `Fail`, because `check && up` must be able to repair them.
+    // Failing deliveries are not a `Fail`, because `check && up` must be able to repair them.
     let warning = if !has_receivers(inventory, monitor) && monitor.alertmanagers.is_empty() {
-        "alerts reach nobody: name a receiver under [monitoring.alerts]"
+        "alerts are not sent anywhere: configure a receiver under [monitoring.alerts]"
     } else if reported.is_some_and(|alerts| !alerts.failing.is_empty()) {
-        "the delivery of alerts fails: `paxosctl status` shows why"
+        "alert delivery is failing: run `paxosctl status` to see why"
     } else if monitor.alertmanager_config.is_some() && !alerts::has_amtool(member).await? {
-        "the host lacks amtool, so `alertmanager_config` cannot be checked before a restart"
+        "amtool is not installed on the host, so `alertmanager_config` cannot be checked before a \
+         restart"
     } else {
-        let message = "the settings are valid; `paxosctl monitor test-alert` tries the delivery";
+        let message = "the settings are valid; run `paxosctl monitor test-alert` to test delivery";
         return Ok((Outcome::Pass, message.to_owned()));
     };
     Ok((Outcome::Warn, warning.to_owned()))
 }
 
-/// Checks that a gateway reaches the client ports, or that the monitor reaches the HTTP ports.
-/// Before `up`, the ports are closed. Only a missing answer shows a firewall, or a machine that is off.
+/// Checks that a gateway can reach the client ports, or that the monitor can reach the HTTP ports.
+/// The ports are closed before `up`, so only a missing response indicates a firewall (or a machine
+/// that is powered off).
 async fn check_firewalls(inventory: &Inventory, member: &Member) -> Result<Finding> {
     let nodes = inventory.hosts.iter();
     let addresses: Vec<String> = match member.host.monitor() {
@@ -134,7 +143,7 @@ async fn check_firewalls(inventory: &Inventory, member: &Member) -> Result<Findi
         None => nodes.map(Host::client_endpoint).collect(),
     };
     let targets = addresses.iter().map(|address| reach::target(address.clone(), 1)).collect();
-    let tried = member.ask("try the ports of the other hosts", Connect(targets)).await?;
+    let tried = member.ask("probe the ports of the other hosts", Connect(targets)).await?;
     let mut blocked = Vec::new();
     for (address, connection) in addresses.into_iter().zip(tried.connections) {
         if connection == Connection::Blocked {
@@ -142,10 +151,13 @@ async fn check_firewalls(inventory: &Inventory, member: &Member) -> Result<Findi
         }
     }
     let (result, message) = if blocked.is_empty() {
-        (Outcome::Pass, "no firewall is in the way".to_owned())
+        (Outcome::Pass, "no firewall blocks the connections".to_owned())
     } else {
         let blocked = blocked.join(", ");
-        (Outcome::Warn, format!("no answer from {blocked}: check the firewalls on the way"))
+        (
+            Outcome::Warn,
+            format!("no response from {blocked}: check the firewalls between the hosts"),
+        )
     };
     Ok(Finding::new(&member.host.name, "reach", result, message))
 }

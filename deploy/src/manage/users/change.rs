@@ -1,4 +1,4 @@
-//! A change of one user: when it is possible, its request, and how a list of users shows it.
+//! A change to one user: its preconditions, its admin request, and how to detect it in a user list.
 
 use std::fmt;
 
@@ -11,13 +11,14 @@ use crate::error::{Error, Kind, Result};
 pub struct Change {
     pub name: String,
     pub edit: Edit,
-    /// The user when the change was planned. The change is sent only while the user is like this.
+    /// The user's state when the change was planned. The change is sent only while the user is
+    /// still in this state.
     pub before: Option<User>,
 }
 
 impl Change {
-    /// Prepares an edit of the user `name`.
-    /// Returns an error if the edit does not fit the present users. Only the nodes check rules.
+    /// Prepares an edit of the user `name`. Returns an error if the edit does not apply to the
+    /// current users. ACL rules are validated only by the nodes.
     pub fn plan(name: &str, edit: Edit, list: &UserList) -> Result<Change> {
         let before = list.users.iter().find(|user| user.name == name).cloned();
         let password_count = before.as_ref().map(|user| user.fingerprints.len());
@@ -29,9 +30,10 @@ impl Change {
                 return Ok(Change { name: name.to_owned(), edit, before });
             }
             (_, None) => ("does not exist", "`paxosctl user list` shows the users".to_owned()),
-            (Edit::Add { .. }, _) => {
-                ("exists already", format!("`paxosctl user rotate {name}` makes a new password"))
-            }
+            (Edit::Add { .. }, _) => (
+                "already exists",
+                format!("to generate a new password, run `paxosctl user rotate {name}`"),
+            ),
             (Edit::AddPassword { .. }, _) => (
                 "already has two passwords",
                 format!("`paxosctl user rotate {name} --finish` removes the old password"),
@@ -44,7 +46,8 @@ impl Change {
         Err(Error::usage(format!("user {name} {problem}")).hint(hint))
     }
 
-    /// Whether the change removes a password. It cannot be undone, because nobody can choose a password.
+    /// Returns whether the change removes a password. This cannot be undone, because passwords are
+    /// always generated and cannot be chosen.
     pub fn removes_password(&self) -> bool {
         matches!(self.edit, Edit::Remove | Edit::DropOldPassword)
     }
@@ -63,8 +66,8 @@ impl Change {
 
     pub fn unknown_outcome(&self) -> Error {
         Error::new(Kind::Unknown, format!("the request to {self} has an unknown outcome")).hint(
-            "when the cluster works, `paxosctl user list` shows whether the change has taken \
-             effect. If not, run the command again",
+            "once the cluster is available, run `paxosctl user list` to see whether the change \
+             took effect. If it did not, run the command again",
         )
     }
 
@@ -72,7 +75,8 @@ impl Change {
         Request::ChangeUser { revision, name: self.name.clone(), edit: self.edit.clone() }
     }
 
-    /// Whether the change has taken effect. `user` is `None` if no user has the name now.
+    /// Returns whether the change has taken effect. `user` is `None` if no user with this name
+    /// currently exists.
     pub(super) fn is_shown_by(&self, user: Option<&User>) -> bool {
         let Some(user) = user else { return matches!(self.edit, Edit::Remove) };
         match &self.edit {
@@ -89,7 +93,7 @@ impl Change {
     }
 }
 
-/// Describes the change, for example after "cannot".
+/// Describes the change as a verb phrase, which can follow "cannot".
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let doing = match self.edit {

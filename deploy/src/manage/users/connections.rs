@@ -1,7 +1,7 @@
-//! Counts the connections of each password, and finds the changes that would lock their programs out.
+//! Counts the connections that use each password, and detects changes that would lock clients out.
 //!
-//! Each node knows only its own connections, so all nodes are asked. A hostile host can add a question,
-//! but cannot hide the connections of other nodes.
+//! Each node knows only its own connections, so all nodes are queried. A compromised host can
+//! trigger an unnecessary confirmation prompt, but cannot hide the connections of other nodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,33 +15,34 @@ use crate::error::{Error, Kind, Result};
 use crate::plan::{Risk, RiskKind};
 use crate::poll::Poll;
 
-/// The longest wait for a dead host.
+/// Maximum time to wait for an unresponsive host.
 const COUNT_WITHIN: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub struct Connections {
-    /// The sum over all nodes that were counted, for each fingerprint of a password.
+    /// The number of connections by password fingerprint, summed over all nodes that were counted.
     counts: BTreeMap<String, u64>,
-    /// The reason for each node that may have more connections, by its name.
+    /// The nodes that could not be counted and may have more connections, by name, each with the
+    /// reason.
     pub uncounted: BTreeMap<String, String>,
 }
 
 impl<N: Node> Nodes<N> {
-    /// Adds up the connections of each password over the nodes, and notes the nodes that were not
-    /// counted.
-    /// `members` has the names of all nodes of the cluster, also of those that are not selected.
+    /// Sums the connections for each password across the nodes, and records which nodes were not
+    /// counted. `members` names all nodes in the cluster, including those that are not selected.
     pub async fn count_connections(&self, users: &Users, members: &[String]) -> Connections {
         let mut total = Connections::default();
         for name in members {
             if self.all.iter().all(|node| node.name() != name) {
-                total.uncounted.insert(name.clone(), "the node was not asked".to_owned());
+                total.uncounted.insert(name.clone(), "the node was not queried".to_owned());
             }
         }
         let count = async |node: &N| {
             let asking = count_at(node, users, self.patience.min(COUNT_WITHIN / 2));
             let answer = tokio::time::timeout(COUNT_WITHIN, asking).await;
-            answer
-                .unwrap_or_else(|_| Err(Error::new(Kind::Unavailable, "the host does not answer")))
+            answer.unwrap_or_else(|_| {
+                Err(Error::new(Kind::Unavailable, "the host is not responding"))
+            })
         };
         let answers = join_all(self.all.iter().map(&count)).await;
         for (node, answer) in self.all.iter().zip(answers) {
@@ -61,8 +62,8 @@ impl<N: Node> Nodes<N> {
     }
 }
 
-/// Returns the connections of one node, by the fingerprint of their password. A stopped node has none.
-/// Asks again while the node has no leader, for example during an election.
+/// Returns one node's connection counts by password fingerprint. A stopped node has no connections.
+/// Retries while the node has no leader, for example during an election.
 async fn count_at(
     node: &impl Node,
     users: &Users,
@@ -83,19 +84,20 @@ async fn count_once(node: &impl Node, users: &Users) -> Result<BTreeMap<String, 
         return Err(Error::new(Kind::Guard, "the node belongs to another cluster"));
     }
     let too_old_error =
-        || Error::new(Kind::Remote, "its release is too old; `paxosctl up` updates it");
+        || Error::new(Kind::Remote, "its release is too old; upgrade it with `paxosctl up`");
     users_at(node).await?.connections.ok_or_else(too_old_error)
 }
 
 impl Connections {
-    /// Returns one number for each password of the user. The old password is first.
+    /// Returns the connection count for each of the user's passwords, starting with the old
+    /// password.
     pub fn of(&self, user: &User) -> Vec<u64> {
         let count = |fingerprint| self.counts.get(fingerprint).copied().unwrap_or(0);
         user.fingerprints.iter().map(count).collect()
     }
 
-    /// Returns the risk that a change locks programs out. A node that was not counted is such a risk too.
-    /// Only the removal of a user or of a password has this risk.
+    /// Returns the risk that a change locks clients out, which applies only to removing a user or a
+    /// password. A node that could not be counted is also treated as a risk.
     pub fn risk_of(&self, change: &Change) -> Option<Risk> {
         let (name, counts) = (&change.name, self.of(change.before.as_ref()?));
         let (count, login, remedy) = match change.edit {
@@ -107,16 +109,16 @@ impl Connections {
         };
         let effect = if count > 0 {
             let connections = counted(count as usize, "connection");
-            format!("closes {connections} with {login}, and locks their programs out")
+            format!("closes {connections} authenticated with {login}, and locks those clients out")
         } else if !self.uncounted.is_empty() {
             let nodes = Vec::from_iter(self.uncounted.keys().map(String::as_str)).join(", ");
-            format!("may lock out programs that use {login} at {nodes}")
+            format!("may lock out clients that use {login} on {nodes}")
         } else {
             return None;
         };
         let remedy = format!(
-            "a removed password cannot be restored, so first give the programs {remedy}. \
-             `paxosctl user list` counts the connections"
+            "a removed password cannot be restored, so first switch the clients to {remedy}. \
+             `paxosctl user list` shows the connection counts"
         );
         Some(Risk { kind: RiskKind::Lockout, effect, remedy })
     }

@@ -1,5 +1,5 @@
-//! Reaches a node through ssh. Each request is a task of its own. So the connection to a slow host
-//! stays usable when the command stops waiting for its answer.
+//! Accesses a node over ssh. Each request runs in its own task, so that the connection to a slow
+//! host stays usable if the command stops waiting for the response.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,12 +19,12 @@ use crate::reach::audit;
 use crate::reach::fleet::Member;
 use crate::reach::ssh::{Destination, Session};
 
-/// Time for the other hosts to write an entry of the audit log, after the first hosts have done so.
+/// How long the remaining hosts get to write an audit log entry after the first hosts have done so.
 const AUDIT_GRACE: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub struct HostNode {
-    /// The name of the cluster in the inventory.
+    /// The cluster name from the inventory.
     cluster: String,
     login: Arc<Login>,
     status: OnceCell<Box<NodeStatus>>,
@@ -34,13 +34,13 @@ pub struct HostNode {
 struct Login {
     host: Arc<Host>,
     destination: Destination,
-    /// Limits the number of logins at the same time. All hosts share it.
+    /// Limits the number of concurrent ssh logins. Shared by all hosts.
     permits: Arc<Semaphore>,
     outcome: OnceCell<Result<Session>>,
 }
 
 impl Login {
-    /// Logs in at the first call.
+    /// Logs in on the first call, and reuses the outcome afterward.
     async fn member(&self) -> Result<Member> {
         let connect = || async {
             let _permit = self.permits.acquire().await.expect("the semaphore is never closed");
@@ -52,7 +52,7 @@ impl Login {
 }
 
 impl HostNode {
-    /// Returns the nodes of these hosts. At most `parallel` logins will be under way at once.
+    /// Returns the nodes of these hosts. At most `parallel` ssh logins run concurrently.
     pub fn all(inventory: &Inventory, hosts: &[&Host], parallel: usize) -> Vec<HostNode> {
         let permits = Arc::new(Semaphore::new(parallel.max(1)));
         let node = |&host: &&Host| HostNode {
@@ -73,8 +73,8 @@ impl HostNode {
         in_task(async move { cluster_state::read_one(login.member().await?).await }).await
     }
 
-    /// Returns the status of the node. Fails unless it answers and belongs to the cluster of the
-    /// inventory.
+    /// Returns the node's status. Fails unless the node responds and belongs to the inventory's
+    /// cluster.
     async fn read_status(&self) -> Result<Box<NodeStatus>> {
         match self.report().await? {
             NodeReport::Running(status) if status.cluster == self.cluster => Ok(status),
@@ -83,12 +83,13 @@ impl HostNode {
                 let problem = format!("the node belongs to cluster {found}, not to {wanted}");
                 Err(Error::new(Kind::Guard, problem))
             }
-            NodeReport::Stopped => Err(Error::new(Kind::Remote, "no node runs on this host")),
-            NodeReport::Silent => Err(Error::new(Kind::Unavailable, "the node does not answer")),
+            NodeReport::Stopped => Err(Error::new(Kind::Remote, "no node is running on this host")),
+            NodeReport::Silent => Err(Error::new(Kind::Unavailable, "the node is not responding")),
         }
     }
 
-    /// Returns the status of the node, if it was read and the node belongs to the cluster of `users`.
+    /// Returns the node's status, if it has been read and the node belongs to the same cluster as
+    /// `users`.
     fn status_in(&self, users: &Users) -> Option<&NodeStatus> {
         self.status.get().map(Box::as_ref).filter(|it| it.cluster_uuid == users.cluster_uuid)
     }
@@ -110,26 +111,26 @@ impl Node for HostNode {
     async fn run(&self, arguments: Vec<String>) -> Result<Output> {
         let login = self.login.clone();
         let request = AskNode { arguments, seconds: ANSWER_WITHIN.as_secs() };
-        in_task(async move { login.member().await?.ask("ask the node", request).await }).await
+        in_task(async move { login.member().await?.ask("query the node", request).await }).await
     }
 }
 
 impl Nodes<HostNode> {
-    /// Whether one of the nodes that have answered serves clients without a login.
+    /// Returns whether any of the nodes that responded serves clients without authentication.
     pub fn is_open(&self, users: &Users) -> bool {
         self.all.iter().filter_map(|node| node.status_in(users)).any(NodeStatus::is_open)
     }
 
-    /// Returns the names of all members that the answering nodes know. The inventory may lack some.
+    /// Returns the names of all members known to the nodes that responded. Some may be missing from
+    /// the inventory.
     pub fn members(&self, users: &Users) -> Vec<String> {
         let statuses = self.all.iter().filter_map(|node| node.status_in(users));
         let members = statuses.flat_map(|status| &status.configuration.members);
         members.map(|member| member.name.clone()).collect()
     }
 
-    /// Writes an entry to the audit logs of the hosts that have answered. Returns false if no host
-    /// has written it.
-    /// After the first hosts have written it, the others get only `AUDIT_GRACE`.
+    /// Writes an entry to the audit logs of the hosts that responded. Returns false if no host
+    /// wrote it. Once the first hosts have written it, the others get only `AUDIT_GRACE`.
     pub async fn audit(&self, users: &Users, entry: &audit::Entry) -> bool {
         let write =
             async |node: &HostNode| audit::append_on(&node.login.member().await?, entry).await;

@@ -1,5 +1,5 @@
-//! Plans `member rebuild`: a voter is replaced by a new node on its own host. The old node may have forgotten
-//! votes, so only its name and its addresses stay.
+//! Plans `member rebuild`, which replaces a voter with a new node on the same host. The old node
+//! may have forgotten its votes, so only its name and addresses are kept.
 
 use api::messages::{Verb, message};
 use api::start_error::Reason;
@@ -15,11 +15,11 @@ use crate::learn::start_failure::StartFailure;
 use crate::plan::preconditions::{OTHER_FOLDER, TRY_LATER, free_id};
 use crate::plan::{DesiredState, Plan, Step, guard, replaced_data};
 
-const WITHOUT_QUORUM: &str = "start the other nodes first. If a majority of the disks is lost, run `paxosctl recover`, \
-                              which may need the old data of this node";
+const WITHOUT_QUORUM: &str = "start the other nodes first. If a majority of the disks is lost, run \
+                              `paxosctl recover`, which may need this node's old data";
 
-/// Returns the id that the host must have in the inventory for [`rebuild`]. It keeps its id if an interrupted
-/// run has chosen it, or if its node is healthy.
+/// Returns the id that the host must have in the inventory for [`rebuild`]. The host keeps its id
+/// if an interrupted run already assigned it, or if its node is healthy.
 pub fn id_for_rebuild(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Result<u32> {
     let planner = planner(desired, facts, name)?;
     let host = planner.host(name)?;
@@ -27,8 +27,9 @@ pub fn id_for_rebuild(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) 
         return Ok(host.id);
     }
     if !planner.live.is_voter(host.id) {
-        return Err(planner.error(Kind::Usage, name, format!("{name} is no voter")).hint(format!(
-            "remove a learner with `paxosctl member remove {name}`, and add its host again under a new id"
+        return Err(planner.error(Kind::Usage, name, format!("{name} is not a voter")).hint(format!(
+            "to rebuild a learner, remove it with `paxosctl member remove {name}`, then add its \
+             host again under a new id"
         )));
     }
     let works_with_intact_data = |status: &NodeStatus| {
@@ -43,8 +44,8 @@ pub fn id_for_rebuild(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) 
     Ok(if is_healthy { host.id } else { free_id(desired.inventory, facts) })
 }
 
-/// Returns the plan that replaces the voter `name` with a new node of the same name on the same host.
-/// The host already has its id from [`id_for_rebuild`].
+/// Plans replacing the voter `name` with a new node of the same name on the same host. The host
+/// must already have the id from [`id_for_rebuild`].
 pub fn rebuild(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Result<Plan> {
     let planner = planner(desired, facts, name)?;
     let host = planner.host(name)?;
@@ -69,11 +70,12 @@ pub fn rebuild(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Resu
     let mut plan =
         replacement(&MembershipPlanner { facts: &after_set_aside, ..planner }, name, name)?;
     let new_node =
-        plan.hosts.iter_mut().find(|it| it.id == host.id).expect("the plan has the new node");
+        plan.hosts.iter_mut().find(|it| it.id == host.id).expect("the plan contains the new node");
     new_node
         .steps
         .extend(found.process.as_ref().map(|process| Step::StopFormer { pid: process.pid }));
-    // In a new data_dir, files belong to another program. `format` refuses them.
+    // Any files in a new data_dir belong to another application, so they are not set aside.
+    // `format` rejects them.
     new_node.steps.extend(
         (found.has_data_dir_of(host) || found.identity().is_some()).then_some(Step::SetAsideFormer),
     );
@@ -89,21 +91,22 @@ fn planner<'a>(
         .map_err(|error| without_quorum(error, desired, facts))
 }
 
-/// Gives `error` the repairs that bring voters back. Mentions `recover` only if there are none.
+/// Adds hints to `error` for the repairs that would bring voters back. Suggests `recover` only if
+/// there are none.
 fn without_quorum(error: Error, desired: &DesiredState<'_>, facts: &AllFacts) -> Error {
     let mut repairs = replaced_data::repairs(desired.inventory, facts).into_iter();
     let error = error.hint(repairs.next().unwrap_or_else(|| WITHOUT_QUORUM.into()));
     repairs.fold(error, Error::and_hint)
 }
 
-/// Returns the voter that has the name of the host, but another id.
+/// Returns the voter that has the host's name but a different id.
 fn former_id(planner: &MembershipPlanner<'_>, host: &Host) -> Option<u32> {
     let named = planner.live.voters().filter(|voter| voter.name == host.name);
     named.map(|voter| voter.id).find(|id| planner.desired.inventory.host_by_id(*id).is_none())
 }
 
-/// Fails if the folders may belong to another node than the one with the id `former`.
-/// A wrong address in the inventory must not cost another node its data.
+/// Fails if the directories may belong to a node other than the one being replaced. A wrong address
+/// in the inventory must not destroy another node's data.
 fn refuse_other_data(
     planner: &MembershipPlanner<'_>,
     host: &Host,
@@ -118,7 +121,7 @@ fn refuse_other_data(
         || found.start_error_reason() == Some(Reason::Foreign)
         || found.identity().is_some_and(|it| it.id != former || it.cluster_uuid != *uuid);
     let (cause, hint) = match &found.data {
-        _ if is_foreign => ("the folders on this host belong to another node", OTHER_FOLDER),
+        _ if is_foreign => ("the directories on this host belong to another node", OTHER_FOLDER),
         Data::NotNow { why } => (why.as_str(), TRY_LATER),
         _ => return Ok(()),
     };
@@ -129,7 +132,8 @@ fn refuse_other_data(
     })
 }
 
-/// Fails unless the healthy voters are a quorum without `former`, because they must add the new node.
+/// Fails unless the healthy voters form a quorum without the node being replaced, because they have
+/// to add the new node.
 fn refuse_without_quorum(planner: &MembershipPlanner<'_>, name: &str, former: u32) -> Result<()> {
     let voters = guard::voters_in_facts(planner.desired.inventory, planner.facts);
     let count =
@@ -138,12 +142,11 @@ fn refuse_without_quorum(planner: &MembershipPlanner<'_>, name: &str, former: u3
     if count >= needed {
         return Ok(());
     }
-    let cause =
-        format!("a quorum needs {needed} other voters that have caught up, but there are {count}");
+    let cause = format!("a quorum needs {needed} other caught-up voters, but there are {count}");
     Err(without_quorum(planner.error(Kind::Guard, name, cause), planner.desired, planner.facts))
 }
 
-/// Returns the facts of a host after [`Step::SetAsideFormer`].
+/// Returns the host's facts as they will be after [`Step::SetAsideFormer`].
 fn without_node(found: &Facts) -> Facts {
     let mut files = found.files.clone();
     files.retain(|name, _| ![SETTINGS, layout::ACCESS, layout::MEMBERS].contains(&name.as_str()));

@@ -1,5 +1,5 @@
-//! One process of `paxos-host serve`, and the frames that it sends. An attacker may control the host,
-//! so each answer has limits for its size and its time.
+//! A channel to one `paxos-host serve` process: sends requests and reads the response frames. The
+//! host may be compromised, so every response has a size limit and a time limit.
 
 use std::io;
 use std::sync::Arc;
@@ -21,19 +21,21 @@ use super::text::{last_lines, read_line};
 use crate::digest;
 use crate::error::{Error, Kind, Result};
 
-/// Time for the host to open a session on the connection.
+/// Timeout for the host to open a session on the connection.
 const OPENED_WITHIN: Duration = Duration::from_secs(30);
-/// Parsed TOML can take several hundred times its length.
+/// Size limit for responses that are parsed. Parsed TOML can take several hundred times its length
+/// in memory.
 const PARSED_BYTES_MAX: u64 = 384 << 10;
-/// For the JSON of a node. The longest one lists 1 000 users with 4 KiB of rules each.
+/// Size limit for a node's JSON output. The largest lists 1,000 users with 4 KiB of rules each.
 const NODE_BYTES_MAX: u64 = 5 << 20;
-/// For answers that are only shown or saved, and for all data of a request that collects it.
+/// Size limit for responses that are only displayed or saved, and for the total data that one
+/// request collects.
 pub(super) const LONG_BYTES_MAX: u64 = 16 << 20;
-/// Before the first byte of a download, the host reads and checks the whole file.
+/// Timeout for the first byte of a download. The host reads and verifies the entire file first.
 const PREPARED_WITHIN: Duration = Duration::from_secs(3600);
 const STALLED_AFTER: Duration = Duration::from_millis(if cfg!(test) { 500 } else { 60_000 });
 
-/// Gets the data of an answer, with the length of the whole file.
+/// Receives the data frames of a response, along with the total size of the file.
 pub(super) trait Receiver: Send {
     fn receive(
         &mut self,
@@ -42,7 +44,7 @@ pub(super) trait Receiver: Send {
     ) -> impl Future<Output = io::Result<()>> + Send;
 }
 
-/// The bytes that follow a request, and a function that gets the number of bytes sent so far.
+/// The bytes that follow a request, and a callback that receives the number of bytes sent so far.
 pub(super) type Payload<'a> =
     (&'a mut (dyn AsyncRead + Send + Unpin), &'a (dyn Fn(u64) + Send + Sync));
 
@@ -65,18 +67,20 @@ impl Channel {
                 .because(cause)
                 .hint("check the host and the network, then run the command again")
         };
-        let mark = format!("paxosctl-{}", digest::random(8).expect("the system has random bytes"));
+        let mark =
+            format!("paxosctl-{}", digest::random(8).expect("the system provides random bytes"));
         let mut ssh = connection.ssh.clone().arc_raw_command(login_command(&mark));
         ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let spawned = timeout(OPENED_WITHIN, ssh.spawn()).await;
         let spawned = spawned.map_err(|_| {
-            lost_error(format!("the host has not answered within {OPENED_WITHIN:?}"))
+            lost_error(format!("the host did not respond within {OPENED_WITHIN:?}"))
         })?;
         let mut child = spawned.map_err(|error| lost_error(reason(&error)))?;
         let mut to = child.stdin().take().expect("stdin was piped");
         let mut from = BufReader::new(child.stdout().take().expect("stdout was piped"));
         let mut errors = child.stderr().take().expect("stderr was piped");
-        // Only the login shell and its profile write to stderr. A full pipe would block them.
+        // Only the login shell and its profile write to stderr. Drain it, because a full pipe would
+        // block them.
         let errors = tokio::spawn(async move {
             let mut first = Vec::new();
             let _ = (&mut errors).take(4096).read_to_end(&mut first).await;
@@ -94,8 +98,8 @@ impl Channel {
         Ok(Channel { to: Box::new(to), from: Box::new(from), _child: Some(child) })
     }
 
-    /// Sends a request and reads its answer. After an `io::Error`, the channel is useless.
-    /// A download fails if it stalls, or if its average speed is too low.
+    /// Sends a request and reads its response. After an `io::Error`, the channel is unusable. A
+    /// download fails if it stalls or if its average speed is too low.
     pub(super) async fn exchange<T: DeserializeOwned>(
         &mut self,
         request: &AnyRequest,
@@ -112,7 +116,7 @@ impl Channel {
                 on_sent(sent);
             }
         }
-        // `waited` leaves out the time for the receiver, which may write to a slow pipe.
+        // `waited` excludes time spent in the receiver, which may be writing to a slow pipe.
         let (mut received, mut waited) = (0, Duration::ZERO);
         loop {
             let frame_timeout = match request {
@@ -122,13 +126,13 @@ impl Channel {
                         STALLED_AFTER + Duration::from_secs(received / BYTES_PER_SECOND_MIN);
                     allowed.saturating_sub(waited).min(STALLED_AFTER)
                 }
-                // The session applies the time limit of the request.
+                // The session enforces the request's timeout.
                 _ => Duration::MAX,
             };
             let began = Instant::now();
             let too_slow_error = |_| {
                 io::Error::other(format!(
-                    "the host sends less than {BYTES_PER_SECOND_MIN} bytes a second"
+                    "the host is sending fewer than {BYTES_PER_SECOND_MIN} bytes per second"
                 ))
             };
             let (frame, data) = timeout(frame_timeout, self.read_frame(request))
@@ -146,8 +150,8 @@ impl Channel {
         }
     }
 
-    /// Reads one frame of the answer: a line of JSON, and the bytes that follow a `Frame::Data`. Raw
-    /// output is only shown or saved, so it may be longer and keeps its backquotes.
+    /// Reads one response frame: a line of JSON, plus the bytes that follow a `Frame::Data`. Raw
+    /// output is only displayed or saved, so it may be longer and keeps its backticks.
     async fn read_frame<T: DeserializeOwned>(
         &mut self,
         request: &AnyRequest,
@@ -159,11 +163,11 @@ impl Channel {
             _ => PARSED_BYTES_MAX,
         };
         let lost_error =
-            || io::Error::other("the ssh connection was lost before the host had answered");
+            || io::Error::other("the ssh connection was lost before the host responded");
         let line = read_line(&mut self.from, bytes_max).await?.ok_or_else(lost_error)?;
         if !line.starts_with('{') {
             return Err(io::Error::other(format!(
-                "paxos-host has ended on the host: {:.200}",
+                "paxos-host exited on the host: {:.200}",
                 harmless_text(&line)
             )));
         }
@@ -172,10 +176,10 @@ impl Channel {
         } else {
             parse_without_backquotes(&line)
         };
-        // The error of serde quotes a text of the host.
+        // Sanitize serde's error, because it quotes text from the host.
         let invalid = |error: serde_json::Error| {
             io::Error::other(format!(
-                "the answer of the host is invalid: {:.200}",
+                "the host's response is invalid: {:.200}",
                 harmless_text(&error.to_string())
             ))
         };
@@ -184,7 +188,7 @@ impl Channel {
         if let Frame::Data { bytes, .. } = frame {
             if !(1..=PIECE_BYTES).contains(&bytes) {
                 return Err(io::Error::other(format!(
-                    "the host has announced a frame of {bytes} bytes"
+                    "the host announced a frame of {bytes} bytes"
                 )));
             }
             data.resize(bytes, 0);
@@ -194,8 +198,8 @@ impl Channel {
     }
 }
 
-/// Parses JSON, and replaces each backquote in its strings.
-/// Backquotes mark the commands that `paxosctl` suggests, so no text of a host may contain one.
+/// Parses JSON, and replaces all backticks in its strings. Backticks mark the commands that
+/// `paxosctl` suggests, so text from a host must not contain any.
 fn parse_without_backquotes<T: DeserializeOwned>(json: &str) -> serde_json::Result<T> {
     fn clean(value: &mut Value) {
         match value {
@@ -240,7 +244,7 @@ mod tests {
         for (text, says) in [
             ("{\"done\":\"cut off", "connection was lost"),
             ("{\"data\":{\"bytes\":9,\"total_bytes\":9}}\ncut", "connection was lost"),
-            ("Killed\x1b[2J\n", "paxos-host has ended on the host: Killed"),
+            ("Killed\x1b[2J\n", "paxos-host exited on the host: Killed"),
             ("{\"done\":7}\n", "is invalid"),
             ("{\"\\u001b[2J`reboot`\":7}\n", "is invalid"),
             ("{\"data\":{\"bytes\":0,\"total_bytes\":0}}\n", "a frame of 0 bytes"),
@@ -262,7 +266,7 @@ mod tests {
     #[tokio::test]
     async fn endless_line_is_refused() {
         let endless = exchange(ReadFile(TextFile::History), tokio::io::repeat(b'{')).await;
-        assert_eq!(endless.unwrap_err().to_string(), "the host sent a longer answer than 384 KiB");
+        assert_eq!(endless.unwrap_err().to_string(), "the host's response exceeds 384 KiB");
     }
 
     #[tokio::test]
@@ -284,7 +288,7 @@ mod tests {
                 }
             });
             let error = exchange(Download { arguments: Vec::new() }, from).await.unwrap_err();
-            assert!(error.to_string().contains("bytes a second"), "{error}");
+            assert!(error.to_string().contains("bytes per second"), "{error}");
         }
     }
 }

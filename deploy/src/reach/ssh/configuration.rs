@@ -1,4 +1,5 @@
-//! Writes the configuration for ssh, and asks ssh what the user has configured.
+//! Generates the ssh configuration that `paxosctl` uses, and queries ssh for the user's own
+//! settings.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -10,9 +11,9 @@ use super::destination::{Destination, fits_in_config, refuse_option_like};
 use super::login_errors::{cannot_run, explain};
 use crate::error::Result;
 
-/// Returns the text of the file for ssh's flag `-F`. This flag replaces the configuration of the
-/// user and of the system, so the text includes both. Our options come first, because ssh uses the
-/// first value of a setting. They must be in a file, because ssh does not apply its command-line
+/// Returns the contents of the file for ssh's `-F` flag. This flag replaces the user and system
+/// configuration, so the file includes both. Our options come first, because ssh uses the first
+/// value it finds for a setting. They must be in a file, because ssh does not apply command-line
 /// options to jump hosts.
 pub(super) fn configuration(ssh: &Ssh, key_files: &str, host_keys: HostKeys) -> String {
     let strict = match host_keys {
@@ -46,22 +47,23 @@ pub(super) fn configuration(ssh: &Ssh, key_files: &str, host_keys: HostKeys) -> 
     )
 }
 
-/// Escapes a path for a setting in which `%` begins a token.
+/// Escapes a path for a setting in which `%` starts a token.
 pub(super) fn escape_tokens(path: &Path) -> String {
     path.display().to_string().replace('%', "%%")
 }
 
-/// The options of ssh without any configuration.
+/// The options that ssh uses without any configuration.
 pub(super) static DEFAULTS: LazyLock<Options> = LazyLock::new(|| {
     let output = Command::new("ssh").args(["-G", "-F", "/dev/null", "host"]).output();
     let defaults = output.map(|output| output.stdout).unwrap_or_default();
     Options(String::from_utf8_lossy(&defaults).into_owned())
 });
 
-/// Returns the lines that include the configuration files of plain `ssh`.
+/// Returns the lines that include the configuration files that plain `ssh` would read.
 ///
-/// ssh shows its two folders only in the defaults for its known_hosts files. They may differ from the
-/// usual ones: ssh ignores the variable HOME, and may be installed below /usr/local.
+/// ssh reveals its user and system directories only through the default paths of its known_hosts
+/// files. They may differ from the usual ones, because ssh ignores HOME and may be installed under
+/// /usr/local.
 fn includes(defaults: &Options) -> String {
     let folder = |name, file| {
         let (folder, _) = defaults.get(name)?.split_once(file)?;
@@ -72,8 +74,8 @@ fn includes(defaults: &Options) -> String {
     format!("Include \"{of_user}/config\"\nInclude \"{of_system}/ssh_config\"")
 }
 
-/// Returns the name or address to which ssh connects, which differs from an alias. Returns `None` if ssh
-/// goes through a jump host or a proxy.
+/// Returns the name or address that ssh actually connects to, with aliases resolved. Returns `None`
+/// if ssh goes through a jump host or a proxy.
 pub(crate) async fn direct_address(destination: &Destination) -> Option<String> {
     let options = Options::of(destination).await.ok()?;
     let is_direct = options.get("proxyjump").or(options.get("proxycommand")).is_none();
@@ -84,8 +86,8 @@ pub(crate) async fn direct_address(destination: &Destination) -> Option<String> 
 pub(super) struct Options(String);
 
 impl Options {
-    /// Reads the options for a host with `ssh -G`, which does not connect. Refuses a `destination` that
-    /// could add options.
+    /// Reads the options for a host with `ssh -G`, which does not connect. Rejects a `destination`
+    /// that could inject options.
     pub(super) async fn of(destination: &Destination) -> Result<Options> {
         refuse_option_like(destination)?;
         let Ssh { user, port, jump, .. } = &destination.ssh;
@@ -99,7 +101,7 @@ impl Options {
         if !jump.is_empty() {
             ssh.args(["-J", &jump.join(",")]);
         }
-        // Without `-N`, ssh refuses the setting ForkAfterAuthentication.
+        // Without `-N`, ssh rejects the ForkAfterAuthentication setting.
         ssh.args(["-G", "-N", "--", &destination.address]).stdin(Stdio::null());
         let output = ssh.output().await.map_err(|cause| cannot_run(destination, &cause))?;
         match output.status.success() {
@@ -108,14 +110,14 @@ impl Options {
         }
     }
 
-    /// `name` is in lower case.
+    /// Returns the value of an option. `name` must be lowercase.
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         self.0.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))
     }
 
     /// Returns the existing files that the option `name` lists. ssh does not quote the paths, so a
-    /// space may be inside a path or between two.
-    /// So each run of adjacent words is tried as a path.
+    /// space may either be part of a path or separate two paths. Every run of adjacent words is
+    /// therefore tried as a path.
     pub(super) fn files(&self, name: &str) -> Vec<PathBuf> {
         let words: Vec<&str> = self.get(name).unwrap_or_default().split(' ').collect();
         let mut files = Vec::new();
@@ -132,9 +134,9 @@ impl Options {
         files
     }
 
-    /// Returns the line of the configuration that makes ssh read the file of the inventory in addition
-    /// to its own files. It extends the global files, because ssh never writes to those, and because
-    /// each jump host must keep its own `UserKnownHostsFile`.
+    /// Returns the configuration line that makes ssh read the inventory's known_hosts file in
+    /// addition to its own. It extends the global files, because ssh never writes to those, and
+    /// because each jump host must keep its own `UserKnownHostsFile`.
     pub(super) fn key_files_with(&self, of_inventory: &Path) -> String {
         let mut line = format!("GlobalKnownHostsFile \"{}\"", of_inventory.display());
         for file in self.files("globalknownhostsfile").iter().filter(|file| fits_in_config(file)) {
@@ -143,7 +145,8 @@ impl Options {
         line
     }
 
-    /// Returns the name of the host in known_hosts files: `host`, `[host]:port` or an alias.
+    /// Returns the name under which the host appears in known_hosts files: `host`, `[host]:port` or
+    /// an alias.
     pub(super) fn key_name(&self) -> String {
         let host = self.get("hostname").unwrap_or_default();
         match (self.get("hostkeyalias"), self.get("port")) {
@@ -153,7 +156,8 @@ impl Options {
         }
     }
 
-    /// Returns the jump hosts as `[user@]host[:port]`. `address` is the argument that ssh got.
+    /// Returns the jump hosts as `[user@]host[:port]`. `address` is the argument that was passed to
+    /// ssh.
     pub(super) fn jump_hosts(&self, address: &str) -> Vec<String> {
         let Some(list) = self.get("proxyjump") else { return Vec::new() };
         let mut list = list.replace("%n", address).replace("ssh://", "");

@@ -1,4 +1,4 @@
-//! The values with which ssh connects to a host.
+//! The parameters for an ssh connection to a host.
 
 use std::path::{Path, PathBuf};
 
@@ -7,8 +7,8 @@ use paxos_host::site::Rights;
 
 use crate::error::{Error, Result};
 
-/// How to connect to one host. The values are checked again before their use, because ssh would
-/// read a value that begins with `-` as an option, and an option can run a command.
+/// How to connect to one host. The values are validated again before use, because ssh would
+/// interpret a value that starts with `-` as an option, and an option can run a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Destination {
     pub name: String,
@@ -16,7 +16,7 @@ pub struct Destination {
     pub ssh: Ssh,
     pub deploy_dir: PathBuf,
     pub data_dir: PathBuf,
-    /// The node program. A `paxos-host` for another architecture may lie beside it.
+    /// The node binary. A `paxos-host` for another architecture may be located next to it.
     pub binary: Binary,
     pub rights: Rights,
 }
@@ -41,7 +41,8 @@ impl Destination {
     }
 }
 
-/// Fails if ssh could read an address, a user or a path of `destination` as an option or a command.
+/// Fails if ssh could interpret an address, user or path in `destination` as an option or a
+/// command.
 pub(super) fn refuse_option_like(destination: &Destination) -> Result<()> {
     let refusal =
         |what: String, cause: &str| Error::usage(what).on(&*destination.name).because(cause);
@@ -50,8 +51,8 @@ pub(super) fn refuse_option_like(destination: &Destination) -> Result<()> {
         let is_forbidden =
             |c: char| c.is_whitespace() || c.is_control() || "\"'`$;|&<>\\".contains(c);
         if word.is_empty() || word.starts_with('-') || word.contains(is_forbidden) {
-            let cause = "an address, user or jump host must not be empty, begin with `-`, or contain \
-                         spaces, quotes or characters of the shell";
+            let cause = "an address, user or jump host must not be empty, start with `-`, or \
+                         contain spaces, quotes or shell metacharacters";
             return Err(refusal(format!("cannot connect to `{word}`"), cause));
         }
     }
@@ -66,8 +67,8 @@ pub(super) fn refuse_option_like(destination: &Destination) -> Result<()> {
     Ok(())
 }
 
-/// Returns false for a path with quotes. In ssh's configuration, such a path could add a line that
-/// runs a command.
+/// Returns whether a path is safe to put in an ssh configuration file. A path with quotes, for
+/// example, could inject a line that runs a command.
 pub(super) fn fits_in_config(path: &Path) -> bool {
     let is_special = |c: char| c.is_control() || "\"\\".contains(c);
     path.to_str().is_some_and(|path| !path.contains(is_special) && !path.contains("${"))

@@ -1,8 +1,8 @@
 //! Compares the keys that hosts present with the recorded ones, and records new keys.
 //!
-//! `ssh` gets the keys, `ssh -G` names the known_hosts files, and `ssh-keygen -F` searches them. But ssh
-//! does not decide that a key is new, because it overlooks certificate authorities, keys of unknown
-//! types and unreadable files.
+//! `ssh` fetches the keys, `ssh -G` lists the known_hosts files, and `ssh-keygen -F` searches them.
+//! Whether a key is new is decided here rather than by ssh, because ssh overlooks certificate
+//! authorities, keys of unknown types and unreadable files.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -18,34 +18,35 @@ use super::login::{Connection, no_temporary_file, private_folder};
 use super::login_errors::changed_key;
 use crate::error::{Error, LoginFailure, Result};
 
-/// Maximum number of hosts on the way to a host. The configuration of ssh may contain a loop.
+/// Maximum number of hops to a host. This guards against loops in the ssh configuration.
 const HOPS_MAX: usize = 16;
 const LOG_IN_ONCE: &str =
-    "log in to this host once with `ssh`, and compare the fingerprint that it shows";
+    "log in to this host once with `ssh`, and verify the fingerprint that it shows";
 
 /// A line of a known_hosts file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recorded {
     pub file: PathBuf,
     pub line: String,
-    /// The name under which the line was found. The line itself may have a pattern or a hash.
+    /// The name under which the line was found. The line itself may contain a pattern or a hash.
     pub host: String,
 }
 
 /// How the key that a host presents relates to its recorded keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// The known_hosts file of the inventory has the key.
+    /// The key is in the inventory's known_hosts file.
     Trusted,
-    /// Only another file has the key, such as ~/.ssh/known_hosts. Colleagues do not have this file.
+    /// The key is only in another file, such as ~/.ssh/known_hosts, which other operators do not
+    /// have.
     TrustedLocally,
     New,
     Changed,
-    /// A line with the mark `@revoked` forbids this key.
+    /// A line with the `@revoked` marker forbids this key.
     Revoked,
 }
 
-/// The key that a host or a jump host has now.
+/// The key that a host or jump host currently presents.
 #[derive(Clone, Debug)]
 pub struct HostKey {
     /// The key as a line for a known_hosts file.
@@ -56,8 +57,8 @@ pub struct HostKey {
 }
 
 impl HostKey {
-    /// Compares the key that a host presents in `line` with its recorded keys.
-    /// `recorded` has all lines for the host. Those in the file `of_inventory` count first.
+    /// Compares the key that a host presents in `line` with its recorded keys. `recorded` holds all
+    /// lines for the host. Lines from the file `of_inventory` take precedence.
     pub fn new(line: String, recorded: &[Recorded], of_inventory: &Path) -> HostKey {
         let has_same_key = |old: &Recorded| key(&old.line) == key(&line);
         let is_trusting = |old: &&Recorded| has_same_key(old) && mark(&old.line) == mark(&line);
@@ -69,7 +70,7 @@ impl HostKey {
             Some(old) if old.file == of_inventory => State::Trusted,
             Some(_) => State::TrustedLocally,
             None if former.is_empty() => State::New,
-            // The type of the key does not matter: the host chooses which one it presents.
+            // The key type does not matter, because the host chooses which type it presents.
             None => State::Changed,
         };
         former.retain(|old| state == State::Changed && !has_same_key(old));
@@ -86,8 +87,8 @@ fn is_about_one_host(old: &Recorded) -> bool {
     (mark(&old.line), address(&old.line)) != ("@revoked", "*")
 }
 
-/// Returns the lines that trust a key. If the file of the inventory has any, the other files do not
-/// count, because ssh would refuse another key on the machine of a colleague.
+/// Returns the lines that determine which keys are trusted. If the inventory's file has any, the
+/// other files are ignored, because ssh would reject any other key on another operator's machine.
 fn deciding<'a>(recorded: &'a [Recorded], of_inventory: &Path) -> Vec<&'a Recorded> {
     let mut lines: Vec<_> = recorded.iter().filter(|old| mark(&old.line) != "@revoked").collect();
     if lines.iter().any(|old| old.file == of_inventory) {
@@ -96,7 +97,7 @@ fn deciding<'a>(recorded: &'a [Recorded], of_inventory: &Path) -> Vec<&'a Record
     lines
 }
 
-/// Returns the keys of the jump hosts and of the host, in the order of the connection. Records nothing.
+/// Returns the keys of the jump hosts and of the host, in connection order. Records nothing.
 pub async fn examine(destination: &Destination) -> Result<Vec<HostKey>> {
     let of_inventory = &destination.ssh.known_hosts;
     let hops = hops(destination).await?;
@@ -106,8 +107,9 @@ pub async fn examine(destination: &Destination) -> Result<Vec<HostKey>> {
         let recorded = recorded(&hops, of_inventory, line)?;
         let mut found = HostKey::new(line.clone(), &recorded, of_inventory);
         if found.state == State::Changed {
-            // The scan gets only one key. The host may also have a recorded key of another type, or a
-            // certificate. It has if ssh accepts the host with only this recorded line.
+            // The scan fetches only one key. The host may also have a recorded key of another type,
+            // or a certificate. To find out, test whether ssh accepts the host with only that
+            // recorded line.
             for old in deciding(&recorded, of_inventory) {
                 let (kind, key) = key(&old.line);
                 let candidate = format!("{} {} {kind} {key}", mark(&old.line), address(line));
@@ -124,21 +126,25 @@ pub async fn examine(destination: &Destination) -> Result<Vec<HostKey>> {
     Ok(keys)
 }
 
-/// Records the keys of a host and its jump hosts, if they are new. This is `host_keys = "accept-new"`.
+/// Records the keys of a host and its jump hosts, if they are new. Implements
+/// `host_keys = "accept-new"`.
 pub(super) async fn record_new(destination: &Destination) -> Result<()> {
     let path = &destination.ssh.known_hosts;
-    // Jump hosts come first. A false jump host could choose the keys of the hosts behind it.
+    // Jump hosts come first, because a spoofed jump host could forge the keys of the hosts behind
+    // it.
     for HostKey { line, state, .. } in examine(destination).await? {
         match state {
             State::Trusted | State::TrustedLocally => {}
             State::New => append(path, &line).map_err(|cause| {
                 Error::usage(format!("cannot record host keys in {}", path.display()))
                     .because(cause)
-                    .hint("name a writable file as `known_hosts`")
+                    .hint("set `known_hosts` to a writable file")
             })?,
             State::Changed | State::Revoked => {
                 let host = address(&line);
-                return Err(changed_key(destination).because(format!("this host is {host}")));
+                return Err(
+                    changed_key(destination).because(format!("the affected host is {host}"))
+                );
             }
         }
     }
@@ -146,7 +152,8 @@ pub(super) async fn record_new(destination: &Destination) -> Result<()> {
 }
 
 /// Returns the keys that the hosts present, as known_hosts lines. Unlike ssh-keyscan, this works
-/// through a jump host. A failed login is no error, because the host shows its key before the login.
+/// through a jump host. A failed login is not an error, because the host presents its key before
+/// authentication.
 async fn scan(destination: &Destination) -> Result<Vec<String>> {
     let folder = private_folder()?;
     let file = folder.path().join("known_hosts");
@@ -165,7 +172,7 @@ async fn scan(destination: &Destination) -> Result<Vec<String>> {
     }
 }
 
-/// Returns whether the login succeeds with a known_hosts file that has only these `lines`.
+/// Returns whether the login succeeds with a known_hosts file that contains only these `lines`.
 async fn accepts(destination: &Destination, lines: &[String]) -> Result<bool> {
     let folder = private_folder()?;
     let file = folder.path().join("known_hosts");
@@ -173,7 +180,7 @@ async fn accepts(destination: &Destination, lines: &[String]) -> Result<bool> {
     Ok(Connection::open(destination, &config_with_only(&file), HostKeys::Strict).await.is_ok())
 }
 
-/// Returns the lines of the configuration that make ssh read no other known_hosts file than `file`.
+/// Returns the configuration lines that make `file` the only known_hosts file that ssh reads.
 fn config_with_only(file: &Path) -> String {
     format!("UserKnownHostsFile {}\nGlobalKnownHostsFile /dev/null", file.display())
 }
@@ -188,7 +195,7 @@ async fn hops(destination: &Destination) -> Result<Vec<Options>> {
         let options = Options::of(&host).await?;
         for text in options.jump_hosts(&host.address) {
             let SshAddress { user, address, port } = SshAddress::parse(&text).map_err(|cause| {
-                Error::usage(format!("cannot read `ProxyJump {text}`")).because(cause)
+                Error::usage(format!("cannot parse `ProxyJump {text}`")).because(cause)
             })?;
             let user = user.map(str::to_owned);
             let ssh = Ssh { user, port, jump: Vec::new(), ..host.ssh.clone() };
@@ -199,12 +206,12 @@ async fn hops(destination: &Destination) -> Result<Vec<Options>> {
     Ok(hops)
 }
 
-/// Returns the recorded lines for the host that has presented the key in `line`. Returns an error if some
-/// keys cannot be read, because a changed key would then look like a new one.
+/// Returns the recorded lines for the host that presented the key in `line`. Returns an error if
+/// some keys cannot be read, because a changed key would then look like a new one.
 fn recorded(hops: &[Options], of_inventory: &Path, line: &str) -> Result<Vec<Recorded>> {
     let name = address(line);
     let cannot_tell =
-        || Error::usage(format!("cannot tell whether the ssh key of {name} has changed"));
+        || Error::usage(format!("cannot determine whether the ssh key of {name} has changed"));
     let search = |files: &[PathBuf]| search(files, name).map_err(|it| cannot_tell().because(it));
     let state_given = |lines: &[Recorded]| HostKey::new(line.to_owned(), lines, of_inventory).state;
 
@@ -217,14 +224,15 @@ fn recorded(hops: &[Options], of_inventory: &Path, line: &str) -> Result<Vec<Rec
     if state_given(&recorded) != State::New {
         return Ok(recorded);
     }
-    // The configuration may not name ~/.ssh/known_hosts. Its keys are then not trusted, but show a change.
+    // The configuration might not list ~/.ssh/known_hosts. Its keys are then not trusted, but can
+    // still reveal a changed key.
     let in_default_files = search(&DEFAULTS.files("userknownhostsfile"))?;
     if matches!(state_given(&in_default_files), State::Changed | State::Revoked) {
         return Ok(in_default_files);
     }
     if hop.get("knownhostscommand").is_some() {
         return Err(cannot_tell()
-            .because("`paxosctl` does not read the keys of the ssh setting `KnownHostsCommand`")
+            .because("`paxosctl` does not read keys from ssh's `KnownHostsCommand`")
             .hint(LOG_IN_ONCE));
     }
     Ok(recorded)
@@ -241,7 +249,7 @@ fn search(files: &[PathBuf], name: &str) -> Result<Vec<Recorded>, String> {
             let found = |line| Recorded { file: file.clone(), line, host: host.to_owned() };
             recorded.extend(lines.into_iter().map(found));
         }
-        // ssh uses the lines without a port only if no line has the port.
+        // ssh falls back to lines without a port only if no line has the port.
         if recorded.iter().any(is_about_one_host) {
             break;
         }
@@ -249,7 +257,7 @@ fn search(files: &[PathBuf], name: &str) -> Result<Vec<Recorded>, String> {
     Ok(recorded)
 }
 
-/// Adds a line with one write, because the logins to other hosts do the same at the same time.
+/// Appends a line in a single write, because logins to other hosts may be appending concurrently.
 fn append(path: &Path, line: &str) -> io::Result<()> {
     fs::create_dir_all(path.parent().unwrap_or(Path::new(".")))?;
     let mut file = File::options().append(true).create(true).open(path)?;
@@ -260,8 +268,9 @@ fn append(path: &Path, line: &str) -> io::Result<()> {
     file.write_all(format!("{}{line}\n", if lacks_line_break { "\n" } else { "" }).as_bytes())
 }
 
-/// Only `ssh-keygen -F` can find hashed names, but it skips a line with an unknown type of key. So it
-/// searches a copy of the file, in which each line has a known type, and its index as its key.
+/// Returns the lines in `file` that match `host`. Only `ssh-keygen -F` can find hashed names, but
+/// it skips lines with an unknown key type. It is therefore run on a copy of the file in which
+/// every line has a known type and its line index as the key.
 fn lines_for(host: &str, file: &Path) -> io::Result<Vec<String>> {
     let text = String::from_utf8_lossy(&fs::read(file)?).into_owned();
     let lines: Vec<&str> = text.lines().filter(|line| !line.trim().is_empty()).collect();
@@ -271,7 +280,7 @@ fn lines_for(host: &str, file: &Path) -> io::Result<Vec<String>> {
     }
     let mut search = Command::new("ssh-keygen");
     let found = search.args(["-q", "-F", host, "-f", "/dev/stdin"]).stdin(copy).output()?;
-    // The exit code is 1 if no line names the host.
+    // The exit code is 1 if no line matches the host.
     if !matches!(found.status.code(), Some(0 | 1)) {
         return Err(io::Error::other(String::from_utf8_lossy(&found.stderr)));
     }
@@ -280,14 +289,15 @@ fn lines_for(host: &str, file: &Path) -> io::Result<Vec<String>> {
     Ok(indexes.map(|index| lines[index].to_owned()).collect())
 }
 
-/// Returns the mark of a known_hosts line, and its other words. Like ssh, it splits only at spaces and tabs.
+/// Returns the marker of a known_hosts line, and its other fields. Like ssh, splits only at spaces
+/// and tabs.
 fn words(line: &str) -> (&str, impl Iterator<Item = &str>) {
     let mut words = line.split([' ', '\t']).filter(|word| !word.is_empty()).peekable();
     (words.next_if(|word| word.starts_with('@')).unwrap_or_default(), words)
 }
 
-/// Returns the mark at the beginning of a known_hosts line: `@revoked`, `@cert-authority` or
-/// nothing.
+/// Returns the marker at the start of a known_hosts line: `@revoked`, `@cert-authority` or an empty
+/// string.
 pub fn mark(line: &str) -> &str {
     words(line).0
 }
@@ -307,7 +317,7 @@ pub fn key(line: &str) -> (&str, &str) {
 mod tests {
     use super::*;
 
-    /// Returns the state of the key AAAA. `shared` are lines of the inventory's file.
+    /// Returns the state of the key AAAA. `shared` holds the lines of the inventory's file.
     fn state(shared: &[&str], personal: &[&str]) -> State {
         let mut recorded = Vec::new();
         for (file, lines) in [("personal", personal), ("shared", shared)] {

@@ -1,11 +1,11 @@
-//! Starts `paxos-host` on a host, through the script `loader.sh`. This must work with every login
-//! shell and every login profile. Profiles may print texts, read stdin, and change `PATH`.
+//! Starts `paxos-host` on a host by running the script `loader.sh`. This must work with any login
+//! shell and any login profile, even one that prints text, reads stdin, or changes `PATH`.
 //!
-//! - *The login shell gets a short text* ([`login_command`]), which all shells read in the same way. It
-//!   starts `/bin/sh`, which reads our command from stdin.
-//! - *A random mark* begins our command, and each answer. No other line of stdin is run, and
-//!   all other output comes from the profile.
-//! - *Empty lines* come before our command, for profiles that read a line.
+//! - *The login shell gets a short command* ([`login_command`]) that all shells parse the same way.
+//!   It starts `/bin/sh`, which reads our actual command from stdin.
+//! - *A random marker* prefixes our command and every response. No other line of stdin is executed,
+//!   and any other output is attributed to the profile.
+//! - *Empty lines* precede our command, in case the profile reads from stdin.
 
 use std::time::Duration;
 
@@ -22,21 +22,25 @@ use crate::artifacts::release;
 use crate::error::{Error, Kind, Result};
 
 const SCRIPT: &str = include_str!("loader.sh");
-/// The exit code of the script if it must run again with sudo.
+/// The script's exit code if it must be rerun with sudo.
 const NEEDS_ROOT: u8 = 77;
-/// Number of lines that a login profile may read before our command.
+/// Number of lines that a login profile may consume before our command.
 const LINES_FOR_PROFILE: usize = 8;
-/// Time for a host to answer. Some hosts need seconds to start a shell.
+/// Timeout for a response from the host. Some hosts take seconds to start a shell.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 const LINE_BYTES_MAX: u64 = 256 << 10;
-/// An honest host asks for root, for a few passwords, and for the program once for each temporary folder.
+/// Maximum number of responses in one dialog. A well-behaved host asks for root, for a few
+/// passwords, and for the binary once per temporary directory.
 const ANSWERS_MAX: usize = 14;
 
-/// Returns the command that ssh passes to the login shell. It runs the first line of stdin that begins
-/// with `mark`, and never reads again: if `paxos-host` is killed, the rest of stdin is data. Some profiles remove the system folders from `PATH`, or name startup files for each shell.
+/// Returns the command that ssh passes to the login shell. It runs the first line of stdin that
+/// starts with `mark` and never reads another, because the rest of stdin is data, which must not be
+/// executed if `paxos-host` is killed. It also repairs the environment, because some profiles
+/// remove the system directories from `PATH` or set startup files for every shell.
 ///
-/// The text must not contain `!`, `\` or line breaks, because each login shell treats them
-/// differently. A restricted login shell refuses the path `/bin/sh`, so it runs `sh` by its name.
+/// The command must not contain `!`, `\` or line breaks, because login shells treat them
+/// differently. A restricted login shell rejects the path `/bin/sh`, so the command falls back to
+/// plain `sh`.
 pub(super) fn login_command(mark: &str) -> String {
     let read_commands = format!(
         "'unset ENV BASH_ENV; export LC_ALL=C PATH=\"$PATH:/usr/local/bin:/usr/bin:/bin\"; \
@@ -45,13 +49,13 @@ pub(super) fn login_command(mark: &str) -> String {
     format!("/bin/sh -c {read_commands} || sh -c {read_commands}")
 }
 
-/// The dialogue with the shell of [`login_command`].
+/// The dialog with the shell that [`login_command`] starts.
 pub(super) struct Loader<'a, To, From> {
     destination: &'a Destination,
     mark: &'a str,
     to: &'a mut To,
     from: &'a mut From,
-    /// The last lines without a mark. They say why a command has failed.
+    /// The most recent output lines without a marker, which explain why a command failed.
     said: String,
     has_answered: bool,
     uses_sudo: bool,
@@ -78,8 +82,8 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
         }
     }
 
-    /// Runs the loader script, and answers its requests for sudo, passwords and the program.
-    /// Returns when `paxos-host` waits for its first request.
+    /// Runs the loader script, and handles its requests for sudo, passwords and the binary. Returns
+    /// once `paxos-host` is waiting for its first request.
     pub(super) async fn load(mut self) -> Result<()> {
         let ssh = &self.destination.ssh;
         let may_use_sudo = ssh.sudo != Some(false) && ssh.user.as_deref() != Some("root");
@@ -131,13 +135,13 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
         Err(match self.uses_sudo {
             true => self.sudo_error(),
             false => self.error(Kind::Remote).because(&self.said).hint(
-                "the program needs sha256sum, and one folder of /tmp, /var/tmp, /dev/shm and the home \
-                 folder that has free space and allows programs",
+                "paxos-host needs sha256sum, and one of /tmp, /var/tmp, /dev/shm or the home \
+                 directory must have free space and allow execution",
             ),
         })
     }
 
-    /// Lets the shell start sudo again, if it only lacks a password and the user has typed one.
+    /// Lets the shell retry sudo, if sudo only needs a password and the user has typed one.
     async fn take_turn(&mut self) -> Result<()> {
         let turn = match Refusal::of(&std::mem::take(&mut self.said)) {
             Refusal::NeedsPassword => Turn::take(self.destination).await,
@@ -147,8 +151,9 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
         self.send(b"\n").await
     }
 
-    /// Returns the line that runs the script, again with sudo if necessary, and then says that it has
-    /// ended. If sudo does not work without a question, the shell first waits for an empty line.
+    /// Returns the line that runs the script, reruns it with sudo if necessary, and then reports
+    /// that it exited. If sudo does not work without a prompt, the shell first waits for an empty
+    /// line.
     fn command(&self, sudo: &str) -> String {
         let Destination { rights, deploy_dir, data_dir, .. } = self.destination;
         let lines = SCRIPT.lines().filter(|line| !line.starts_with('#'));
@@ -170,14 +175,15 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
         )
     }
 
-    /// A failed write is no error, because the answer of the host says more.
+    /// A failed write is not treated as an error, because the host's response explains the failure
+    /// better.
     async fn send(&mut self, bytes: &[u8]) -> Result<()> {
         let within = ANSWER_WITHIN + Duration::from_secs(bytes.len() as u64 / BYTES_PER_SECOND_MIN);
         let sent = timeout(within, self.to.write_all(bytes)).await;
         sent.map(drop).map_err(|_| self.timeout_error(within))
     }
 
-    /// Returns the next line with the mark, without the mark, or the greeting of `paxos-host`.
+    /// Returns the next marked line with its marker stripped, or the greeting from `paxos-host`.
     async fn next_answer(&mut self) -> Result<String> {
         let deadline = Instant::now() + ANSWER_WITHIN;
         loop {
@@ -189,7 +195,7 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
                 return Ok(line);
             }
             if let Some((_, answer)) = line.split_once(self.mark) {
-                // Only the text after the first answer comes from our commands.
+                // Output before the first response comes from the profile, not from our commands.
                 if !self.has_answered {
                     self.has_answered = true;
                     self.said.clear();
@@ -206,17 +212,18 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
 
     fn timeout_error(&self, within: Duration) -> Error {
         let error =
-            self.error(Kind::Ssh).because(format!("the host gave no answer within {within:?}"));
+            self.error(Kind::Ssh).because(format!("the host did not respond within {within:?}"));
         error.hint(match self.has_answered {
             true => "check the host and the network, then run the command again",
             false => {
                 "check the host and the network. If the login profile reads stdin, for example in \
-                 ~/.bashrc, let it do so only in interactive shells"
+                 ~/.bashrc, make it do so only in interactive shells"
             }
         })
     }
 
-    /// Returns the error for a shell whose output has ended, before or after its first answer.
+    /// Returns the error for a shell that closed its output, either before or after its first
+    /// response.
     fn closed_error(&self) -> Error {
         let error = self.error(Kind::Ssh);
         if self.has_answered {
@@ -224,11 +231,14 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
                 .because("the ssh connection was lost")
                 .hint("check the host and the network, then run the command again");
         }
-        error.because("the login shell of this account did not run the command").because(&self.said).hint(
-            "log in with ssh to see the reason. The account needs a normal login shell (`usermod \
-             --shell /bin/sh USER`, as root on the host), and its profile must not end the shell or \
-             start another one",
-        )
+        error
+            .because("this account's login shell did not run the command")
+            .because(&self.said)
+            .hint(
+                "log in with ssh to see the reason. The account needs a normal login shell \
+             (`usermod --shell /bin/sh USER`, as root on the host), and its profile must not exit \
+             the shell or start another one",
+            )
     }
 
     fn sudo_error(&mut self) -> Error {
@@ -245,7 +255,7 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
             .because(format!(
                 "it speaks protocol {version}, but this paxosctl speaks protocol {VERSION}"
             ))
-            .hint("put the paxos-host of this release beside the node program that `binary` names")
+            .hint("put this release's paxos-host next to the node binary that `binary` specifies")
     }
 }
 

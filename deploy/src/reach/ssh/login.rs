@@ -1,7 +1,8 @@
 //! Logs in to a host with `openssh::SessionBuilder`.
 //!
-//! A background process of `ssh` (a ControlMaster) then holds the connection. It ends when `paxosctl`
-//! drops the [`Connection`]. If `paxosctl` is killed, ssh ends [`IDLE_SECONDS`] after its last request.
+//! A background `ssh` process (a ControlMaster) then holds the connection. It exits when `paxosctl`
+//! drops the [`Connection`]. If `paxosctl` is killed, ssh exits [`IDLE_SECONDS`] after its last
+//! request.
 
 use std::future::poll_fn;
 use std::io;
@@ -22,27 +23,27 @@ use super::destination::Destination;
 use super::login_errors::{connect_error, explain, reason, unreachable_hint};
 use crate::error::{Error, Kind, LoginFailure, Result};
 
-/// ssh ends after this time without a session and without a client of its socket.
+/// ssh exits after this long with no session and no client on its control socket.
 const IDLE_SECONDS: NonZeroUsize = NonZeroUsize::new(10).expect("it is not zero");
-/// Extra time for the login. Some hosts ask a slow directory service about the account.
+/// Extra time for the login, because some hosts look up the account in a slow directory service.
 const HANDSHAKE_GRACE: Duration = Duration::from_secs(25);
-/// The kernel allows 107 bytes for the path of a socket. This module, `openssh` and ssh add 62.
+/// The kernel limits a socket path to 107 bytes, of which this module, `openssh` and ssh use 62.
 const TMPDIR_BYTES_MAX: usize = 45;
 
-/// A background process of `ssh` that has logged in.
+/// A logged-in background `ssh` process.
 #[derive(Debug)]
 pub(super) struct Connection {
     pub(super) ssh: Arc<openssh::Session>,
-    /// A client of ssh's socket that sends nothing. It keeps ssh running while no `paxos-host`
-    /// runs, for example after a request has broken off.
+    /// An idle client of ssh's control socket. It keeps ssh alive while no `paxos-host` is running,
+    /// for example after an interrupted request.
     _idle_client: UnixStream,
     _folder: TempDir,
 }
 
 impl Connection {
-    /// Logs in to the host, with a temporary configuration file for ssh.
-    /// `key_files` are the lines of ssh's configuration that name known_hosts files. With
-    /// [`HostKeys::AcceptNew`], ssh adds unknown keys to the first `UserKnownHostsFile`.
+    /// Logs in to the host, using a temporary ssh configuration file. `key_files` holds the
+    /// configuration lines that specify the known_hosts files. With [`HostKeys::AcceptNew`], ssh
+    /// adds unknown keys to the first `UserKnownHostsFile`.
     pub(super) async fn open(
         destination: &Destination,
         key_files: &str,
@@ -75,26 +76,28 @@ impl Connection {
         let login = hide_ctrl_c_from_children(builder.connect_mux(&destination.address));
         let Ok(outcome) = tokio::time::timeout(time_limit, login).await else {
             return Err(connect_error(destination, LoginFailure::Slow)
-                .because(format!("the ssh login was not complete within {time_limit:?}"))
+                .because(format!("the ssh login did not complete within {time_limit:?}"))
                 .hint(unreachable_hint(destination)));
         };
         let ssh = outcome.map_err(|error| explain(destination, &reason(&error)))?;
         let idle_client = UnixStream::connect(ssh.control_socket()).map_err(|cause| {
-            explain(destination, &format!("ssh ended after the login: {cause}"))
+            explain(destination, &format!("ssh exited after the login: {cause}"))
         })?;
         Ok(Connection { ssh: Arc::new(ssh), _idle_client: idle_client, _folder: folder })
     }
 }
 
-/// Runs `work` with SIGINT blocked in the present thread, so that the processes that it starts inherit
-/// the block. Other threads of `paxosctl` still get the signal.
+/// Runs `work` with SIGINT blocked in the current thread, so that any processes it starts inherit
+/// the signal mask. Other `paxosctl` threads still receive the signal.
 ///
-/// The ssh process for a jump host stays in the process group of the terminal. Without the block,
-/// Ctrl-C would end this process, and `paxosctl` could neither finish its step nor release its locks.
+/// The ssh process for a jump host stays in the terminal's process group. If SIGINT were not
+/// blocked, Ctrl-C would kill that process, and `paxosctl` could neither finish its step nor
+/// release its locks.
 async fn hide_ctrl_c_from_children<T>(work: impl Future<Output = T>) -> T {
     let mut work = std::pin::pin!(work);
     poll_fn(|context| {
-        // SAFETY: zeros are a valid set of signals, and the calls get only pointers to these two sets.
+        // SAFETY: all zeros is a valid signal set, and the calls receive only pointers to these two
+        // sets.
         let before = unsafe {
             let (mut sigint, mut before) = (std::mem::zeroed(), std::mem::zeroed());
             libc::sigaddset(&mut sigint, libc::SIGINT);
@@ -109,8 +112,9 @@ async fn hide_ctrl_c_from_children<T>(work: impl Future<Output = T>) -> T {
     .await
 }
 
-/// Creates a folder for files of ssh. Its path is short enough for a socket. It needs no quotes, because
-/// ssh passes the path of its configuration through a shell to the process for a jump host.
+/// Creates a private directory for ssh's files. The path is short enough for a socket. It also
+/// needs no quoting, because ssh passes its configuration path through a shell when it starts the
+/// process for a jump host.
 pub(super) fn private_folder() -> Result<TempDir> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-".contains(c);
     let fits = |path: &str| path.len() <= TMPDIR_BYTES_MAX && path.chars().all(is_plain);
@@ -126,5 +130,5 @@ pub(super) fn private_folder() -> Result<TempDir> {
 pub(super) fn no_temporary_file(cause: io::Error) -> Error {
     Error::new(Kind::Internal, "cannot write temporary files for ssh")
         .because(cause)
-        .hint("set TMPDIR to a writable folder with a short path")
+        .hint("set TMPDIR to a writable directory with a short path")
 }

@@ -1,4 +1,4 @@
-//! Explains why a login has failed.
+//! Turns a failed ssh login into an error with a cause and a hint.
 
 use std::io;
 
@@ -8,13 +8,13 @@ use super::destination::Destination;
 use crate::error::{Error, Kind, LoginFailure};
 
 const CHANGED_KEY: &str = "IDENTIFICATION HAS CHANGED";
-/// The part of ssh's log that explains a failed login. A host can make the log much longer.
+/// How much of ssh's log is used to explain a failed login. A host can make the log much longer.
 const LOG_CHARS_MAX: usize = 4 << 10;
 
-/// Returns what ssh has said, or why it did not run.
+/// Returns ssh's error output, or the reason why it could not be run.
 pub(super) fn reason(error: &openssh::Error) -> String {
     let said = std::error::Error::source(error).unwrap_or(error).to_string();
-    // Backquotes mark the commands that `paxosctl` suggests, and a host may have chosen this text.
+    // Backticks mark the commands that `paxosctl` suggests, and this text may come from the host.
     said.chars().take(LOG_CHARS_MAX).collect::<String>().replace('`', "'")
 }
 
@@ -31,18 +31,19 @@ pub(super) fn connect_error(destination: &Destination, failure: LoginFailure) ->
 pub(super) fn unreachable_hint(destination: &Destination) -> Message {
     let name = &destination.name;
     message!(
-        "check that the host is up and that sshd runs there; ",
+        "check that the host is up and sshd is running; ",
         Verb::Check.on(name),
-        " tries again"
+        " retries the connection"
     )
 }
 
-/// Returns the error for a host that presents another ssh key than the recorded one.
+/// Returns the error for a host whose ssh key differs from the recorded one.
 pub(super) fn changed_key(destination: &Destination) -> Error {
     let name = &destination.name;
-    connect_error(destination, LoginFailure::ChangedKey).because(
-            "the host presents another key than the recorded one: either a new machine uses the old \
-             address, or an attacker intercepts the connection",
+    connect_error(destination, LoginFailure::ChangedKey)
+        .because(
+            "the host's key differs from the recorded one: either a new machine is using the old \
+             address, or an attacker is intercepting the connection",
         )
         .hint(message!(
             "if you know why the key has changed, run ",
@@ -52,7 +53,7 @@ pub(super) fn changed_key(destination: &Destination) -> Error {
         ))
 }
 
-/// Finds the reason for a failed login in the log of ssh.
+/// Determines the reason for a failed login from ssh's log.
 fn classify(said: &str) -> LoginFailure {
     let says = |texts: &[&str]| texts.iter().any(|text| said.contains(text));
     if says(&[CHANGED_KEY]) {
@@ -68,7 +69,7 @@ fn classify(said: &str) -> LoginFailure {
     }
 }
 
-/// Returns the error for a failed login. `said` is the log of ssh.
+/// Returns the error for a failed login. `said` is ssh's log.
 pub(super) fn explain(destination: &Destination, said: &str) -> Error {
     let said = useful_lines(said);
     let name = &destination.name;
@@ -77,22 +78,24 @@ pub(super) fn explain(destination: &Destination, said: &str) -> Error {
     match failure {
         LoginFailure::ChangedKey => changed_key(destination).because(&said),
         LoginFailure::UnknownKey => {
-            error.because("this machine does not know the ssh key of the host yet").hint(message!(
+            error.because("the host's ssh key is not yet known on this machine").hint(message!(
                 "run ",
                 Verb::Trust.on(name),
                 ", and compare the fingerprint that it shows with the output of `ssh-keygen -lf \
                  /etc/ssh/ssh_host_ed25519_key.pub` on the host"
             ))
         }
-        LoginFailure::Refused => error.because("the host accepts none of your ssh keys").hint(
-            "`paxosctl` cannot ask for the passphrase of a key: load the key into ssh-agent with \
-             `ssh-add`. For another account or key, set `ssh.user` and `ssh.identity_file` in the inventory",
+        LoginFailure::Refused => error.because("the host did not accept any of your ssh keys").hint(
+            "`paxosctl` cannot prompt for a key's passphrase: load the key into ssh-agent with \
+             `ssh-add`. To use another account or key, set `ssh.user` and `ssh.identity_file` in \
+             the inventory",
         ),
         LoginFailure::Slow => error.hint(unreachable_hint(destination)).and_hint(
             "if a `ProxyCommand` is slow or waits for your input, raise `ssh.connect_timeout` in the inventory",
         ),
         LoginFailure::Unreachable if said.contains("Bad owner or permissions") => {
-            error.hint("ssh refuses a configuration file that others can write: run `chmod go-w` on it")
+            error.hint("ssh rejects configuration files that others can write to: run `chmod go-w` on the \
+                 file")
         }
         LoginFailure::Unreachable if !destination.ssh.jump.is_empty() => {
             // The log of the ssh process for a jump host is not available.
@@ -121,7 +124,7 @@ fn useful_lines(said: &str) -> String {
 mod tests {
     use super::*;
 
-    /// The texts are copied from the output of OpenSSH.
+    /// These messages are copied from OpenSSH's output.
     #[test]
     fn log_of_ssh_gives_the_reason_for_a_failed_login() {
         use LoginFailure::{ChangedKey, Refused, Slow, UnknownKey, Unreachable};

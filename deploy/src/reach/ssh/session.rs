@@ -1,4 +1,4 @@
-//! A connection to a host, and the requests on it.
+//! A session with one host: sends requests over its ssh connection, one at a time.
 
 use std::io;
 use std::path::Path;
@@ -26,13 +26,13 @@ use crate::digest;
 use crate::error::{Error, Kind, LoginFailure, Result};
 use crate::reach::diagnosis;
 
-/// Extra time after the time limit of a request, for the round trip.
+/// Extra time added to a request's timeout, to allow for the round trip.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// Called during a transfer, with the number of bytes sent so far and the total number.
+/// Called during a transfer with the number of bytes transferred so far and the total.
 pub type OnProgress<'a> = &'a (dyn Fn(u64, u64) + Send + Sync);
 
-/// One authenticated connection to a host. It ends when the last clone is dropped.
+/// One authenticated connection to a host. It closes when the last clone is dropped.
 #[derive(Clone)]
 pub struct Session(Arc<Shared>);
 
@@ -42,13 +42,14 @@ struct Shared {
 }
 
 struct Link {
-    /// `None` after a request has broken off. The next request starts another `paxos-host`, which
-    /// does not hold the operator lock.
+    /// `None` after an interrupted request. The next request starts a new `paxos-host`, which does
+    /// not hold the operator lock.
     channel: Option<Channel>,
     connection: Connection,
 }
 
-/// A session whose host reboots. All other requests wait, so they do not notice the lost connection.
+/// Exclusive access to a session while its host reboots. All other requests wait, so they do not
+/// notice the lost connection.
 pub(crate) struct Absence<'a> {
     session: &'a Session,
     link: MutexGuard<'a, Link>,
@@ -61,12 +62,12 @@ impl Absence<'_> {
             .await
     }
 
-    /// Opens another session with the same host.
+    /// Opens a new session with the same host.
     pub(crate) async fn connect(&self) -> Result<Session> {
         Session::connect(&self.session.0.destination).await
     }
 
-    /// Lets the session continue on the connection of `new`.
+    /// Resumes the session on the connection of `new`.
     pub(crate) async fn end(mut self, new: Session) {
         std::mem::swap(&mut *self.link, &mut *new.0.link.lock().await);
     }
@@ -84,7 +85,7 @@ impl Session {
         let options = Options::of(destination).await?;
         let key_files = options.key_files_with(&destination.ssh.known_hosts);
         let log_in = || Connection::open(destination, &key_files, HostKeys::Strict);
-        // ssh does not say why the login to a jump host has failed.
+        // ssh does not report why a login to a jump host failed.
         let has_jump_host = options.get("proxyjump").is_some();
         let accepts_new = destination.ssh.host_keys == HostKeys::AcceptNew;
         let may_be_new =
@@ -109,12 +110,12 @@ impl Session {
         &self.0.destination.name
     }
 
-    /// Returns whether a request is under way.
+    /// Returns whether a request is in progress.
     pub(crate) fn is_busy(&self) -> bool {
         self.0.link.try_lock().is_err()
     }
 
-    /// Sends a request and returns its answer. `doing` describes the action in errors.
+    /// Sends a request and returns its response. `doing` describes the action in errors.
     pub async fn ask<R: Request>(&self, doing: &str, request: R) -> Result<R::Answer> {
         self.exchange(doing, request, None, &mut Collector::refusing_data()).await
     }
@@ -138,7 +139,7 @@ impl Session {
             .map(drop)
     }
 
-    /// Copies a local file to the host, which checks its SHA-256 `digest`.
+    /// Copies a local file to the host, which verifies its SHA-256 `digest`.
     pub async fn upload(
         &self,
         doing: &str,
@@ -155,7 +156,7 @@ impl Session {
         self.exchange(doing, put, Some(payload), &mut Collector::refusing_data()).await
     }
 
-    /// Writes the file that the node's program prints for these arguments to `out`.
+    /// Runs the node binary with these arguments, and writes the file that it outputs to `out`.
     pub async fn download(
         &self,
         doing: &str,
@@ -175,13 +176,15 @@ impl Session {
         if downloaded.digest != digest::finish(saver.digest) {
             return Err(self
                 .error(Kind::Ssh, doing)
-                .because("the received data is damaged: its digest differs from that on the host")
+                .because(
+                    "the received data is corrupt: its digest does not match the one on the host",
+                )
                 .hint("run the command again"));
         }
         Ok(downloaded)
     }
 
-    /// Waits until no other request is under way, then sends this one and returns its answer.
+    /// Waits until no other request is in progress, then sends this one and returns its response.
     async fn exchange<R: Request>(
         &self,
         doing: &str,
@@ -192,8 +195,8 @@ impl Session {
         self.exchange_on(&mut *self.0.link.lock().await, doing, request, payload, receiver).await
     }
 
-    /// Sends a request and waits for its answer. Opens a new channel if the last request has broken
-    /// off.
+    /// Sends a request and waits for its response. Opens a new channel if the previous request was
+    /// interrupted.
     async fn exchange_on<R: Request>(
         &self,
         link: &mut Link,
@@ -204,7 +207,8 @@ impl Session {
     ) -> Result<R::Answer> {
         tracing::info!(host = self.name(), "{doing}");
         let request: AnyRequest = request.into();
-        // If this future is dropped, the channel goes with it, and with it the rest of its answer.
+        // Take the channel, so that dropping this future also discards the channel and the unread
+        // rest of its response.
         let mut channel = match link.channel.take() {
             Some(channel) => channel,
             None => Box::pin(Channel::open(&link.connection, &self.0.destination)).await?,
@@ -214,7 +218,7 @@ impl Session {
             tokio::time::timeout(within + GRACE, channel.exchange(&request, payload, receiver))
                 .await;
         let timeout_error =
-            || io::Error::other(format!("the host gave no answer within {within:?}"));
+            || io::Error::other(format!("the host did not respond within {within:?}"));
         let answer = exchanged.unwrap_or_else(|_| Err(timeout_error())).map_err(|cause| {
             let error = self.error(Kind::Ssh, doing).because(cause);
             error.hint("check the host and the network, then run the command again")
@@ -223,7 +227,7 @@ impl Session {
         answer.map_err(|failure| self.explain(doing, failure))
     }
 
-    /// Turns a failure that the host has reported into an error for the operator.
+    /// Converts a failure reported by the host into an error for the operator.
     fn explain(&self, doing: &str, failure: Failure) -> Error {
         let Destination { name, deploy_dir, data_dir, .. } = &self.0.destination;
         let error = |kind| self.error(kind, doing);
@@ -234,13 +238,16 @@ impl Session {
                 error(Kind::Remote).because(diagnosis.cause).hint(diagnosis.remedy)
             }
             Failure::Locked(held) => locked(error(Kind::Lock), held),
-            Failure::LockLost => error(Kind::Lock)
-                .because("another operator removed the lock that this command was holding, or it has expired"),
+            Failure::LockLost => error(Kind::Lock).because(
+                "the lock that this command held has expired or was removed by another \
+                     operator",
+            ),
             Failure::Disk(text) => error(Kind::Remote)
                 .because(excerpt(&text, 8))
-                .hint(message!(Verb::Check.on(name), " shows what is wrong with the folders")),
+                .hint(message!(Verb::Check.on(name), " shows what is wrong with the directories")),
             Failure::BadBackup(text) => error(Kind::Usage).because(excerpt(&text, 8)).hint(
-                "the file is damaged, is not a backup, or was written by a newer release: use another backup",
+                "the file is corrupt, is not a backup, or was written by a newer release: use \
+                 another backup",
             ),
             Failure::Other(text) => error(Kind::Remote).because(excerpt(&text, 12)),
         }
@@ -251,7 +258,7 @@ impl Session {
     }
 }
 
-/// Adds to `error` who holds the operator lock, and what the operator can do.
+/// Adds the holder of the operator lock to `error`, along with what the operator can do.
 fn locked(
     error: Error,
     Held { holder: Holder { who, what, since, .. }, is_ending }: Held,
@@ -262,19 +269,20 @@ fn locked(
         false => format!("{who} has held the lock for {what:?} since {since}"),
     });
     if is_ending {
-        return error.because("that command has ended, but the host still works on its last request").hint(
+        return error.because("that command has exited, but the host is still processing its last request").hint(
             "run the command again later. If the request hangs, for example because of a broken disk, \
              `paxosctl debug lock release` removes the lock",
         );
     }
     error
         .because(format!(
-            "the lock is free when that command ends, or {} s after it has lost its connection",
+            "the lock is released when that command finishes, or {} s after it loses its \
+             connection",
             SILENCE_MAX.as_secs()
         ))
         .hint(
-            "try again later, or wait for the lock with `--lock-wait 15m`. If you are sure that the \
-             other command has ended, `paxosctl debug lock release` removes the lock",
+            "try again later, or wait for the lock with `--lock-wait 15m`. If you are sure that \
+             the other command has exited, `paxosctl debug lock release` removes the lock",
         )
 }
 
@@ -284,7 +292,7 @@ struct Collector {
 }
 
 impl Collector {
-    /// For a request whose answer has no frames with data.
+    /// For a request whose response must not contain data frames.
     fn refusing_data() -> Collector {
         Collector::new(0)
     }
@@ -299,7 +307,7 @@ impl Receiver for Collector {
         self.bytes.extend(bytes);
         if self.bytes.len() as u64 > self.bytes_max {
             return Err(io::Error::other(format!(
-                "the host sent a longer answer than {} KiB",
+                "the host's response exceeds {} KiB",
                 self.bytes_max >> 10
             )));
         }
@@ -331,7 +339,7 @@ struct Saver<'a> {
     progress: OnProgress<'a>,
     digest: Context,
     bytes: u64,
-    /// The error of `out`. It is no fault of the host.
+    /// The error from writing to `out`, kept separately so that it is not blamed on the host.
     failure: Option<io::Error>,
 }
 
@@ -339,7 +347,7 @@ impl Receiver for Saver<'_> {
     async fn receive(&mut self, bytes: &[u8], total_bytes: u64) -> io::Result<()> {
         self.bytes += bytes.len() as u64;
         if self.bytes > total_bytes {
-            return Err(io::Error::other("the host sent more data than it had announced"));
+            return Err(io::Error::other("the host sent more data than it announced"));
         }
         self.digest.update(bytes);
         if let Err(error) = self.out.write_all(bytes).await {

@@ -1,8 +1,8 @@
-//! The passwords for `sudo`. They stay in the memory of this process.
+//! Manages `sudo` passwords, which are kept only in this process's memory.
 //!
-//! PAM counts each wrong password and each unanswered question of sudo, and may then lock the account.
-//! So sudo starts only when a password is there, and on one host at a time. After a wrong password, the
-//! user answers the next question of the same sudo.
+//! PAM counts every wrong password and every unanswered sudo prompt, and may eventually lock the
+//! account. sudo is therefore started only when a password is available, and on one host at a time.
+//! After a wrong password, the user answers the next prompt of the same sudo process.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{LazyLock, OnceLock};
@@ -13,7 +13,7 @@ use tokio::sync::{Mutex, MutexGuard};
 use super::destination::Destination;
 use crate::error::{Error, Kind};
 
-/// Asks the user for a password. Returns `None` without an answer.
+/// Prompts the user for a password. Returns `None` if the user does not enter one.
 pub type Prompt = fn(question: &str) -> Option<String>;
 
 static PROMPT: OnceLock<Prompt> = OnceLock::new();
@@ -21,29 +21,30 @@ static PASSWORDS: LazyLock<Mutex<Passwords>> = LazyLock::new(Mutex::default);
 
 #[derive(Default)]
 struct Passwords {
-    /// The password that a new host gets. It no longer changes after a host has accepted it.
+    /// The password to try first on a new host. It is fixed once any host has accepted it.
     usual: Option<String>,
-    /// The password that sudo has accepted, by the name of the host.
+    /// The password that sudo accepted, by host name.
     accepted: BTreeMap<String, String>,
-    /// The hosts that have refused their last password. They get no further one.
+    /// The hosts that rejected their last password. No further passwords are sent to them.
     refusing: BTreeSet<String>,
-    /// True after a question to which the user gave no answer.
+    /// True once the user has left a prompt unanswered.
     is_user_silent: bool,
 }
 
-/// Without this call, no password is available, because this crate never asks the user.
+/// Installs the password prompt. Without it no password is available, because this crate never
+/// prompts the user itself.
 pub fn ask_with(prompt: Prompt) {
     let _ = PROMPT.set(prompt);
 }
 
-/// Waits for the open questions, and returns whether the user has typed a password. A command with a
-/// short time limit starts again then.
+/// Waits for pending prompts, and returns whether the user has typed a password. If so, a command
+/// with a short timeout should start over.
 pub async fn was_typed() -> bool {
     PASSWORDS.lock().await.usual.is_some()
 }
 
 impl Passwords {
-    /// Asks the user for a password, unless an earlier question got no answer.
+    /// Prompts the user for a password, unless an earlier prompt went unanswered.
     async fn ask(&mut self, question: String) -> Option<String> {
         if self.is_user_silent {
             return None;
@@ -59,7 +60,7 @@ impl Passwords {
     }
 }
 
-/// The right of one host to try passwords. The other hosts wait until it is dropped.
+/// Exclusive permission for one host to try passwords. The other hosts wait until it is dropped.
 pub(super) struct Turn<'a> {
     destination: &'a Destination,
     all: MutexGuard<'static, Passwords>,
@@ -68,9 +69,9 @@ pub(super) struct Turn<'a> {
 }
 
 impl<'a> Turn<'a> {
-    /// Waits for the other hosts, and chooses the first password: a known one, or one from the user.
-    /// Fails if this host has refused a password, or if another has and none has accepted one, because
-    /// further attempts could lock the account.
+    /// Waits for the other hosts, then chooses the first password to try: a known one, or one
+    /// entered by the user. Fails if this host has rejected a password, or if another host has and
+    /// none has accepted one, because further attempts could lock the account.
     pub(super) async fn take(destination: &'a Destination) -> Result<Turn<'a>, Refusal> {
         let mut all = PASSWORDS.lock().await;
         if all.refusing.contains(&destination.name) {
@@ -87,7 +88,8 @@ impl<'a> Turn<'a> {
         Ok(Turn { destination, all, password, is_sent: false })
     }
 
-    /// Returns the answer to the next question of sudo. A second question means a wrong password.
+    /// Returns the password for sudo's next prompt. A second prompt means that the previous
+    /// password was wrong.
     pub(super) async fn answer(&mut self) -> Result<String, Refusal> {
         if self.is_sent {
             self.record_refusal();
@@ -109,19 +111,20 @@ impl<'a> Turn<'a> {
     }
 }
 
-/// Why sudo has not run a command.
+/// Why sudo did not run a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Refusal {
     NeedsPassword,
     WrongPassword,
     NotTried,
     NeedsTerminal,
-    /// Has the words of sudo.
+    /// Holds sudo's own message.
     Other(String),
 }
 
 impl Refusal {
-    /// Reads the message of sudo or sudo-rs, because their exit code is the same for all causes.
+    /// Classifies the message from sudo or sudo-rs, because their exit code is the same for all
+    /// causes.
     pub(super) fn of(said: &str) -> Refusal {
         if said.contains("must have a tty") {
             Refusal::NeedsTerminal
@@ -134,25 +137,26 @@ impl Refusal {
         }
     }
 
-    /// Returns the error for the operator, with the remedy for this refusal of sudo.
+    /// Returns the error for the operator, with a hint on how to fix this sudo failure.
     pub(super) fn explain(self, destination: &Destination) -> Error {
         let Destination { name, deploy_dir, data_dir, ssh, .. } = destination;
         let login = ssh.user.as_deref().unwrap_or("ACCOUNT");
         let error = Error::new(Kind::Remote, "cannot use sudo").on(&**name);
         match self {
             Refusal::NeedsPassword => error
-                .because("sudo needs a password, but none was typed on a terminal")
+                .because("sudo needs a password, but none was entered on a terminal")
                 .hint("run the command on a terminal, or allow sudo without a password (NOPASSWD)"),
-            Refusal::WrongPassword => error.because("sudo refuses the password").hint(format!(
-                "run the command again. If the password was right, the account may be locked: \
-                 `faillock --user {login}` shows this, as root on the host"
+            Refusal::WrongPassword => error.because("sudo rejected the password").hint(format!(
+                "run the command again. If the password was correct, the account may be locked: \
+                 check with `faillock --user {login}` as root on the host"
             )),
             Refusal::NotTried => {
-                error.because("sudo was not tried, because another host has refused the password")
+                error.because("sudo was not attempted, because another host rejected the password")
             }
             Refusal::NeedsTerminal => error
                 .because(
-                    "sudo has the setting `requiretty`, but paxosctl opens no terminal on a host",
+                    "sudo is configured with `requiretty`, but paxosctl does not allocate a \
+                     terminal on the host",
                 )
                 .hint(format!(
                     "add the line `Defaults:{login} !requiretty` with `visudo` on the host"
@@ -160,11 +164,14 @@ impl Refusal {
             Refusal::Other(said) => {
                 let (deploy_dir, data_dir) = (deploy_dir.display(), data_dir.display());
                 let need = match ssh.sudo {
-                    Some(_) => "the login is not root, and must use sudo".to_owned(),
-                    None => format!("the login needs sudo to write to {deploy_dir} and {data_dir}"),
+                    Some(_) => "the ssh user is not root and must use sudo".to_owned(),
+                    None => {
+                        format!("the ssh user needs sudo to write to {deploy_dir} and {data_dir}")
+                    }
                 };
                 error.because(need).because(said).hint(message!(
-                    "allow the login to run all commands with sudo, or prepare the host once with ",
+                    "allow the ssh user to run all commands with sudo, or prepare the host once \
+                     with ",
                     Verb::Bootstrap.on(name)
                 ))
             }

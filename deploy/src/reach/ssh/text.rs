@@ -1,4 +1,5 @@
-//! Words for the shell of a host, and lines from a host.
+//! Text helpers: shell quoting for commands that are sent to a host, and bounded reading and
+//! sanitizing of its output.
 
 use std::io;
 use std::path::Path;
@@ -6,32 +7,34 @@ use std::path::Path;
 use api::format::harmless_text;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt};
 
-/// Quotes `text` as one word of a POSIX shell. The login shell of a host never reads such a word.
+/// Quotes `text` as a single POSIX shell word. The result is never parsed by the host's login
+/// shell, which may use a different syntax.
 pub fn quote(text: &str) -> String {
-    // A text from a host may contain a NUL byte. It stays inside the quotes, where `sh` drops it.
+    // A string from a host may contain a NUL byte. It stays inside the quotes, where `sh` drops it.
     let quoter = shlex::Quoter::new().allow_nul(true);
     quoter.quote(text).expect("only NUL bytes cause an error").into_owned()
 }
 
-/// Quotes `path` as one word of a POSIX shell.
+/// Quotes `path` as a single POSIX shell word.
 pub fn quote_path(path: &Path) -> String {
     quote(&path.display().to_string())
 }
 
-/// Returns the first lines and the last `count` lines of an error from a host, for a message.
+/// Returns the first lines and the last `count` lines of a host's error output, sanitized for use
+/// in a message.
 pub(crate) fn excerpt(text: &str, count: usize) -> String {
     Vec::from_iter(paxos_host::excerpt(text, count).lines().map(harmless_text)).join("\n")
 }
 
-/// Returns the last lines of a log from a host, for a message.
+/// Returns the last `count` lines of a host's log, sanitized for use in a message.
 pub(crate) fn last_lines(text: &str, count: usize) -> String {
     let lines: Vec<&str> = text.trim().lines().collect();
     let last = lines[lines.len().saturating_sub(count)..].iter();
     Vec::from_iter(last.map(|line| harmless_text(line))).join("\n")
 }
 
-/// Reads a line with its line break. Returns `None` if the stream ends before that. Without a limit,
-/// a host could fill the memory of this machine.
+/// Reads a line, including its newline. Returns `None` if the stream ends first. The limit
+/// `bytes_max` prevents a host from exhausting this machine's memory.
 pub(super) async fn read_line(
     from: &mut (impl AsyncBufRead + Unpin),
     bytes_max: u64,
@@ -39,7 +42,7 @@ pub(super) async fn read_line(
     let mut line = Vec::new();
     let length = from.take(bytes_max).read_until(b'\n', &mut line).await?;
     if length as u64 == bytes_max {
-        let text = format!("the host sent a longer answer than {} KiB", bytes_max >> 10);
+        let text = format!("the host's response exceeds {} KiB", bytes_max >> 10);
         return Err(io::Error::new(io::ErrorKind::InvalidData, text));
     }
     Ok(line.ends_with(b"\n").then(|| String::from_utf8_lossy(&line).into_owned()))

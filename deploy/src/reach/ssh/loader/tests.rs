@@ -1,4 +1,5 @@
-//! Runs the dialogue of the loader with the shells of this machine, as sshd would start them.
+//! Runs the loader dialog against the shells installed on this machine, started the way sshd would
+//! start them.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -14,14 +15,14 @@ use crate::reach::ssh::sudo;
 
 const MARK: &str = "paxosctl-0123";
 
-/// A login profile that disturbs commands in all known ways: it prints texts, reads stdin, and
-/// changes the folder, the language and `PATH`.
+/// A login profile that interferes with commands in every known way: it prints text, reads stdin,
+/// and changes the working directory, the locale and `PATH`.
 const PROFILE: &str = "echo welcome; echo to stderr >&2; read answer; cd /; umask 077\n\
     alias sh=false; LANG=de_DE.UTF-8; LC_ALL=tr_TR.UTF-8; PATH=/nonexistent\n\
     CDPATH=/usr; export LANG LC_ALL PATH CDPATH; set -u; trap 'echo bye' EXIT; printf 'no end'\n";
 
-/// Asks for the password in the file `password`, if this file exists. Like PAM, it counts wrong and
-/// missing answers, in the file `failures`.
+/// A fake sudo. If the file `password` exists, it prompts for the password stored there. Like PAM,
+/// it counts wrong and missing passwords, in the file `failures`.
 const SUDO: &str = r#"#!/bin/sh
 if [ "$1" = -n ]; then
   [ ! -e "$HOME/password" ] || { echo "sudo: a password is required" >&2; exit 1; }
@@ -41,7 +42,7 @@ echo used >> "$HOME/sudo.log"; shift 3; exec "$@"
 struct Host {
     home: tempfile::TempDir,
     destination: Destination,
-    /// The account of the login, if it is not that of the test.
+    /// The uid to log in as, if it differs from the test's own.
     uid: Option<u32>,
 }
 
@@ -64,14 +65,15 @@ impl Host {
             deploy_dir: home.path().join("it's $HOME"),
             data_dir: home.path().join("data"),
             binary: hosts::Binary::File(program()),
-            // In a user namespace, no folder belongs to root, so `Rights::Owner` would be refused.
+            // In a user namespace no directory is owned by root, so `Rights::Owner` would be
+            // rejected.
             rights: Rights::Login,
             ..Destination::of(&inventory, &inventory.hosts[0])
         };
         Host { home, destination, uid: None }
     }
 
-    /// Returns a host whose login is not root, and may not create the folders of the node.
+    /// Returns a host whose ssh user is not root and cannot create the node's directories.
     fn with_sudo() -> Host {
         let mut host = Host::new();
         host.uid = rustix::process::geteuid().is_root().then_some(65_534);
@@ -110,7 +112,7 @@ impl Host {
 }
 
 impl Login {
-    /// Lets `paxos-host` run a line, and returns its answer.
+    /// Has `paxos-host` run a shell command, and returns the response.
     async fn exec(&mut self, line: &str) -> String {
         let request =
             serde_json::json!({ "Exec": { "line": line, "as_node": false, "seconds": 60 } });
@@ -118,7 +120,7 @@ impl Login {
         read_line(&mut self.from, 4096).await.unwrap().unwrap_or_default()
     }
 
-    /// Returns an answer with the path of the running `paxos-host`, and with its arguments.
+    /// Returns a response that contains the path and arguments of the running `paxos-host`.
     async fn program(&mut self) -> String {
         self.exec("readlink /proc/$PPID/exe; cat /proc/$PPID/cmdline").await
     }
@@ -135,7 +137,8 @@ fn works(words: &[&str]) -> bool {
     output.is_ok_and(|output| output.status.success())
 }
 
-/// Logs in after `mounts`, in a private mount namespace. Returns `None` if this machine forbids it.
+/// Runs `mounts` in a private mount namespace, then logs in. Returns `None` if this machine does
+/// not permit that.
 async fn log_in_after(host: &Host, mounts: &str) -> Option<Result<Login>> {
     if !works(&["unshare", "-rm", "sh", "-c", mounts]) {
         return None;
@@ -208,7 +211,7 @@ async fn full_and_noexec_temporary_folders_are_skipped() {
 
     let mounts = format!("{two} && mount -t tmpfs -o size=4k none /dev/shm && HOME=/tmp");
     let error = log_in_after(&host, &mounts).await.unwrap().unwrap_err();
-    assert!(error.advice().to_string().contains("has free space and allows programs"));
+    assert!(error.advice().to_string().contains("must have free space and allow execution"));
 }
 
 #[tokio::test]
@@ -225,8 +228,8 @@ async fn installed_copy_runs_only_if_it_is_unchanged() {
     assert!(!host.path("has-run").exists());
 }
 
-/// The account of the node kills `paxos-host` during a transfer. It knows the mark from the list of
-/// processes, and another host has chosen the data.
+/// Simulates the node's account killing `paxos-host` during a transfer. That account can read the
+/// marker from the process list, and the transferred data was chosen by another host.
 #[tokio::test]
 #[ignore = "needs sudo and other shells"]
 async fn data_is_never_run_as_a_command() {
@@ -234,7 +237,7 @@ async fn data_is_never_run_as_a_command() {
     let mut login = host.log_in(&["sh"]).await.unwrap();
     login.exec("kill -9 $PPID").await;
     let data = format!("touch $HOME/has-run\n{MARK} touch $HOME/has-run\n").repeat(200);
-    // This fails if the shell has ended already.
+    // This fails if the shell has already exited.
     let _ = login.to.write_all(data.as_bytes()).await;
     drop(login.to);
     let mut said = String::new();
@@ -242,7 +245,8 @@ async fn data_is_never_run_as_a_command() {
     assert!(said.contains(&format!("{MARK} ended")) && !host.path("has-run").exists(), "{said}");
 }
 
-/// Otherwise, the login would run the programs of the account that has opened its folders.
+/// Otherwise, the ssh user would run binaries supplied by the account that made its directories
+/// world-writable.
 #[tokio::test]
 #[ignore = "needs sudo and other shells"]
 async fn open_folders_of_another_account_are_not_those_of_the_login() {
@@ -278,7 +282,7 @@ async fn sudo_gets_the_password_once_and_its_refusal_is_explained() {
     let host = Host::with_sudo();
     let refusal = async || host.log_in(&["sh"]).await.unwrap_err().to_string();
     host.write("password", b"it's $ecret");
-    assert!(refusal().await.contains("none was typed on a terminal"));
+    assert!(refusal().await.contains("none was entered on a terminal"));
     sudo::ask_with(|_| Some("it's $ecret".to_owned()));
     assert!(!host.log_in(&["sh"]).await.unwrap().program().await.contains("ecret"));
     host.write("forbidden", b"");
@@ -286,7 +290,7 @@ async fn sudo_gets_the_password_once_and_its_refusal_is_explained() {
     host.write("password", b"another");
     assert!(!host.path("failures").exists());
     for _ in 0..2 {
-        assert!(refusal().await.contains("sudo refuses the password"));
+        assert!(refusal().await.contains("sudo rejected the password"));
         assert_eq!(fs::read(host.path("failures")).unwrap(), b"xxx");
     }
 }
@@ -307,8 +311,11 @@ async fn hostile_host_cannot_prolong_the_dialogue_or_ask_for_a_password() {
         (format!("{MARK} password\n"), "cannot start paxos-host"),
         (format!("{MARK} needs-root\n").repeat(1_000), "cannot use sudo"),
         (format!("{GREETING} 0\x1b[2J\n"), "speaks protocol 0"),
-        (format!("{MARK} found sparc {}\n", "0".repeat(64)), "no paxos-host program for this host"),
-        ("x".repeat(1 << 20), "longer answer than 256 KiB"),
+        (
+            format!("{MARK} found sparc {}\n", "0".repeat(64)),
+            "no paxos-host binary is available for this host",
+        ),
+        ("x".repeat(1 << 20), "response exceeds 256 KiB"),
     ] {
         let (mut sent, mut from) = (Vec::new(), answers.as_bytes());
         let loader = Loader::new(&host.destination, MARK, &mut sent, &mut from);
