@@ -1,5 +1,5 @@
-# Scrapes all nodes of all clusters that have a target file. `paxosctl monitor render` writes these
-# files. They also set the labels cluster, node, host and zone.
+# Scrapes every node of every cluster that has a target file. `paxosctl monitor render` writes these files,
+# which also set the cluster, node, host and zone labels.
 global:
   scrape_interval: 5s
   scrape_timeout: 3s
@@ -8,7 +8,7 @@ global:
 rule_files:
   - rules/*.yml
 
-# The option `--alertmanager` writes this list.
+# The `--alertmanager` option writes this list.
 alerting:
   alertmanagers:
     - file_sd_configs:
@@ -20,20 +20,20 @@ alerting:
 scrape_configs:
   - job_name: paxos
     metrics_path: /metrics
-    # A node that does not allow this machine (scrape_from) then answers without metrics, and does not look dead.
+    # Makes a node that denies this machine (scrape_from) return an empty result, so it does not appear down.
     params: {refusal: [comment]}
-    # A node has about 600 series. A target with more than 10 000 is no node, so ignore its data.
+    # A node has about 600 series. A target with more than 10,000 is not a node, so discard its samples.
     sample_limit: 10000
-    # An attacker may control a node. It must not choose other addresses, or fill the memory.
+    # A compromised node must not be able to redirect Prometheus or exhaust its memory.
     follow_redirects: false
     body_size_limit: 5MB
     honor_timestamps: false
-    # Nor may it forge `up`, an alert or a recording rule, or write a sentence into the text of an alert.
+    # It must also not be able to forge `up`, alerts or recorded series, or inject text into an alert.
     metric_relabel_configs:
       - action: keep
         source_labels: [__name__, peer, kind, limit]
         regex: '(paxos|process)_\w+;[\w.-]{0,63};[\w.-]{0,63};\w{0,63}'
-      # An alert sets these labels. Its rule fails for all nodes if two series differ only in them.
+      # Alerts set these labels. If two series differed only in them, the rule would fail for all nodes.
       - action: labeldrop
         regex: severity|alertname
     file_sd_configs:
@@ -56,7 +56,7 @@ scrape_configs:
       - files: [gateways*.yml]
         refresh_interval: 10s
 
-  # Only an installed monitor fills this list.
+  # Only an installed monitor populates this list.
   - job_name: paxos-monitor
     file_sd_configs:
       - files: [monitor.json]

@@ -1,11 +1,11 @@
-//! Formats and reads dates.
+//! Formats and parses dates.
 
 use std::time::SystemTime;
 
 use jiff::Timestamp;
 
-/// Formats a time as RFC 3339 in UTC, without fractions of a second. A damaged file may hold a time
-/// after the year 9999, which RFC 3339 cannot express. The result then says so.
+/// Formats a time as RFC 3339 in UTC, truncated to whole seconds. A corrupt file may contain a time
+/// after the year 9999, which RFC 3339 cannot represent; the result is then "an invalid time".
 pub fn rfc3339(time: SystemTime) -> String {
     match Timestamp::try_from(time) {
         Ok(timestamp) => format!("{timestamp:.0}"),
@@ -13,8 +13,8 @@ pub fn rfc3339(time: SystemTime) -> String {
     }
 }
 
-/// Reads a time with a zone: RFC 3339, `2026-01-02 03:04 UTC`, or `2026-01-02 03:04:05.6 +0100 CET`
-/// as Alertmanager prints it.
+/// Parses a timestamp with a time zone: RFC 3339, `2026-01-02 03:04 UTC`, or
+/// `2026-01-02 03:04:05.6 +0100 CET` as printed by Alertmanager.
 pub fn parse(text: &str) -> Option<SystemTime> {
     let text = match Vec::from_iter(text.split_whitespace())[..] {
         [date, time, "UTC"] => format!("{date}T{time}Z"),

@@ -1,9 +1,9 @@
-//! The values of the metrics of [`crate::metrics`], and the text page that Prometheus reads. Any
-//! thread can change a value with atomic operations.
+//! Holds the values of the metrics defined in [`crate::metrics`], and renders them in the
+//! Prometheus text format. Values are atomic, so any thread can update them.
 //!
-//! The node gets the value of a metric in the table with a call such as
-//! `exposition.counter(&metrics::PREEMPTIONS)`. This call panics if the metric is not a counter.
-//! Code that runs often keeps the returned value, because the call takes a lock.
+//! To get a handle to a metric, call a method such as `exposition.counter(&metrics::PREEMPTIONS)`,
+//! which panics if the metric is not a counter. The call takes a lock, so hot paths should keep the
+//! handle.
 
 mod process;
 
@@ -29,7 +29,7 @@ enum Family {
 }
 
 impl Family {
-    /// Creates the family that fits the kind of `metric`, and adds it to `registry`.
+    /// Creates the family that matches the kind of `metric`, and adds it to `registry`.
     fn new(metric: &Metric, registry: &Registry) -> prometheus::Result<Family> {
         let Metric { name, kind, labels, help } = *metric;
         let options = Opts::new(name, help);
@@ -53,7 +53,7 @@ impl Family {
 }
 
 /// Adds `family` to `registry`. For a metric without labels, also creates its only series, so that
-/// the page shows it before its first change.
+/// it is exported before its first update.
 fn register<T: MetricVecBuilder + 'static>(
     family: MetricVec<T>,
     metric: &Metric,
@@ -66,7 +66,7 @@ fn register<T: MetricVecBuilder + 'static>(
     Ok(family)
 }
 
-/// All metrics of one node, or of one gateway.
+/// All metrics of a node or gateway.
 pub struct Exposition {
     registry: Registry,
     families: BTreeMap<&'static str, Family>,
@@ -74,7 +74,7 @@ pub struct Exposition {
 
 impl Default for Exposition {
     fn default() -> Exposition {
-        Exposition::new(TABLE).expect("the table of metrics is valid")
+        Exposition::new(TABLE).expect("the metrics table is valid")
     }
 }
 
@@ -87,8 +87,8 @@ impl Exposition {
         Ok(Exposition { registry, families })
     }
 
-    /// Returns the text page: the metrics of the table that have a series, and the metrics of the
-    /// process.
+    /// Renders the process metrics, and every metric in the table that has a series, in the
+    /// Prometheus text format.
     pub fn text(&self) -> String {
         let page = TextEncoder::new().encode_to_string(&self.registry.gather());
         page.expect("every family has a name and a series")
@@ -106,8 +106,8 @@ impl Exposition {
         self.histogram_with(metric, &[])
     }
 
-    /// Returns the series with these label values, in the order of the labels in the table. The
-    /// first call with new values creates the series.
+    /// Returns the series with these label values, given in the order of the metric's labels. The
+    /// series is created on first use.
     pub fn counter_with(&self, metric: &Metric, label_values: &[&str]) -> IntCounter {
         let Family::Counter(counters) = self.family(metric) else { wrong_kind(metric) };
         counters.with_label_values(label_values)
@@ -143,11 +143,11 @@ impl Exposition {
 }
 
 fn wrong_kind(metric: &Metric) -> ! {
-    panic!("{} is a {:?}, but the program uses it as another type", metric.name, metric.kind)
+    panic!("{} is a {:?}, but is used as a different type", metric.name, metric.kind)
 }
 
-/// Returns the value of a series on the metrics page. `series` is written as on the page: `name` or
-/// `name{label="value"}`.
+/// Returns the value of a series in `/metrics` output. `series` must be written as it appears
+/// there: `name` or `name{label="value"}`.
 pub fn metric_value(page: &str, series: &str) -> Option<f64> {
     let mut values = page.lines().filter_map(|line| line.strip_prefix(series));
     let value = values.find(|value| value.starts_with(char::is_whitespace))?;

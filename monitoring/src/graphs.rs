@@ -1,6 +1,6 @@
-//! Leader changes, chosen slots and replication lag of the last hour, for the page `/`. Each node
-//! records them ([`Recorder`]). [`merge`] lets the records of other nodes fill the time in which a
-//! node was down or cut off.
+//! The last hour of leader changes, chosen slots and replication lag, for the graphs on the status
+//! page. Each node records its own history ([`Recorder`]). [`merge`] uses the other nodes'
+//! histories to fill in periods when a node was down or partitioned.
 
 use std::collections::VecDeque;
 
@@ -11,19 +11,19 @@ use serde::{Deserialize, Serialize};
 pub const STEP_MS: u64 = 5_000;
 const POINTS_MAX: usize = 720;
 
-/// The highest values during one step. All are statistics of the whole cluster.
+/// The maximum values during one step. All of them are cluster-wide.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "[Option<u64>; 3]", into = "[Option<u64>; 3]")]
 pub struct Point {
     pub leader_changes: Option<u64>,
     pub chosen_slot: Option<u64>,
-    /// The largest lag of a follower.
+    /// The largest lag of any follower.
     pub lag_slots: Option<u64>,
 }
 
 impl Point {
     /// Returns the values that `status` reports. The point is empty if the node is stuck or has no
-    /// leader, because its values are then outdated.
+    /// leader, because its values are then stale.
     fn of(status: &NodeStatus) -> Point {
         if status.leader.is_none() || status.is_stuck() {
             return Point::default();
@@ -44,7 +44,8 @@ impl Point {
     }
 }
 
-// In JSON, a point is a list, because nodes read these points from their peers each second.
+// A point is serialized as a compact JSON array, because nodes fetch their peers' points every
+// second.
 impl From<[Option<u64>; 3]> for Point {
     fn from([leader_changes, chosen_slot, lag_slots]: [Option<u64>; 3]) -> Point {
         Point { leader_changes, chosen_slot, lag_slots }
@@ -57,22 +58,23 @@ impl From<Point> for [Option<u64>; 3] {
     }
 }
 
-/// The points of one node since its start, at most for an hour.
+/// A node's points since startup, covering at most one hour.
 #[derive(Debug, Default)]
 pub struct Recorder {
-    /// The newest point first.
+    /// Newest first.
     points: VecDeque<Point>,
-    /// The number of steps from the start of the node to the newest point.
+    /// The number of steps from node startup to the newest point.
     newest_step: u64,
 }
 
 impl Recorder {
-    /// Returns the content of the page `/history`: one point for each step, the newest first.
+    /// Returns the data for the `/history` endpoint: one point per step, newest first.
     pub fn points(&self) -> Vec<Point> {
         self.points.iter().copied().collect()
     }
 
-    /// Adds an empty point for each step that has begun, and merges `status` into the newest point.
+    /// Adds an empty point for each step that has started since the last call, and merges `status`
+    /// into the newest point.
     pub fn observe(&mut self, status: &NodeStatus) {
         // Use the uptime, because the wall clock may jump.
         let step = (status.uptime_ms + status.age_ms) / STEP_MS;
@@ -89,8 +91,8 @@ impl Recorder {
     }
 }
 
-/// Returns the highest values of all nodes for each step, the newest first. Points are matched by
-/// their position, so the clocks need not agree.
+/// Returns the maximum across all nodes for each step, newest first. Points are matched by
+/// position, so the nodes' clocks need not agree.
 pub fn merge(histories: &[Vec<Point>]) -> Vec<Point> {
     let mut merged: Vec<Point> = Vec::new();
     for points in histories {

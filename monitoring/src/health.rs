@@ -1,14 +1,15 @@
-//! Judges the health of the cluster from one sample for each node, all taken at the same time: is
-//! the cluster healthy, and how many more failures does it survive? All functions are pure.
+//! Evaluates cluster health from one sample per node, all taken at the same time: is the cluster
+//! healthy, and how many more failures can it tolerate? All functions are pure.
 //!
-//! *The headroom is the number of further failures that the cluster survives.* It is a safe
-//! estimate, because it includes only healthy voters whose status could be read. A healthy voter
-//! can accept proposals, is in contact with the leader, and has caught up. A voter that this
-//! machine cannot read may still be connected to the leader, and keep the cluster available.
+//! *The headroom is the number of additional failures that the cluster can tolerate.* It is a
+//! conservative estimate, because it counts only healthy voters whose status could be read. A
+//! healthy voter can accept proposals, is in contact with the leader, and has caught up. A voter
+//! that cannot be read from this machine may still be connected to the leader and keep the cluster
+//! available.
 //!
-//! *A node that was read earlier than the leader must not seem to lag.* Both the follower and the
-//! leader report how far the follower is. An outdated report can only make the lag too high, so the
-//! smaller lag is used.
+//! *A node that was sampled before the leader must not appear to lag.* Both the follower and the
+//! leader report the follower's progress. A stale report can only overstate the lag, so the smaller
+//! of the two lags is used.
 
 mod backups;
 mod findings;
@@ -33,13 +34,13 @@ pub use hint::Hint;
 pub use hints::frozen_hint;
 pub use table::{COLUMNS, VERSION_COLUMN};
 
-/// What the inventory says about the cluster.
+/// What the inventory specifies for the cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Expectations {
     pub cluster: String,
     /// Maximum lag of a healthy node, in slots (`guard.max_lag_slots`). 0 means the default.
     pub max_lag_slots: u64,
-    /// Ids of the hosts that should be voters. Empty if this is not known.
+    /// Ids of the hosts that should be voters. Empty if unknown.
     pub voters: BTreeSet<u32>,
 }
 
@@ -47,15 +48,14 @@ pub struct Expectations {
 #[serde(rename_all = "lowercase")]
 pub enum Health {
     Healthy,
-    /// The cluster serves requests, but it lacks redundancy, refuses writes or is slow, or some
-    /// programs cannot reach it.
+    /// The cluster serves requests, but it has reduced redundancy, rejects writes or is slow, or
+    /// some applications cannot reach it.
     Degraded,
-    /// The cluster cannot serve requests, because no leader has contact with a quorum of the
-    /// voters.
+    /// The cluster cannot serve requests, because no leader is in contact with a quorum of voters.
     Unavailable,
-    /// Too few nodes could be read to say whether the cluster serves requests.
+    /// Too few nodes could be read to determine whether the cluster serves requests.
     Unknown,
-    /// The reports of two nodes contradict each other: a safety violation.
+    /// Two nodes' reports contradict each other, which is a safety violation.
     Divergent,
 }
 
@@ -65,33 +65,35 @@ pub struct ClusterStatus {
     pub schema_version: u32,
     pub cluster: String,
     pub verdict: Health,
-    /// Number of nodes that run. It includes the `unreadable` nodes.
+    /// Number of running nodes, including the `unreadable` ones.
     pub up: usize,
-    /// Number of nodes that run, but cannot be read from this machine.
+    /// Number of nodes that are running but cannot be read from this machine.
     pub unreadable: usize,
-    /// Number of nodes that should run.
+    /// Number of nodes that should be running.
     pub total: usize,
     pub headroom: usize,
     pub voters: usize,
-    /// How many voters are missing for a quorum, if only voters with a readable status are counted.
+    /// How many more voters are needed for a quorum, counting only voters whose status could be
+    /// read.
     pub voters_missing: usize,
     pub leader: Option<Leader>,
-    /// True if writes that add data are refused, because disks or the memory of a node are full.
+    /// True if writes that add data are rejected, because disks are full or a node is at its memory
+    /// limit.
     pub refuses_writes: bool,
-    /// How often another node has become the leader, since the cluster was created.
+    /// Number of leader changes since the cluster was created.
     pub leader_changes: u64,
     #[serde(with = "api::status::string")]
     pub chosen_slot: u64,
-    /// Memory that the data uses.
+    /// Memory used by the data.
     #[serde(default, with = "api::status::string")]
     pub store_bytes: u64,
-    /// The lowest limit for the data that a member has; 0 if there is none.
+    /// The lowest data size limit of any member, or 0 if there is no limit.
     #[serde(default, with = "api::status::string")]
     pub store_limit_bytes: u64,
     /// True if some nodes could not be read. The slots and the headroom may then be too low.
     pub partial: bool,
     pub insecure: Vec<String>,
-    /// `None` if no node that was read sends backups.
+    /// `None` if none of the nodes that were read sends backups.
     pub backup: Option<Backups>,
     pub rows: Vec<Row>,
     pub hints: Vec<Hint>,
@@ -105,14 +107,14 @@ pub struct Leader {
     pub for_ms: u64,
 }
 
-/// One line of the status table, for one node.
+/// One node's row in the status table.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Row {
     pub node: String,
     pub id: u32,
     pub host: String,
     pub state: State,
-    /// The reason why the node is down or not healthy, or why its answer is not valid.
+    /// Why the node is down or unhealthy, or why its response is invalid.
     pub reason: Option<String>,
     pub ballot: Option<Ballot>,
     pub chosen_slot: Option<String>,
@@ -124,7 +126,7 @@ pub struct Row {
     pub sync_p99_us: Option<u64>,
     pub disk_used_percent: Option<u64>,
     pub version: Option<String>,
-    /// True if most nodes run another version or build.
+    /// True if most nodes run a different version or build.
     pub version_drift: bool,
     pub via: Option<Via>,
 }
@@ -136,34 +138,34 @@ pub enum State {
     Follower,
     Candidate,
     Learner,
-    /// The node is not a member of the newest configuration.
+    /// The node is not a member of the latest configuration.
     NonMember,
-    /// The node still reads its journal after its start.
+    /// The node is starting up and still replaying its journal.
     Loading,
-    /// The same request ends the node at each start.
+    /// The node crashes on the same request every time it starts.
     Crashing,
-    /// The node or its host is alive, but this machine cannot read the status.
+    /// The node or its host is alive, but its status cannot be read from this machine.
     Unreadable,
-    /// No answer in time. The node may still be running.
+    /// The status request timed out. The node may still be running.
     NoAnswer,
-    /// The host answers neither HTTP nor ssh, and no other node is connected to the node.
+    /// The host responds to neither HTTP nor ssh, and no peer is connected to the node.
     Unreachable,
-    /// The host answers, but no node runs there.
+    /// The host responds, but the node is not running.
     #[default]
     Down,
-    /// Another node or other software answers at this address.
+    /// A different node, or other software, is listening at this address.
     Unexpected,
 }
 
 impl ClusterStatus {
-    /// Shows `hint` instead of the advice to start the node `name`, which cannot start.
+    /// Replaces the hint to start node `name` with `hint`, for a node that cannot start.
     pub fn replace_advice_to_start(&mut self, name: &str, hint: Hint) {
         if let Some(own) = self.hints.iter_mut().find(|it| it.is_to_start(name)) {
             *own = hint;
         }
     }
 
-    /// Shows the `root_cause` of a node's problem instead of all hints about its consequences.
+    /// Replaces all hints about the symptoms of a node's problem with its `root_cause`.
     pub fn replace_hints_about(&mut self, name: &str, root_cause: Hint) {
         let first = self.hints.iter().position(|it| it.is_about(name)).unwrap_or(self.hints.len());
         self.hints.retain(|it| !it.is_about(name));
@@ -184,16 +186,17 @@ impl Health {
     }
 }
 
-/// Prints the same word as in JSON.
+/// Prints the same string as in JSON.
 impl fmt::Display for Health {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(f)
     }
 }
 
-/// Judges the health of the cluster. Returns the rows in the order of `samples`.
+/// Evaluates the health of the cluster. The rows are in the order of `samples`.
 pub fn judge(samples: &[Sample], expect: &Expectations) -> ClusterStatus {
-    // Do this before foreign nodes are dropped, so that a hostile host cannot hide a changed program.
+    // Do this before dropping nodes of other clusters, so that a compromised host cannot hide a
+    // modified binary.
     let changed_programs = samples.iter().filter_map(findings::changed_program);
     let samples = without_foreigners(samples, expect);
     let view = View::new(&samples, expect);
@@ -226,7 +229,7 @@ pub fn judge(samples: &[Sample], expect: &Expectations) -> ClusterStatus {
     let mut hints: Vec<Hint> = contradictions.into_iter().map(Hint::from).collect();
     hints.extend(view.hints(&samples, &rows, verdict, &findings));
     hints.extend(changed_programs.map(|finding| finding.hint()));
-    // If a host is not a member, count it only if its node answers.
+    // Count a non-member only if its node responds.
     let is_expected = |sample: &&Sample| sample.outcome.is_ok() || view.is_member(sample.target.id);
     let total = samples.iter().filter(is_expected).count();
     let unreadable = samples.iter().filter(|sample| view.is_alive_but_unread(sample)).count();
@@ -266,7 +269,7 @@ fn without_foreigners(samples: &[Sample], expect: &Expectations) -> Vec<Sample> 
         let has_other_name = !expect.cluster.is_empty() && *cluster != expect.cluster;
         if has_other_name || our_uuid.as_ref().is_some_and(|our_uuid| our_uuid != cluster_uuid) {
             let text = format!(
-                "{}: answers as a node of cluster {cluster} ({cluster_uuid})",
+                "{}: responds as a node of cluster {cluster} ({cluster_uuid})",
                 sample.target.http
             );
             sample.outcome = Err(Failure::Unexpected(text));
@@ -275,8 +278,7 @@ fn without_foreigners(samples: &[Sample], expect: &Expectations) -> Vec<Sample> 
     samples
 }
 
-/// Returns the most frequent text. If several are equally frequent, the last one in alphabetical
-/// order.
+/// Returns the most frequent string. Ties go to the last one in alphabetical order.
 fn most_common(texts: impl Iterator<Item = impl Into<String>>) -> Option<String> {
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     for text in texts.map(Into::into).filter(|text| !text.is_empty()) {

@@ -1,4 +1,5 @@
-//! Requests single pages over HTTP, each on its own connection. Nodes and gateways answer with [`server`].
+//! A minimal HTTP client that opens one connection per request. Nodes and gateways serve their
+//! endpoints with [`server`].
 
 pub mod server;
 
@@ -12,7 +13,7 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpSocket, TcpStream};
 
-/// Maximum length of the body of an answer.
+/// Maximum size of a response body.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,36 +22,37 @@ pub struct Answer {
     pub text: String,
 }
 
-/// Requests one page on a new connection, within this time.
+/// Sends a GET request on a new connection, with the timeout `within`.
 pub async fn get(address: &str, path: &str, within: Duration) -> io::Result<Answer> {
     send(TcpStream::connect(address), request_for(path)?, within).await
 }
 
-/// Like [`get`], for an address of this machine. The request also comes from this address, because the
-/// node may not know the other addresses of its machine.
+/// Like [`get`], for an address of this machine. The request is also sent from that address,
+/// because the node may not recognize its machine's other addresses.
 pub async fn get_local(address: SocketAddr, path: &str, within: Duration) -> io::Result<Answer> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.bind((address.ip(), 0).into())?;
     send(socket.connect(address), request_for(path)?, within).await
 }
 
-/// HTTP/1.0 needs no header `Host`. A node would refuse a name that it does not know.
+/// Uses HTTP/1.0, which needs no `Host` header. A node would reject a host name that it does not
+/// know.
 fn request_for(path: &str) -> io::Result<Request<String>> {
     Request::get(path).version(Version::HTTP_10).body(String::new()).map_err(io::Error::other)
 }
 
-/// Connects, sends the request and reads the answer, all within this time.
+/// Connects, sends the request and reads the response. The timeout `within` covers all three steps.
 pub async fn send<S: AsyncRead + AsyncWrite + Unpin>(
     connect: impl Future<Output = io::Result<S>>,
     request: Request<String>,
     within: Duration,
 ) -> io::Result<Answer> {
-    let timeout_text = format!("no answer within {} ms", within.as_millis());
+    let timeout_text = format!("no response within {} ms", within.as_millis());
     let answer = tokio::time::timeout(within, async { exchange(connect.await?, request).await });
     answer.await.unwrap_or_else(|_| Err(io::Error::new(ErrorKind::TimedOut, timeout_text)))
 }
 
-/// Sends `request` on `stream`, and reads an answer of at most [`ANSWER_BYTES_MAX`].
+/// Sends `request` on `stream`, and reads a response of at most [`ANSWER_BYTES_MAX`].
 async fn exchange(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     request: Request<String>,
@@ -63,7 +65,7 @@ async fn exchange(
         while let Some(frame) = response.frame().await {
             body.extend_from_slice(&frame.map_err(describe)?.into_data().unwrap_or_default());
             if body.len() > ANSWER_BYTES_MAX {
-                let text = "the answer is longer than any page of a node";
+                let text = "the response is too large to come from a node";
                 return Err(io::Error::new(ErrorKind::InvalidData, text));
             }
         }
@@ -78,16 +80,19 @@ async fn exchange(
     }
 }
 
-/// Drops the connection as soon as it has ended, so that no request waits for it.
+/// Drops the connection as soon as it finishes, so that no request keeps waiting on it.
 async fn drive<F: Future>(connection: F) -> F::Output {
     connection.await
 }
 
 fn describe(error: hyper::Error) -> io::Error {
     if error.is_parse() {
-        return io::Error::new(ErrorKind::InvalidData, "the answer is not HTTP");
+        return io::Error::new(ErrorKind::InvalidData, "the response is not HTTP");
     }
-    io::Error::new(ErrorKind::UnexpectedEof, "the connection was closed without a complete answer")
+    io::Error::new(
+        ErrorKind::UnexpectedEof,
+        "the connection was closed before the response was complete",
+    )
 }
 
 #[cfg(test)]
@@ -96,7 +101,7 @@ mod tests {
 
     use super::*;
 
-    /// Requests a page from a server that sends `answer` and closes the connection.
+    /// Sends a request to a server that responds with `answer` and closes the connection.
     async fn get_from_server(answer: &[u8]) -> io::Result<Answer> {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?.to_string();

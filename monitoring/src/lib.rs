@@ -1,11 +1,14 @@
-//! Monitoring: the metrics of a node, and the health of the cluster.
+//! Node metrics and cluster health.
 //!
-//! - [`metrics`]: the table of all metrics. [`exposition`]: their values, and the metrics page.
-//! - [`scrape`]: reads the pages of all nodes with [`http`]. [`sample`]: the result for one node.
-//! - [`health`]: judges the cluster. [`membership`]: compares the members with the inventory.
-//! - [`overview`]: the cluster for the page in the browser. [`timeline`], [`graphs`]: the last hour.
+//! - [`metrics`]: the table of all metrics. [`exposition`]: their values, and the `/metrics`
+//!   output.
+//! - [`scrape`]: fetches the status of all nodes with [`http`]. [`sample`]: the result for one
+//!   node.
+//! - [`health`]: evaluates cluster health. [`membership`]: compares the members with the inventory.
+//! - [`overview`]: the data for the status page. [`timeline`], [`graphs`]: the last hour of
+//!   history.
 //! - [`monitor`]: runs Prometheus and Grafana on the operator's machine.
-//! - [`logging`]: the log output of our programs. [`date`]: formats dates.
+//! - [`logging`]: log output for our binaries. [`date`]: formats dates.
 
 pub mod date;
 pub mod exposition;
@@ -21,5 +24,5 @@ pub mod sample;
 pub mod scrape;
 pub mod timeline;
 
-/// What to do about each alert, as Markdown.
+/// The runbook, in Markdown: what to do about each alert.
 pub const RUNBOOK: &str = include_str!("../RUNBOOK.md");

@@ -1,4 +1,4 @@
-//! The log output of our programs, with one line for each event that passes the filter:
+//! Log output for our binaries, with one line per event that passes the filter:
 //!
 //! `2026-12-21T03:11:42.123456Z  INFO elected ballot=7.2`
 
@@ -15,12 +15,11 @@ use tracing_subscriber::{fmt as lines, registry, reload};
 
 pub use log_limiter::LogLimiter;
 
-/// Reads a filter, which selects events by their level and their target (the module that writes the
-/// event). For example, `info,node=debug` selects level `info` and above, and for targets that
-/// begin with `node` also `debug`. If several rules match a target, the one with the longest name
-/// applies.
+/// Parses a filter that selects events by level and target (the module that emits the event). For
+/// example, `info,node=debug` selects level `info` and above, and also `debug` for targets that
+/// start with `node`. If several rules match a target, the one with the longest name applies.
 ///
-/// [`Targets`] can read such a text too, but it takes a misspelled level for the name of a target.
+/// [`Targets`] can parse this syntax too, but it mistakes a misspelled level for a target name.
 pub fn filter(text: &str) -> Result<Targets, String> {
     let mut filter = Targets::new().with_default(LevelFilter::ERROR);
     for word in text.split(',').map(str::trim).filter(|word| !word.is_empty()) {
@@ -41,8 +40,8 @@ fn level(word: &str) -> Result<LevelFilter, String> {
     })
 }
 
-/// Starts the log of this process. `output` gets each line with its line feed. The returned
-/// function changes the filter.
+/// Initializes logging for this process. `output` receives each line, including its newline. The
+/// returned function changes the filter.
 pub fn start(
     filter: Targets,
     output: impl for<'a> MakeWriter<'a> + Send + Sync + 'static,
@@ -54,11 +53,11 @@ pub fn start(
     });
     let lines = lines::layer().with_target(false).fmt_fields(fields.delimited(" "));
     registry().with(filter).with(lines.with_writer(output)).init();
-    move |new| handle.reload(new).expect("the log lives as long as the process")
+    move |new| handle.reload(new).expect("the subscriber lives as long as the process")
 }
 
-/// Escapes control characters, because values from the network must not control the operator's
-/// terminal. Line feeds are not escaped, because some errors have several lines.
+/// Escapes control characters, so that values from the network cannot inject escape sequences into
+/// the operator's terminal. Newlines are not escaped, because some errors span several lines.
 struct Printable<'a>(&'a mut dyn Write);
 
 impl Write for Printable<'_> {

@@ -1,10 +1,10 @@
-//! Hints about differences between the inventory and the members of the cluster.
+//! Hints about differences between the inventory and the cluster's membership.
 
 use api::messages::{Message, Verb, message};
 use api::status::{Configuration, Member, MemberRole};
 
-/// Compares a host of the inventory with the configuration of the cluster, and returns a hint if
-/// they differ. `wanted` is the host's role in the inventory, if known.
+/// Compares a host in the inventory with the cluster configuration, and returns a hint if they
+/// differ. `wanted` is the host's role in the inventory, if known.
 pub fn difference(
     name: &str,
     id: u32,
@@ -30,8 +30,8 @@ pub fn difference(
             " makes it a voter"
         )),
         (MemberRole::Voter, MemberRole::Learner) => Some(message!(
-            "{name} is a voter, but a learner in the inventory. A voter never becomes a \
-                 learner again: write role = \"voter\" in the inventory, or remove the node with ",
+            "{name} is a voter, but a learner in the inventory. A voter cannot be demoted to a \
+                 learner: write role = \"voter\" in the inventory, or remove the node with ",
             Verb::MemberRemove.with(name)
         )),
         _ => None,
@@ -39,11 +39,11 @@ pub fn difference(
     hint.map(|hint| hint.about(name))
 }
 
-/// Returns the hint for a host of the inventory that was removed from the cluster.
+/// Returns the hint for a host in the inventory that was removed from the cluster.
 pub fn removed(name: &str, id: u32) -> Message {
     message!(
-        "{name} (id {id}) was removed from the cluster, and its id is never used again. Delete its \
-         [[host]] from the inventory, because paxosctl trusts every host there"
+        "{name} (id {id}) was removed from the cluster, and its id can never be reused. Delete its \
+         [[host]] from the inventory, because paxosctl trusts every host listed there"
     )
     .about(name)
 }

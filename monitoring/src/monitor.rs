@@ -1,5 +1,6 @@
-//! The files and the command lines of Prometheus and Alertmanager. `paxosctl monitor` starts
-//! these programs and [`grafana`] on the operator's machine, and the crate `service` on a host.
+//! Generates the configuration files and command lines for Prometheus and Alertmanager. These
+//! components and [`grafana`] are started by `paxosctl monitor` on the operator's machine, and by
+//! the `service` crate on a host.
 //!
 //! ```text
 //! <dir>/prometheus/prometheus.yml, alertmanagers.json, gateways.yml, rules/*.yml, targets/<cluster>.json, data/
@@ -19,7 +20,7 @@ use api::service::{MonitorSettings, PROMETHEUS, ProgramSettings, ScrapeTarget};
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
 
-/// A file to write. The path is relative to the common folder of Prometheus and Grafana.
+/// A file to write. The path is relative to the directory that Prometheus and Grafana share.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct File {
     pub path: String,
@@ -29,21 +30,21 @@ pub struct File {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommandLine {
     pub name: &'static str,
-    /// Possible names or paths of the program. The first existing program is used.
+    /// Candidate names or paths of the component's binary. The first one that exists is used.
     pub programs: &'static [&'static str],
     pub args: Vec<String>,
-    /// The variables that the program gets in addition to the inherited ones.
+    /// Environment variables to set in addition to the inherited ones.
     pub environment: Vec<(&'static str, String)>,
     pub listen: SocketAddr,
-    /// This page has the code 200 when the process is ready.
+    /// The endpoint that returns 200 once the process is ready.
     pub ready_path: &'static str,
-    /// The page to open in the operator's browser.
+    /// The URL to open in the operator's browser.
     pub url: String,
-    /// Tells the operator where to get the program.
+    /// Tells the operator how to install the component.
     pub get_it: &'static str,
 }
 
-/// The state of a program that was started.
+/// The state of a component that has been started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
     NotReady,
@@ -57,10 +58,10 @@ impl CommandLine {
         find_program(self.programs)
     }
 
-    /// Returns the command that starts the program in `dir`. The caller decides where the output
-    /// goes, and whether the program outlives the caller.
+    /// Returns the command that starts the component in `dir`. The caller decides where its output
+    /// goes, and whether it outlives the caller.
     pub fn prepare(&self, dir: &Path) -> io::Result<Command> {
-        // Another program at this port would make ours look ready.
+        // Another process listening on this port would make ours appear ready.
         TcpListener::bind(self.listen)?;
         let mut command = Command::new(self.find_program().ok_or(io::ErrorKind::NotFound)?);
         command.args(&self.args).envs(self.environment.clone()).current_dir(dir);
@@ -82,15 +83,15 @@ impl CommandLine {
 /// Returns the absolute path of the first of `programs` that exists, searching in PATH.
 pub(crate) fn find_program(programs: &[&str]) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    // cron gives its jobs a PATH without this folder.
+    // cron runs its jobs with a PATH that does not include this directory.
     let folders = || std::env::split_paths(&path).chain(["/usr/local/bin".into()]);
-    // If `program` is an absolute path, `join` ignores the folder and returns this path.
+    // If `program` is an absolute path, `join` ignores the directory and returns that path.
     let mut candidates = programs.iter().flat_map(|it| folders().map(move |dir| dir.join(it)));
-    // The program runs in another folder, and PATH may have relative entries.
+    // The component runs in a different directory, and PATH may have relative entries.
     std::path::absolute(candidates.find(|file| file.is_file())?).ok()
 }
 
-/// Returns the address at which a machine reaches its own listener.
+/// Returns the address at which a listener can be reached from the same machine.
 pub fn local(listen: SocketAddr) -> SocketAddr {
     match listen.ip() {
         IpAddr::V4(Ipv4Addr::UNSPECIFIED) => (Ipv4Addr::LOCALHOST, listen.port()).into(),
@@ -101,22 +102,22 @@ pub fn local(listen: SocketAddr) -> SocketAddr {
 
 const SCRAPE_TIMEOUT_MAX: Duration = Duration::from_secs(3);
 const RETENTION: &str = "15d";
-/// The settings that a monitor makes from the receivers of the inventory.
+/// The Alertmanager configuration that a monitor generates from the receivers in the inventory.
 pub const ALERTMANAGER_CONFIG: &str = "alertmanager/alertmanager.yml";
-/// Alertmanager notes here which messages it has sent.
+/// Where Alertmanager records which notifications it has sent.
 pub const NOTIFICATION_LOG: &str = "alertmanager/data/nflog";
 const MONITOR_TARGET: &str = "prometheus/monitor.json";
 const ALERTMANAGERS: &str = "prometheus/alertmanagers.json";
 
-/// The path and the text of each file. [`render`] replaces some settings in these texts.
+/// The path and contents of each file. [`render`] substitutes some settings in them.
 const FILES: [(&str, &str); 3] = [
     ("prometheus/prometheus.yml", include_str!("../prometheus/prometheus.yml")),
     ("prometheus/rules/recording.yml", include_str!("../prometheus/rules/recording.yml")),
     ("prometheus/rules/alerts.yml", include_str!("../prometheus/rules/alerts.yml")),
 ];
 
-/// A template of Prometheus that links to the runbook at a node that runs. If no node runs, the
-/// alert names the file in the repository instead.
+/// A Prometheus template that links to the runbook on a running node. If no node is running, the
+/// alert refers to the file in the repository instead.
 const RUNBOOK_LINK: &str = "{{ with query `up{job='paxos'} == 1` }}\
                             http://{{ . | first | label `instance` }}\
                             /runbook{{ else }}monitoring/RUNBOOK.md{{ end }}";
@@ -131,7 +132,7 @@ pub fn render(
 ) -> Vec<File> {
     assert!(dir.is_absolute(), "{} must be an absolute path", dir.display());
     let interval = settings.scrape_interval;
-    // Prometheus accepts no scrape timeout that is longer than the scrape interval.
+    // Prometheus rejects a scrape timeout that is longer than the scrape interval.
     let timeout = interval.min(SCRAPE_TIMEOUT_MAX);
     let replacements = [
         ("_interval: 5s", format!("_interval: {}ms", interval.as_millis())),
@@ -144,7 +145,7 @@ pub fn render(
     files
 }
 
-/// Takes the path and the text of each file, and applies the replacements to the texts, in their order.
+/// Applies the replacements, in order, to `files`, which are pairs of path and contents.
 pub(crate) fn replace_settings(
     files: &[(&str, &str)],
     replacements: &[(&str, String)],
@@ -164,8 +165,8 @@ pub(crate) fn replace_settings(
     replaced
 }
 
-/// Returns the file with the nodes of a cluster, for Prometheus' `file_sd_configs`. If this file is
-/// removed, Prometheus stops reading the metrics of the cluster.
+/// Returns the file that lists a cluster's nodes for Prometheus' `file_sd_configs`. If this file is
+/// removed, Prometheus stops scraping the cluster.
 pub fn targets_file(cluster: &str, targets: &[ScrapeTarget]) -> File {
     File {
         path: format!("prometheus/targets/{cluster}.json"),
@@ -173,7 +174,7 @@ pub fn targets_file(cluster: &str, targets: &[ScrapeTarget]) -> File {
     }
 }
 
-/// Like [`targets_file`], for the gateways of the inventory. JSON is valid YAML.
+/// Like [`targets_file`], for the gateways in the inventory. JSON is valid YAML.
 pub fn gateways_file(cluster: &str, targets: &[ScrapeTarget]) -> File {
     File {
         path: format!("prometheus/gateways-{cluster}.yml"),
@@ -181,13 +182,14 @@ pub fn gateways_file(cluster: &str, targets: &[ScrapeTarget]) -> File {
     }
 }
 
-/// Returns the file with which Prometheus reads the metrics of its own monitor.
+/// Returns the target file that makes Prometheus scrape the monitor that runs it.
 pub fn monitor_file(cluster: &str, address: SocketAddr) -> File {
     let groups = json!([{ "targets": [local(address)], "labels": { "cluster": cluster } }]);
     File { path: MONITOR_TARGET.to_owned(), text: format!("{groups:#}\n") }
 }
 
-/// Formats `targets` for Prometheus' `file_sd_configs`. The label `label_of_name` gets their names.
+/// Formats `targets` for Prometheus' `file_sd_configs`. Each target's name goes into the label
+/// `label_of_name`.
 fn target_groups_json(cluster: &str, label_of_name: &str, targets: &[ScrapeTarget]) -> String {
     let group = |ScrapeTarget { node, host, zone, address }: &ScrapeTarget| {
         let mut labels = json!({ "cluster": cluster, label_of_name: node, "host": host });
@@ -200,13 +202,13 @@ fn target_groups_json(cluster: &str, label_of_name: &str, targets: &[ScrapeTarge
     format!("{groups:#}\n")
 }
 
-/// Returns the file that says where Prometheus sends alerts. It is no part of [`render`], so that
-/// alerts still arrive after a later command that names no Alertmanager.
+/// Returns the file that lists where Prometheus sends alerts. It is not part of [`render`], so that
+/// alerts are still delivered after a later command that specifies no Alertmanager.
 pub fn alertmanagers_file(all: &[Alertmanager]) -> File {
     File { path: ALERTMANAGERS.to_owned(), text: alertmanager::to_json(all) }
 }
 
-/// Returns the addresses to which the Prometheus of `dir` sends alerts.
+/// Returns the addresses that the Prometheus in `dir` sends alerts to.
 pub fn alertmanagers(dir: &Path) -> Vec<String> {
     alertmanager::addresses_in(&fs::read_to_string(dir.join(ALERTMANAGERS)).unwrap_or_default())
 }
@@ -217,7 +219,7 @@ pub fn write(dir: &Path, files: &[File]) -> io::Result<()> {
     for folder in ["prometheus/data", grafana::DATA_DIR, "prometheus/targets"] {
         fs::create_dir_all(dir.join(folder))?;
     }
-    // The settings of Prometheus name these three lists. Create the missing ones without entries.
+    // The Prometheus configuration refers to these three lists. Create any missing ones empty.
     let gateways = File {
         path: "prometheus/gateways.yml".to_owned(),
         text: include_str!("../prometheus/gateways.yml").to_owned(),
@@ -227,11 +229,11 @@ pub fn write(dir: &Path, files: &[File]) -> io::Result<()> {
     let missing = empty_lists.iter().filter(|list| !dir.join(&list.path).exists());
     for File { path, text } in missing.chain(files) {
         let path = dir.join(path);
-        // Skip an unchanged file, because a monitor must start on a full disk too.
+        // Skip unchanged files, because a monitor must be able to start on a full disk.
         if fs::read_to_string(&path).is_ok_and(|found| found == *text) {
             continue;
         }
-        let parent = path.parent().expect("the path of each file begins with `dir`");
+        let parent = path.parent().expect("every path starts with `dir`");
         fs::create_dir_all(parent)?;
         let partial = path.with_extension("part");
         fs::write(&partial, text)?;
@@ -240,7 +242,8 @@ pub fn write(dir: &Path, files: &[File]) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the programs of a monitor. Prometheus comes first. A monitor works without the others.
+/// Returns the command lines of a monitor's components. Prometheus comes first; the others are
+/// optional.
 pub fn commands(dir: &Path, settings: &MonitorSettings) -> [CommandLine; 3] {
     let config = settings.alertmanager_config.as_deref();
     [
@@ -253,8 +256,8 @@ pub fn commands(dir: &Path, settings: &MonitorSettings) -> [CommandLine; 3] {
 pub fn prometheus_command(dir: &Path, settings: &ProgramSettings) -> CommandLine {
     let dir = dir.join("prometheus");
     let url = format!("http://{}", settings.prometheus);
-    // A sample counts as current for this long. With the default of 5 minutes, a node that has died
-    // while Prometheus was down would still seem to lead.
+    // How long a sample counts as current. With the default of 5 minutes, a node that died while
+    // Prometheus was down would still appear to be the leader.
     let lookback = 2 * settings.scrape_interval + Duration::from_secs(10);
     CommandLine {
         name: PROMETHEUS,
@@ -265,7 +268,7 @@ pub fn prometheus_command(dir: &Path, settings: &ProgramSettings) -> CommandLine
             format!("--storage.tsdb.retention.time={RETENTION}"),
             format!("--query.lookback-delta={}ms", lookback.as_millis()),
             format!("--web.listen-address={}", settings.prometheus),
-            // By default, every web site may read the metrics through the browser.
+            // By default, any website can read the metrics through the user's browser.
             "--web.cors.origin=^$".to_owned(),
         ],
         environment: Vec::new(),
@@ -359,7 +362,7 @@ mod tests {
         ]);
         assert_eq!(serde_json::from_str::<Value>(&a.text).unwrap(), expect);
         let b = targets_file("b", &[target("n1", "")]);
-        assert!(!b.text.contains("zone"), "an unknown zone is no label: {}", b.text);
+        assert!(!b.text.contains("zone"), "an unknown zone gets no label: {}", b.text);
     }
 
     #[test]

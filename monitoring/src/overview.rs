@@ -1,5 +1,5 @@
-//! The state of the cluster for people who look at the page `/` of a node. All words and statistics
-//! are made here, and the script of the page only shows them.
+//! The data behind a node's status page (`/`). All text and statistics are computed here; the
+//! page's script only displays them.
 
 mod terms;
 
@@ -14,10 +14,10 @@ use crate::timeline::{self, PastEvent};
 
 pub use terms::Term;
 
-/// The content of the page `/cluster`.
+/// The response of the `/cluster` endpoint.
 #[derive(Clone, Debug, Serialize)]
 pub struct Overview {
-    /// Name of the node that has read the others.
+    /// Name of the node that collected the other nodes' statuses.
     pub seen_from: String,
     pub cluster: String,
     pub verdict: Health,
@@ -25,15 +25,15 @@ pub struct Overview {
     pub meaning: &'static str,
     /// The other parts of the first line of `paxosctl status`.
     pub facts: Vec<String>,
-    /// What to do, the most urgent first.
+    /// What to do, most urgent first.
     pub hints: Vec<String>,
     pub nodes: Vec<Node>,
     pub graphs: Vec<Graph>,
     /// The time between two values of a graph.
     pub graph_step_ms: u64,
-    /// The newest event first.
+    /// Newest first.
     pub events: Vec<Happened>,
-    /// The words that the page explains in tooltips.
+    /// The terms that the page explains in tooltips.
     pub terms: &'static [Term],
 }
 
@@ -42,10 +42,10 @@ pub struct Node {
     pub name: String,
     pub host: String,
     pub state: State,
-    /// The state in the words of `paxosctl status`.
+    /// The state as `paxosctl status` prints it.
     pub state_text: String,
     pub reason: Option<String>,
-    /// The version of this node, if most nodes run another one.
+    /// This node's version, if most nodes run a different one.
     pub other_version: Option<String>,
     #[serde(rename = "figures")]
     pub stats: Vec<Stat>,
@@ -55,24 +55,25 @@ pub struct Node {
 pub struct Stat {
     pub name: &'static str,
     pub text: String,
-    /// The highest value of the other nodes, if the value of this node is much higher.
+    /// The highest value among the other nodes, if this node's value is much higher.
     pub others: Option<String>,
 }
 
 #[derive(Clone, Debug, Serialize)]
 pub struct Graph {
     pub name: &'static str,
-    /// The present value, as in `paxosctl status`.
+    /// The current value, as in `paxosctl status`.
     pub text: String,
-    /// The last hour, the newest value first. `None` if no node that was read knew a leader then.
+    /// The last hour, newest value first. A value is `None` if none of the nodes that were read
+    /// knew a leader at that time.
     pub values: Vec<Option<u64>>,
-    /// False for a total, whose axis begins at its lowest value.
+    /// False for a running total, whose axis starts at its lowest value.
     pub begins_at_zero: bool,
 }
 
 #[derive(Clone, Debug, Serialize)]
 pub struct Happened {
-    /// Wall clock of the node that has seen the event, in milliseconds since 1970.
+    /// Wall clock of the node that observed the event, in milliseconds since the Unix epoch.
     pub time_ms: u64,
     pub ago_ms: u64,
     pub kind: EventKind,
@@ -80,7 +81,7 @@ pub struct Happened {
     pub text: String,
 }
 
-/// A value that is compared between the nodes. It is marked on a node if it is at least `least`,
+/// A value that is compared across nodes. It is highlighted on a node if it is at least `least`,
 /// and at least `factor` times as high as on every other node.
 struct Measure {
     name: &'static str,
@@ -99,7 +100,7 @@ const MEASURES: [Measure; 6] = [
         factor: 4,
     },
     Measure {
-        name: "sync",
+        name: "fsync",
         value: |row, _| row.sync_p99_us,
         text: millis,
         least: 20_000,
@@ -135,8 +136,8 @@ const MEASURES: [Measure; 6] = [
     },
 ];
 
-/// Judges the cluster as `paxosctl status` does. `own_id` is the id of the node that has read the
-/// others. `histories` has the points that each node has recorded.
+/// Evaluates the cluster as `paxosctl status` does. `own_id` is the id of the node that collected
+/// the samples. `histories` holds the points that each node has recorded.
 pub fn overview(samples: &[Sample], histories: &[Vec<Point>], own_id: u32) -> Overview {
     let statuses: Vec<&NodeStatus> = samples.iter().filter_map(status_of).collect();
     let configuration = newest_configuration(statuses.iter().copied()).cloned().unwrap_or_default();
@@ -150,8 +151,8 @@ pub fn overview(samples: &[Sample], histories: &[Vec<Point>], own_id: u32) -> Ov
     let mut hints: Vec<String> = judged.hints.iter().map(ToString::to_string).collect();
     let mut meaning = judged.verdict.meaning();
     if let Some(isolation_hint) = seen_from.and_then(|status| status.alone.clone()) {
-        meaning = "This node is isolated: it reaches no other node.";
-        // If the other nodes are certainly down, the first step is to start them.
+        meaning = "This node is isolated: it cannot reach any other node.";
+        // If the other nodes are known to be down, the first step is to start them.
         let is_most_urgent = judged.verdict == Health::Unknown;
         hints.insert(if is_most_urgent { 0 } else { hints.len() }, isolation_hint);
     }
@@ -172,7 +173,7 @@ pub fn overview(samples: &[Sample], histories: &[Vec<Point>], own_id: u32) -> Ov
     }
 }
 
-/// Returns the three graphs of the page: the present values from `judged`, the past from `points`.
+/// Returns the page's three graphs, with current values from `judged` and history from `points`.
 fn graphs_of(judged: &ClusterStatus, points: &[Point]) -> Vec<Graph> {
     let graph = |name, text, value: fn(&Point) -> Option<u64>| Graph {
         name,
@@ -248,12 +249,12 @@ impl From<PastEvent> for Happened {
     fn from(PastEvent { ago_ms, event }: PastEvent) -> Happened {
         let Event { time_ms, kind, node, detail } = event;
         let text = match kind {
-            EventKind::Leads => format!("{node} leads (ballot {detail})"),
+            EventKind::Leads => format!("{node} became leader (ballot {detail})"),
             EventKind::NoLeader => "no leader".to_owned(),
-            EventKind::Disconnected => format!("{node} is not connected"),
-            EventKind::Reconnected => format!("{node} is connected again"),
-            EventKind::AcceptsNoWrites => format!("{node} accepts no writes: {detail}"),
-            EventKind::AcceptsWrites => format!("{node} accepts writes again"),
+            EventKind::Disconnected => format!("{node} disconnected"),
+            EventKind::Reconnected => format!("{node} reconnected"),
+            EventKind::AcceptsNoWrites => format!("{node} stopped accepting writes: {detail}"),
+            EventKind::AcceptsWrites => format!("{node} resumed accepting writes"),
             EventKind::Started => format!("{node} started"),
             EventKind::Other => detail,
         };
@@ -274,9 +275,9 @@ mod tests {
     #[test]
     fn only_a_node_far_above_all_others_is_marked() {
         let ms = |times: [u64; 3]| times.map(|ms| Some(ms * 1_000));
-        assert_eq!(marked("sync", &ms([2, 90, 3])), [1]);
-        assert_eq!(marked("sync", &ms([2, 12, 3])), [] as [usize; 0], "12 ms is no problem");
-        assert_eq!(marked("sync", &ms([80, 90, 85])), [] as [usize; 0], "all disks are slow");
+        assert_eq!(marked("fsync", &ms([2, 90, 3])), [1]);
+        assert_eq!(marked("fsync", &ms([2, 12, 3])), [] as [usize; 0], "12 ms is not a problem");
+        assert_eq!(marked("fsync", &ms([80, 90, 85])), [] as [usize; 0], "all disks are slow");
         assert_eq!(marked("round trip", &[None, Some(300), Some(80_000)]), [2]);
         assert_eq!(marked("restarts", &[Some(0), Some(0), Some(9)]), [2]);
         assert_eq!(marked("memory", &[Some(91), None, None]), [] as [usize; 0], "no other node");

@@ -1,4 +1,4 @@
-//! The result of reading the page `/status` of one node.
+//! The result of reading one node's `/status` endpoint.
 
 use api::status::NodeStatus;
 use serde::{Deserialize, Serialize};
@@ -9,7 +9,7 @@ pub struct Target {
     pub id: u32,
     /// The ssh address of the host, shown to users.
     pub host: String,
-    /// Address of the HTTP pages, as host:port.
+    /// Address of the HTTP endpoints, as host:port.
     pub http: String,
 }
 
@@ -33,40 +33,42 @@ pub struct Reading {
     pub via: Via,
 }
 
-/// The reason why the status of a node could not be read. If ssh was tried after HTTP, the text
-/// contains both errors. It may quote a hostile host.
+/// Why a node's status could not be read. If ssh was tried after HTTP, the message contains both
+/// errors. It may quote untrusted output from the host.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}", api::format::harmless_text(.0))]
 pub enum Failure {
-    /// No answer in time. The node may still be running.
+    /// The request timed out or the connection was lost. The node may still be running.
     Silent(String),
-    /// ssh shows that the process of the node runs, but it does not return its status.
+    /// ssh shows that the node's process is running, but it does not return its status.
     Frozen(String),
-    /// The host answers neither HTTP nor ssh.
+    /// The host responds to neither HTTP nor ssh.
     Unreachable(String),
-    /// The host's HTTP port is closed, and ssh was not tried. Probably no node runs there.
+    /// The connection to the HTTP port was refused, and ssh was not tried. The node is probably not
+    /// running.
     Refused(String),
-    /// The ssh login to the host works, but no node runs there.
+    /// The ssh login to the host works, but the node is not running.
     Stopped(String),
-    /// The host refuses the ssh login, and its HTTP port cannot be read from this machine.
+    /// The host rejects the ssh login, and its HTTP port cannot be read from this machine.
     NoLogin(String),
-    /// The node still reads its journal after the start.
+    /// The node is starting up and still replaying its journal.
     Loading(String),
-    /// ssh shows that the same request ends the node at each start.
+    /// ssh shows that the node crashes on the same request every time it starts.
     Crashing(String),
-    /// The node runs, but this machine may not read its pages (`scrape_from` in the inventory).
+    /// The node is running, but this machine is not allowed to read its endpoints (`scrape_from` in
+    /// the inventory).
     Forbidden(String),
-    /// Another node or other software has answered, or the answer cannot be parsed.
+    /// A different node or other software responded, or the response cannot be parsed.
     Unexpected(String),
 }
 
 impl Failure {
-    /// Combines the failures of both attempts: first over HTTP, then through ssh.
+    /// Combines the failures of both attempts: first over HTTP, then over ssh.
     pub(crate) fn and_by_ssh(self, ssh: Failure) -> Failure {
         let text = format!("{self}; ssh: {ssh}");
         match (self, ssh) {
             (_, Failure::Loading(said)) => Failure::Loading(said),
-            // The node has answered over HTTP, so it certainly runs.
+            // The node responded over HTTP, so it must be running.
             (Failure::Forbidden(_), _) => Failure::Forbidden(text),
             (Failure::Unexpected(_), _) => Failure::Unexpected(text),
             (_, frozen @ Failure::Frozen(_)) => frozen,
@@ -79,7 +81,7 @@ impl Failure {
 }
 
 impl Reading {
-    /// Parses the page `/status`. Returns an error if it is not the page of this node.
+    /// Parses a `/status` response. Returns an error if it is not the status of `target`.
     pub(crate) fn from_page(target: &Target, page: &str, via: Via) -> Result<Reading, Failure> {
         let unexpected = |what| Failure::Unexpected(format!("{}: {what}", target.http));
         let mut status: NodeStatus = serde_json::from_str(page).map_err(|error| {
@@ -87,10 +89,10 @@ impl Reading {
         })?;
         if status.id != target.id {
             let (name, id) = (&status.name, status.id);
-            let what = format!("answers as {name} (id {id}), not as id {}", target.id);
+            let what = format!("responds as {name} (id {id}), not as id {}", target.id);
             return Err(unexpected(what));
         }
-        // Hints use this name in commands. A hostile node could send the name of another node.
+        // Hints use this name in commands, and a compromised node could send another node's name.
         status.name.clone_from(&target.node);
         Ok(Reading { status, via })
     }
@@ -115,7 +117,7 @@ mod tests {
         let page = r#"{"id":1,"name":"n1","chosen_slot":"1203918"}"#;
         assert_eq!(read(1, page).unwrap().status.chosen_slot, 1_203_918);
         assert_eq!(read(1, page).unwrap().status.name, "own1");
-        assert_eq!(read(7, page).unwrap_err(), "h1:7381: answers as n1 (id 1), not as id 7");
+        assert_eq!(read(7, page).unwrap_err(), "h1:7381: responds as n1 (id 1), not as id 7");
         let error = read(1, "<html>").unwrap_err();
         assert!(error.starts_with("h1:7381: /status did not return a node status: "), "{error}");
     }

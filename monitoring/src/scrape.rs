@@ -1,5 +1,5 @@
-//! Reads the page `/status` of all nodes at the same time. So dead nodes take no extra time, and
-//! all answers are from nearly the same moment (PITFALLS 51). `health` tolerates small differences.
+//! Fetches `/status` from all nodes concurrently, so that dead nodes add no extra time and all
+//! responses come from nearly the same moment (PITFALLS 51). `health` tolerates small differences.
 
 use std::io;
 use std::pin::Pin;
@@ -11,29 +11,29 @@ use tokio::time::{Instant, timeout_at};
 use crate::http::{self, Answer};
 use crate::sample::{Failure, Reading, Sample, Target, Via};
 
-/// Maximum length of a status page. Nodes read the pages of their peers, and forged JSON can take a
-/// hundred times its length in memory.
+/// Maximum size of a `/status` response. Nodes fetch their peers' statuses, and maliciously crafted
+/// JSON can take a hundred times its size in memory.
 const STATUS_BYTES_MAX: usize = 128 << 10;
 
-/// Reads the page `/status` of a node through ssh, after HTTP has failed. This function needs no
-/// time limit, because [`scrape_all`] stops it after [`Deadlines::total`].
+/// Fetches a node's `/status` over ssh, after HTTP has failed. It needs no timeout of its own,
+/// because [`scrape_all`] cancels it after [`Deadlines::total`].
 pub type Fallback = Arc<
     dyn Fn(Target) -> Pin<Box<dyn Future<Output = Result<String, Failure>> + Send>> + Send + Sync,
 >;
 
-/// Time limits for reading the nodes, measured from the call of [`scrape_all`].
+/// Timeouts for reading the nodes, measured from the call to [`scrape_all`].
 #[derive(Clone, Copy, Debug)]
 pub struct Deadlines {
-    /// Limit for HTTP, if there is a [`Fallback`] to try afterwards.
+    /// Timeout for HTTP, if there is a [`Fallback`] to try afterward.
     pub http: Duration,
-    /// Limit for HTTP, if there is no [`Fallback`].
+    /// Timeout for HTTP, if there is no [`Fallback`].
     pub http_only: Duration,
-    /// Limit for HTTP and ssh together. An ssh login can take seconds.
+    /// Timeout for HTTP and ssh combined. An ssh login can take seconds.
     pub total: Duration,
 }
 
 impl Deadlines {
-    /// Returns time limits for a reading that takes at most `limit`.
+    /// Returns timeouts for a scrape that takes at most `limit` in total.
     pub fn within(limit: Duration) -> Deadlines {
         let at_most = |ms| Duration::from_millis(ms).min(limit);
         Deadlines { http: at_most(1_000), http_only: at_most(2_500), total: limit }
@@ -52,12 +52,12 @@ pub async fn scrape_all(
     let tasks: Vec<_> = targets.iter().map(spawn).collect();
     let mut samples = Vec::with_capacity(tasks.len());
     for task in tasks {
-        samples.push(task.await.expect("the task neither panics nor is it aborted"));
+        samples.push(task.await.expect("the task neither panics nor is aborted"));
     }
     samples
 }
 
-/// Reads the status of one node over HTTP, and through ssh if that fails.
+/// Reads one node's status over HTTP, falling back to ssh.
 async fn scrape(
     target: Target,
     start: Instant,
@@ -75,7 +75,7 @@ async fn scrape(
         (Err(failure @ Failure::Loading(_)), _) | (Err(failure), None) => Err(failure),
         (Err(failure), Some(fallback)) => {
             let by_ssh = timeout_at(start + deadlines.total, fallback(target.clone())).await;
-            let no_answer = format!("no answer within {} ms", deadlines.total.as_millis());
+            let no_answer = format!("no response within {} ms", deadlines.total.as_millis());
             match by_ssh.unwrap_or(Err(Failure::Silent(no_answer))) {
                 Ok(page) => Reading::from_page(&target, &page, Via::Ssh),
                 Err(by_ssh) => Err(failure.and_by_ssh(by_ssh)),
@@ -88,7 +88,7 @@ async fn scrape(
 /// Classifies the error of an HTTP request to the node at `address`.
 fn failure(address: &str, error: &io::Error) -> Failure {
     let text = error.to_string().to_lowercase();
-    // Leave out the error number of the operating system.
+    // Omit the OS error number.
     let reason = text.split(" (os error").next().unwrap_or_default();
     let variant = match error.kind() {
         io::ErrorKind::ConnectionRefused => Failure::Refused,
@@ -99,16 +99,16 @@ fn failure(address: &str, error: &io::Error) -> Failure {
     variant(format!("{address}: {reason}"))
 }
 
-/// Returns the text of the page `/status`, or the reason why the node did not return it.
+/// Returns the body of a `/status` response, or the reason why the node did not return its status.
 fn status_page(address: &str, answer: Answer) -> Result<String, Failure> {
     let first_line = answer.text.lines().next().unwrap_or_default();
     match answer.code {
         200 if answer.text.len() > STATUS_BYTES_MAX => Err(Failure::Unexpected(format!(
-            "{address}: the answer is longer than any status page"
+            "{address}: the response is too large to be a node status"
         ))),
         200 => Ok(answer.text),
         403 => {
-            // Leave out the node's explanation of `scrape_from`, because `paxosctl` explains this
+            // Omit the node's explanation of `scrape_from`, because `paxosctl` explains this
             // setting in a hint.
             let why = first_line.split(": ").next().unwrap_or_default();
             Err(Failure::Forbidden(format!("{address}/status: 403: {why}")))

@@ -1,22 +1,22 @@
-//! The events of the last hour. Each node compares its newest status with the one before, and
-//! remembers what has changed ([`History`]). [`merge`] combines the events of all nodes.
+//! The events of the last hour. Each node compares its latest status with the previous one and
+//! records what changed ([`History`]). [`merge`] combines the events of all nodes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use api::status::{Event, EventKind, NodeStatus, leader};
 
 const WINDOW_MS: u64 = 3_600_000;
-/// Maximum number of events that a node keeps. They are part of its page `/status`.
+/// Maximum number of events that a node keeps. They are included in its `/status` response.
 const EVENTS_MAX: usize = 100;
 
-/// The events that one node has seen since it started, at most for [`WINDOW_MS`].
+/// The events that a node has observed since startup, going back at most [`WINDOW_MS`].
 #[derive(Debug, Default)]
 pub struct History {
     former: Option<NodeStatus>,
-    /// Ids of the peers whose connection was lost and has not come back.
+    /// Ids of the peers that have disconnected and not yet reconnected.
     disconnected: BTreeSet<u32>,
     events: VecDeque<Event>,
-    /// The last change of leader before `events`. It tells who led at the beginning of the hour.
+    /// The last leader change before `events`. It identifies the leader at the start of the hour.
     earlier_leader: Option<Event>,
 }
 
@@ -25,9 +25,10 @@ impl History {
         self.earlier_leader.iter().chain(&self.events).cloned().collect()
     }
 
-    /// Compares this status with the one before, and records the differences.
+    /// Compares this status with the previous one, and records the differences.
     pub fn observe(&mut self, status: NodeStatus) {
-        // The first status is compared with an empty one, but its `can_accept` is no change.
+        // The first status is compared with an empty one, but its `can_accept` must not count as a
+        // change.
         let former = self.former.take().unwrap_or_else(|| NodeStatus {
             can_accept: status.can_accept,
             ..NodeStatus::default()
@@ -54,7 +55,7 @@ impl History {
         self.former = Some(status);
     }
 
-    /// Records an event if the ballot of the leader differs from the last recorded one.
+    /// Records an event if the leader's ballot differs from the last recorded one.
     fn observe_leader(&mut self, status: &NodeStatus) {
         // A node can promise a higher ballot while it still follows the leader of a lower one.
         let Some(leader) = status.leader.filter(|id| *id == status.ballot.node) else { return };
@@ -73,7 +74,8 @@ impl History {
         self.events.push_back(Event { time_ms, kind, node, detail });
     }
 
-    /// Drops the events that are too old or too many. Remembers the last dropped change of leader.
+    /// Drops events that are too old or exceed the limit. Remembers the last leader change that was
+    /// dropped.
     fn forget_old_events(&mut self, now_ms: u64) {
         let is_old = |event: &Event| event.time_ms.saturating_add(WINDOW_MS) < now_ms;
         while self.events.len() > EVENTS_MAX || self.events.front().is_some_and(is_old) {
@@ -85,18 +87,18 @@ impl History {
     }
 }
 
-/// An event, with the time since it happened. So the clocks of the nodes need not agree.
+/// An event and its age. Using ages means that the nodes' clocks need not agree.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PastEvent {
     pub ago_ms: u64,
     pub event: Event,
 }
 
-/// Combines the events of all nodes whose status was read, the newest first. `own_id` is the id of the
-/// node that asks.
+/// Combines the events of all nodes whose status was read, newest first. `own_id` is the id of the
+/// calling node.
 pub fn merge(statuses: &[&NodeStatus], own_id: u32) -> Vec<PastEvent> {
-    // Each node sees its own connections. Show only what the leader has seen, because its
-    // connections decide whether a node counts towards the quorum.
+    // Each node observes its own connections. Show only the leader's view, because its connections
+    // determine whether a node counts toward the quorum.
     let witness = leader(statuses.iter().copied()).map_or(own_id, |leader| leader.id);
     let mut election_by_ballot: BTreeMap<String, PastEvent> = BTreeMap::new();
     let mut merged = Vec::new();
@@ -111,7 +113,8 @@ pub fn merge(statuses: &[&NodeStatus], own_id: u32) -> Vec<PastEvent> {
             let ago_ms = status.time_ms.saturating_sub(event.time_ms);
             let past = PastEvent { ago_ms, event: event.clone() };
             match event.kind {
-                // Several nodes report the same leader. The first of them saw the beginning.
+                // Several nodes report the same leader. The earliest report is closest to the
+                // election.
                 EventKind::Leads => {
                     let earliest = election_by_ballot
                         .entry(event.detail.clone())
@@ -139,8 +142,7 @@ mod tests {
 
     const START_MS: u64 = 1_800_000_000_000;
 
-    /// The status of node `id` at this second. `leader` is the node that leads with ballot
-    /// `round`.
+    /// The status of node `id` at this second, with `leader` as the leader in ballot round `round`.
     fn at(second: u64, id: u32, leader: u32, round: u64) -> NodeStatus {
         let member = |id| Member {
             id,

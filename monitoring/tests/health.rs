@@ -1,5 +1,5 @@
-//! Snapshots of the output of `paxosctl status` for clusters in many conditions. Each test has its
-//! own snapshot file with the first line, the table, the hints and the exit code.
+//! Snapshot tests of the `paxosctl status` output for clusters in many conditions. Each test has
+//! its own snapshot file with the headline, the table, the hints and the exit code.
 
 use api::last_copy::InstallBlocker;
 use api::status::{
@@ -82,7 +82,7 @@ fn peer(samples: &mut [Sample], of: u32, id: u32) -> &mut Peer {
     status(samples, of).peers.iter_mut().find(|peer| peer.id == id).unwrap()
 }
 
-/// Simulates a dead node: it does not answer, and its peers have lost their connections to it.
+/// Simulates a dead node: it does not respond, and its peers have lost their connections to it.
 fn kill(samples: &mut [Sample], id: u32) {
     unreadable(samples, id);
     for sample in samples.iter_mut() {
@@ -101,7 +101,7 @@ fn unreadable(samples: &mut [Sample], id: u32) {
     sample.outcome = Err(Failure::Refused(text));
 }
 
-/// Replaces the status of a node by an error, as if its page could not be read.
+/// Replaces a node's status with an error, as if it could not be read.
 fn failed(samples: &mut [Sample], id: u32, failure: fn(String) -> Failure) {
     let sample = samples.iter_mut().find(|sample| sample.target.id == id).unwrap();
     sample.outcome = Err(failure(format!("{}: the reason", sample.target.http)));
@@ -162,7 +162,7 @@ golden! {
     all_is_well: 3, |_| {};
     five_nodes_can_lose_two: 5, |_| {};
     a_dead_follower_takes_the_headroom: 3, |s| kill(s, 3);
-    /// PITFALLS 51: a follower can seem to be ahead of the leader, because the leader was read
+    /// PITFALLS 51: a follower can appear to be ahead of the leader, because the leader was read
     /// earlier.
     a_follower_ahead_of_the_leaders_sample_has_no_lag: 3, |s| {
         status(s, 1).chosen_slot += 500;
@@ -186,30 +186,30 @@ golden! {
         peer(s, LEADER, 3).lag_ms = 61_000;
         peer(s, LEADER, 3).slows_writers = true;
     };
-    /// The peers refuse n3, because it runs twice. Both sides of each refused connection report
-    /// this, but the output must name each member only once.
+    /// The peers reject n3, because it is running twice. Both sides of each rejected connection
+    /// report this, but the output must mention each pair only once.
     a_copy_that_is_refused_is_named_once_for_each_member: 3, |s| {
         let refused = |name: &str, why: &str| Refused {
             name: name.to_owned(),
             why: why.to_owned(),
             older_copy: None,
         };
-        status(s, 1).refused = vec![refused("n3", "refused: n3 runs twice")];
-        status(s, 2).refused = vec![refused("n3", "refused: n3 runs twice")];
-        let why = "the peer refuses this node: n3 runs twice";
+        status(s, 1).refused = vec![refused("n3", "rejected: n3 is running twice")];
+        status(s, 2).refused = vec![refused("n3", "rejected: n3 is running twice")];
+        let why = "the peer rejected this node: n3 is running twice";
         status(s, 3).refused = vec![refused("n1", why)];
     };
     an_older_copy_of_a_disk_is_named_once: 3, |s| {
         for (id, peer) in [(1, "n3"), (2, "n3"), (3, "n1")] {
             let older_copy = Some("n3".to_owned());
             status(s, id).refused =
-                vec![Refused { name: peer.to_owned(), why: "refused".to_owned(), older_copy }];
+                vec![Refused { name: peer.to_owned(), why: "rejected".to_owned(), older_copy }];
         }
     };
     a_fenced_node_is_not_to_be_started: 3, |s| {
         let older_copy = Some("n3".to_owned());
         status(s, 1).refused = vec![Refused { name: "n3".to_owned(), why: String::new(), older_copy }];
-        s[2].outcome = Err(Failure::Stopped("no node runs on this host".to_owned()));
+        s[2].outcome = Err(Failure::Stopped("no node is running on this host".to_owned()));
     };
     a_disk_that_is_nearly_full: 3, |s| status(s, 3).disk_free_bytes = 10;
     a_follower_with_a_slow_disk: 3, |s| status(s, 3).sync_p99_us = Some(140_000);
@@ -219,7 +219,7 @@ golden! {
             status(s, id).build = build.to_owned();
         }
     };
-    /// The builds of a release have the same name on all processors.
+    /// A release's builds have the same name on all architectures.
     another_architecture_is_no_drift: 3, |s| {
         for (id, arch, build) in
             [(1, "x86_64", "eb9f2c31aabb"), (2, "x86_64", "eb9f2c31aabb"), (3, "aarch64", "eb9f2c31aabb")]
@@ -228,14 +228,13 @@ golden! {
             status(s, id).build = build.to_owned();
         }
     };
-    /// An operator has edited `node.toml`, so n3 listens on a new port. The cluster does not know
-    /// this port, and still redirects clients to the old one.
+    /// An operator edited `node.toml`, so n3 listens on a new port. The cluster does not know this
+    /// port, and still redirects clients to the old one.
     a_node_on_a_port_that_the_cluster_does_not_know: 3, |s| {
         let ports = "listen.client = \"0.0.0.0:7479\", the cluster knows 10.0.0.3:6379";
         status(s, 3).listens_elsewhere = vec![ports.to_owned()];
     };
-    /// No host can be reached. The reason may be the network of this machine, so the hosts may all
-    /// be up.
+    /// No host is reachable. The cause may be this machine's network, so the hosts may all be up.
     hosts_that_no_node_vouches_for_may_all_be_up: 3, |s| {
         (1..=3).for_each(|id| failed(s, id, Failure::Unreachable));
     };
@@ -268,7 +267,7 @@ golden! {
         kill(s, 3);
         failed(s, 3, Failure::NoLogin);
     };
-    /// The host reports that the process has ended. The leader may not have noticed this yet, so
+    /// The host reports that the process has exited. The leader may not have noticed this yet, so
     /// trust the host.
     a_node_that_has_just_stopped: 3, |s| failed(s, 3, Failure::Stopped);
     /// A deposed leader may still report that it throttles its writers. `status` must ignore this
@@ -298,7 +297,7 @@ golden! {
     };
     a_node_that_this_machine_may_not_read: 3, |s| {
         s[0].outcome = Err(Failure::Forbidden(
-            "10.0.0.1:7381/metrics: 403: you may not read this page; ssh: connection refused".into(),
+            "10.0.0.1:7381/metrics: 403: you may not read this endpoint; ssh: connection refused".into(),
         ));
     };
     the_leader_cannot_be_read_but_a_quorum_follows_it: 3, |s| unreadable(s, LEADER);
@@ -430,8 +429,7 @@ golden! {
     };
 }
 
-/// Before and after an upgrade of the store version, `status` must name a member that does not
-/// support the new version.
+/// A member that cannot reach any other node gets a hint that says what to check.
 #[test]
 fn isolated_member_gets_a_next_step() {
     let mut samples = cluster(3);
@@ -439,7 +437,10 @@ fn isolated_member_gets_a_next_step() {
     let isolated = status(&mut samples, id);
     (isolated.leader, isolated.alone) = (None, Some("this node is isolated".to_owned()));
     let hint = &hints_of(&judged(&samples))[0];
-    assert!(hint.starts_with(&format!("n{id} runs, but reaches no other node: check")), "{hint}");
+    assert!(
+        hint.starts_with(&format!("n{id} is running, but cannot reach any other node: check")),
+        "{hint}"
+    );
 }
 
 #[test]
@@ -454,7 +455,7 @@ fn update_is_unfinished_until_no_node_needs_the_former_version() {
         }
         hints_of(&judged(&samples)).concat()
     };
-    assert!(hints(1, 1).contains("store version 2 is still off: `paxosctl up --finish`"));
+    assert!(hints(1, 1).contains("store version 2 is not enabled yet: `paxosctl up --finish`"));
     assert!(hints(2, 1).contains("n3 has old snapshots"));
     assert_eq!(hints(2, 2), "");
 }
@@ -511,7 +512,10 @@ fn leader_is_slow_only_if_it_has_work_and_a_follower_has_a_free_processor() {
         hints_of(&judged).concat()
     };
     let slow = hints([(0.2, 0.8), (0.03, 0.2), (0.03, 0.0)]);
-    assert!(slow.starts_with("n2 leads but is slow") && slow.contains("member lead n3`"), "{slow}");
+    assert!(
+        slow.starts_with("the leader n2 is slow") && slow.contains("member lead n3`"),
+        "{slow}"
+    );
     assert_eq!(hints([(0.2, 0.8), (0.03, 0.08), (0.05, 0.3)]), "", "one busy machine");
     assert_eq!(hints([(0.002, 0.6), (0.002, 0.0), (0.002, 0.0)]), "", "an idle cluster");
     assert_eq!(hints([(0.95, 0.02), (0.3, 0.0), (0.3, 0.0)]), "", "full load");
@@ -519,7 +523,7 @@ fn leader_is_slow_only_if_it_has_work_and_a_follower_has_a_free_processor() {
 
 #[test]
 fn slow_former_leader_is_named_with_the_cause_and_is_not_recommended() {
-    for (waiting, cause) in [(0.0, "its network was slow"), (0.5, "it waited for a processor")] {
+    for (waiting, cause) in [(0.0, "its network was slow"), (0.5, "it was starved of CPU")] {
         let mut samples = cluster(3);
         status(&mut samples, LEADER).sync_p99_us = Some(60_000);
         status(&mut samples, 1).sync_p99_us = Some(1);
@@ -528,7 +532,7 @@ fn slow_former_leader_is_named_with_the_cause_and_is_not_recommended() {
         let judged = judged(&samples);
         let hints = hints_of(&judged).concat();
         assert_eq!(judged.verdict, Health::Healthy);
-        assert!(hints.contains("n1 gave up the leadership") && hints.contains(cause), "{hints}");
+        assert!(hints.contains("n1 stepped down as leader") && hints.contains(cause), "{hints}");
         assert!(hints.contains("member lead n3`"), "{hints}");
     }
 }
@@ -540,13 +544,13 @@ fn forged_page_hides_no_changed_program_of_another_node() {
     let forged = &mut status(&mut samples, 3).configuration;
     forged.number += 9;
     forged.members.retain(|member| member.id != 2);
-    assert!(hints_of(&judged(&samples)).concat().contains("the node program on n2 was changed"));
+    assert!(hints_of(&judged(&samples)).concat().contains("the node binary on n2 was modified"));
 
-    // Only two pages are read, and n2 seems to belong to another cluster.
+    // Only two statuses are read, and n2 appears to belong to another cluster.
     status(&mut samples, 3).cluster_uuid = "z".to_owned();
     let judged = judged(&samples[1..]);
     assert_eq!(judged.rows[0].state, State::Unexpected);
-    assert!(hints_of(&judged).concat().contains("the node program on n2 was changed"));
+    assert!(hints_of(&judged).concat().contains("the node binary on n2 was modified"));
 }
 
 #[test]

@@ -28,7 +28,7 @@ fn folder(path: &str) -> PathBuf {
 }
 
 /// Runs promtool. If it is not installed, prints the reason and returns `None`.
-#[expect(clippy::print_stderr, reason = "a skipped test says why")]
+#[expect(clippy::print_stderr, reason = "a skipped test prints the reason")]
 fn promtool(args: &[&str]) -> Option<(bool, String)> {
     match Command::new("promtool").args(args).current_dir(folder("prometheus")).output() {
         Ok(output) => {
@@ -36,7 +36,7 @@ fn promtool(args: &[&str]) -> Option<(bool, String)> {
             Some((output.status.success(), String::from_utf8_lossy(&text).into_owned()))
         }
         Err(error) => {
-            eprintln!("skipped: promtool cannot be run ({error}); Debian: prometheus");
+            eprintln!("skipped: cannot run promtool ({error}); Debian: prometheus");
             None
         }
     }
@@ -45,7 +45,7 @@ fn promtool(args: &[&str]) -> Option<(bool, String)> {
 /// Returns the names of the series in an expression: our metrics, process metrics and recorded
 /// series.
 fn series_names(expression: &str) -> BTreeSet<&str> {
-    // Skip text in quotes, because it contains no names of series.
+    // Skip quoted strings, because they contain no series names.
     let unquoted = expression.split('"').step_by(2);
     unquoted
         .flat_map(|part| part.split(|c: char| !(c.is_ascii_alphanumeric() || c == '_' || c == ':')))
@@ -56,7 +56,7 @@ fn series_names(expression: &str) -> BTreeSet<&str> {
         .collect()
 }
 
-/// Returns the values of all lines `- record:` or `- alert:`.
+/// Returns the values of all `- record:` or `- alert:` lines.
 fn named<'a>(rules: &'a str, key: &str) -> Vec<&'a str> {
     let prefix = format!("- {key}: ");
     rules.lines().filter_map(|line| line.trim_start().strip_prefix(prefix.as_str())).collect()
@@ -110,7 +110,7 @@ fn rules_use_existing_metrics() {
     assert!(expressions.len() > 30, "the rules were not read: {expressions:?}");
     for expression in expressions {
         for series in series_names(&expression) {
-            assert!(known(series), "{series} in `{expression}` is in no table");
+            assert!(known(series), "{series} in `{expression}` is not a known metric");
         }
     }
 }
@@ -126,7 +126,7 @@ fn every_metric_is_used_by_a_dashboard_or_rule() {
         let series = [name.to_owned(), format!("{name}_bucket")];
         assert!(
             series.iter().any(|series| watched.contains(series.as_str())),
-            "{name} is on no dashboard and in no rule"
+            "{name} is not used by any dashboard or rule"
         );
     }
 }
@@ -146,7 +146,7 @@ fn every_alert_is_explained_and_tested_both_ways() {
         let anchor = format!("monitoring/RUNBOOK.md#{}\"", alert.to_lowercase());
         let summary = "summary: \"{{ $labels.cluster }}";
         for part in ["severity: ", summary, "description: ", "command: \"paxosctl ", &anchor] {
-            assert!(block.contains(part), "{alert} lacks {part}");
+            assert!(block.contains(part), "{alert} is missing {part}");
         }
         let own = || cases.iter().filter(|case| case.lines().next() == Some(alert));
         let silent = own().filter(|case| case.contains("exp_alerts: []")).count();
@@ -156,7 +156,7 @@ fn every_alert_is_explained_and_tested_both_ways() {
         assert!(own().count() > silent, "{alert} has no test in which it fires");
     }
     for section in RUNBOOK.lines().filter_map(|line| line.strip_prefix("## ")) {
-        assert!(alerts.contains(&section), "RUNBOOK.md explains {section}, which is no alert");
+        assert!(alerts.contains(&section), "RUNBOOK.md explains {section}, which is not an alert");
     }
 }
 
@@ -210,7 +210,7 @@ fn promtool_accepts_a_rendered_folder() {
     assert!(accepted && text.contains("\"zone\": \"a\""), "{text}");
 }
 
-/// The runbook is a page of every node, so the link must not lead to the node that is down.
+/// Every node serves the runbook, so the link must not point to the node that is down.
 #[test]
 #[ignore = "needs promtool"]
 fn alert_about_a_dead_node_links_to_the_runbook_at_a_running_node() {
@@ -243,7 +243,7 @@ fn check_dashboard(text: &str) {
     let dashboard: Value = serde_json::from_str(text).unwrap();
     assert!(dashboard["uid"].as_str().unwrap().starts_with("paxos-"), "fixed uid");
     assert!(dashboard.get("__inputs").is_none(), "a provisioned file has no inputs");
-    assert!(dashboard["id"].is_null(), "the id is Grafana's");
+    assert!(dashboard["id"].is_null(), "Grafana assigns the id");
     let variables = dashboard["templating"]["list"].as_array().unwrap();
     assert_eq!(variables[0]["type"], "datasource", "the source is a variable");
 
@@ -252,7 +252,7 @@ fn check_dashboard(text: &str) {
     let all = panels::of(text);
     for panel in &all {
         let title = panel["title"].as_str().unwrap();
-        assert!(ids.insert(panel["id"].as_u64().unwrap()), "id of {title} is not its own");
+        assert!(ids.insert(panel["id"].as_u64().unwrap()), "the id of {title} is not unique");
         assert!(titles.insert(title), "two panels are called {title}");
         if panel["type"] == "row" {
             continue;
@@ -261,17 +261,17 @@ fn check_dashboard(text: &str) {
         let unit = panel["fieldConfig"]["defaults"]["unit"].as_str();
         assert!(unit.is_some_and(|unit| !unit.is_empty()), "{title}: no unit");
         let targets = panel["targets"].as_array().unwrap();
-        assert!(!targets.is_empty(), "{title}: asks nothing");
-        assert_eq!(panel["datasource"]["uid"], "${datasource}", "{title}: a fixed source");
+        assert!(!targets.is_empty(), "{title}: no queries");
+        assert_eq!(panel["datasource"]["uid"], "${datasource}", "{title}: hard-coded data source");
     }
     let annotations = dashboard["annotations"]["list"].as_array().unwrap().iter();
     let annotations = annotations.filter_map(|annotation| annotation["expr"].as_str());
     let panels = panels::queries().into_iter().map(|(_, query)| query);
     for expression in annotations.map(str::to_owned).chain(panels) {
         for series in series_names(&expression) {
-            assert!(known(series), "{series} in `{expression}` is in no table");
+            assert!(known(series), "{series} in `{expression}` is not a known metric");
         }
-        assert!(expression.contains("cluster=\"$cluster\""), "of which cluster? {expression}");
+        assert!(expression.contains("cluster=\"$cluster\""), "no cluster filter in {expression}");
     }
 }
 
@@ -307,14 +307,16 @@ fn both_dashboards_open_with_graphs_of_leader_changes_slots_and_lag() {
     }
 }
 
-/// With a range query, a panel about the present would also show each series that has ended.
+/// With a range query, a panel that shows the current state would also show series that have ended.
 #[test]
 fn only_panels_with_a_time_axis_use_range_queries() {
     for panel in [OVERVIEW, DETAILS].into_iter().flat_map(panels::of) {
         let is_present = match panel["type"].as_str().unwrap() {
             "stat" | "table" => true,
             "timeseries" | "state-timeline" | "row" => false,
-            other => panic!("{other} is no plain panel, and no test renders the dashboards"),
+            other => {
+                panic!("{other} is not a basic panel type, and no test renders the dashboards")
+            }
         };
         for target in panels::list(&panel, "targets") {
             let is_instant = target["instant"] == true && target["range"] == false;
@@ -323,7 +325,7 @@ fn only_panels_with_a_time_axis_use_range_queries() {
     }
 }
 
-/// With colours from thresholds, Grafana merges the values of a timeline, and ignores its mappings.
+/// With threshold-based colors, Grafana merges a timeline's values and ignores its mappings.
 #[test]
 fn timelines_give_each_state_its_own_colour() {
     for panel in [OVERVIEW, DETAILS].into_iter().flat_map(panels::of) {
@@ -366,8 +368,8 @@ fn queries_are_expanded_to_what_prometheus_understands() {
         let expanded = panels::expanded(query, "demo");
         assert!(!expanded.contains('$'), "{panel}: {expanded}");
     }
-    // promtool can check files with rules, but not single queries. So write each query of the
-    // dashboards as a rule, and check all rules together.
+    // promtool can check rule files but not individual queries, so write each dashboard query as a
+    // rule and check them all together.
     let mut rules = "groups:\n  - name: panels\n    rules:\n".to_owned();
     for (index, (_, query)) in queries.iter().enumerate() {
         let expression = panels::expanded(query, "demo").replace('\'', "''");

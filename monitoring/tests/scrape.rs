@@ -1,5 +1,5 @@
-//! Tests reading the status pages of nodes over real sockets. Some nodes answer, and others are
-//! dead or silent, or are not our software.
+//! Tests scraping `/status` over real sockets. Some nodes respond; others are dead, hang, or are
+//! not our software.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -11,8 +11,8 @@ use api::status::NodeStatus;
 use monitoring::sample::{Failure, Target, Via};
 use monitoring::scrape::{Deadlines, Fallback, scrape_all};
 
-/// Long time limits for tests in which every node answers, so that a slow machine does not fail
-/// them.
+/// Long timeouts for tests in which every node responds, so that they do not fail on a slow
+/// machine.
 const PATIENT: Deadlines = Deadlines {
     http: Duration::from_secs(60),
     http_only: Duration::from_secs(60),
@@ -27,8 +27,8 @@ fn target(id: u32, http: String) -> Target {
     Target { node: format!("n{id}"), id, host: "h".into(), http }
 }
 
-/// Starts a server that handles one connection after another. `answer` returns the response for a
-/// path. The server then closes the connection.
+/// Starts a server that handles connections sequentially. `answer` returns the response for a path.
+/// The server then closes the connection.
 fn server(answer: impl Fn(&str) -> String + Send + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -66,7 +66,7 @@ fn node(id: u32) -> String {
     })
 }
 
-/// Accepts connections but never answers, like the kernel does for a stopped process.
+/// Accepts connections but never responds, as the kernel does for a stopped process.
 fn silent() -> (TcpListener, String) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -86,7 +86,7 @@ async fn dead_and_silent_nodes_delay_no_other_answer() {
         target(2, silent.clone()),
         target(3, closed()),
         target(4, node(9)),
-        target(5, server(|_| response(403, "you may not read this page\n"))),
+        target(5, server(|_| response(403, "you may not read this endpoint\n"))),
         target(6, server(|_| response(503, "no status yet: loading\n"))),
         target(7, server(|_| "220 mail.example ESMTP\r\n".to_owned())),
         target(8, "no-such-host.invalid:7381".into()),
@@ -106,12 +106,12 @@ async fn dead_and_silent_nodes_delay_no_other_answer() {
     let reading = outcome(1).unwrap();
     assert_eq!((reading.via, reading.status.chosen_slot), (Via::Http, 10));
     assert_eq!(outcome(9).unwrap().status.id, 9);
-    let expect = format!("{silent}: no answer within 8000 ms");
+    let expect = format!("{silent}: no response within 8000 ms");
     assert_eq!(outcome(2).unwrap_err(), Failure::Silent(expect));
     assert!(matches!(outcome(3), Err(Failure::Refused(_))), "{:?}", outcome(3));
     assert!(outcome(4).unwrap_err().to_string().ends_with("(id 9), not as id 4"));
     let Err(Failure::Forbidden(forbidden)) = outcome(5) else { panic!("{:?}", outcome(5)) };
-    assert!(forbidden.ends_with("/status: 403: you may not read this page"), "{forbidden}");
+    assert!(forbidden.ends_with("/status: 403: you may not read this endpoint"), "{forbidden}");
     assert!(matches!(outcome(6), Err(Failure::Loading(_))), "{:?}", outcome(6));
     assert!(matches!(outcome(7), Err(Failure::Unexpected(_))), "{:?}", outcome(7));
     assert!(matches!(outcome(8), Err(Failure::Silent(_))), "{:?}", outcome(8));
@@ -167,8 +167,8 @@ async fn an_endless_page_is_cut() {
 }
 
 /// PITFALLS 51: to compare nodes, `paxosctl` must read all of them at the same time. Each test
-/// server answers only after both servers have received a request. A client that reads one server
-/// after the other would wait forever.
+/// server responds only after both servers have received a request, so a client that reads them
+/// sequentially would wait forever.
 #[tokio::test]
 async fn all_nodes_are_asked_at_once() {
     let asked = Arc::new(Barrier::new(2));

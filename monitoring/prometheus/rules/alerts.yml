@@ -1,15 +1,15 @@
-# An alert is `critical` if programs fail or get wrong data, or if nobody would notice that. It should
-# wake an engineer. All other alerts can wait for working hours.
+# An alert is `critical` if applications are failing or reading wrong data, or if that would go undetected.
+# Critical alerts should page an engineer. All others can wait until working hours.
 groups:
-  # One outage fires one of these alerts. Causes have a lower `rank` than their symptoms, and an alert is
-  # silent while an alert of a lower rank fires, and for 15 s longer. Causes come first in this group, and
-  # wait no longer than their symptoms, so they fire first. A pending cause silences nothing: if it comes
-  # and goes, it never fires, and only its symptom reports the outage.
+  # One outage fires only one of these alerts. Causes have a lower `rank` than their symptoms, and an alert
+  # is suppressed while a lower-ranked alert is firing, and for 15 s afterward. Causes are listed first in
+  # this group, and their `for` is no longer than that of their symptoms, so they fire first. A pending
+  # alert suppresses nothing: a flapping cause never fires, so its symptom has to report the outage.
   - name: paxos-outages
     rules:
       - alert: PaxosStateDivergence
-        # Fires in two cases: a node has reported that the state hash of a peer differs from its own,
-        # or all nodes publish the state hash of the same slot, but not the same hash.
+        # Fires if a node reports that a peer's state hash differs from its own, or if all nodes publish a
+        # state hash for the same slot and the hashes differ.
         expr: |
           max by (cluster) (increase(paxos_state_hash_mismatches_total[15m])) > 0
           or
@@ -22,8 +22,8 @@ groups:
           )
         labels: {severity: critical, rank: "1"}
         annotations:
-          summary: "{{ $labels.cluster }}: nodes hold different data"
-          description: "Two nodes of {{ $labels.cluster }} applied the same slots and hold different data. Clients may read wrong values. Stop all writers first, and do not delete any data. The runbook has the next steps."
+          summary: "{{ $labels.cluster }}: nodes have diverged"
+          description: "Two nodes of {{ $labels.cluster }} applied the same slots but have different data. Clients may read wrong values. Stop all writers first, and do not delete any data. See the runbook for the next steps."
           command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosstatedivergence"
 
@@ -34,8 +34,8 @@ groups:
         for: 30s
         labels: {severity: critical, rank: "2"}
         annotations:
-          summary: "{{ $labels.cluster }}: the quorum is lost"
-          description: "Reads and writes fail, because too many voters do not answer, or crash again and again. No acknowledged write is lost."
+          summary: "{{ $labels.cluster }}: quorum lost"
+          description: "Reads and writes are failing because too many voters are not responding or keep crashing. No acknowledged write is lost."
           command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosquorumlost"
 
@@ -47,7 +47,7 @@ groups:
         labels: {severity: critical, rank: "3"}
         annotations:
           summary: "{{ $labels.cluster }}: no leader, although a quorum is up"
-          description: "Enough voters of {{ $labels.cluster }} answer Prometheus, but none has led for 30 s. Reads and writes fail with CLUSTERDOWN. `paxosctl check` shows whether the nodes can reach each other."
+          description: "Enough voters of {{ $labels.cluster }} are responding to Prometheus, but there has been no leader for 30 s. Reads and writes are failing with CLUSTERDOWN. `paxosctl check` shows whether the nodes can reach each other."
           command: "paxosctl check"
           runbook_url: "monitoring/RUNBOOK.md#paxosnoleader"
 
@@ -59,12 +59,12 @@ groups:
         labels: {severity: critical, rank: "4"}
         annotations:
           summary: "{{ $labels.cluster }}: read-only: disks are full"
-          description: "Writes that add data are refused (OOM); reads and DEL still work. `paxosctl status` names the disks. Delete keys that are not needed, or other files on these disks."
+          description: "Writes that add data are rejected (OOM); reads and DEL still work. `paxosctl status` lists the full disks. Delete unneeded keys, or other files on those disks."
           command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosreadonly"
 
       - alert: PaxosStoreFull
-        # The size is compared again, because the recorded series may be from before a restart of Prometheus.
+        # Check the size again, because the recorded series may predate a Prometheus restart.
         expr: |
           cluster_node:paxos_store_bytes:full and paxos_store_bytes > 0.9 * paxos_store_limit_bytes
             and on (cluster, node) up{job="paxos"} == 1
@@ -72,8 +72,8 @@ groups:
         for: 40s
         labels: {severity: critical, rank: "4"}
         annotations:
-          summary: "{{ $labels.cluster }}: writes are refused: {{ $labels.node }} has no memory for more data"
-          description: "Writes that add data are refused (OOM), even if {{ $labels.node }} is a follower; reads and DEL still work. Delete keys, or raise `store_bytes_max` and run `paxosctl up -n {{ $labels.node }}`."
+          summary: "{{ $labels.cluster }}: writes are rejected: {{ $labels.node }} has reached its memory limit"
+          description: "Writes that add data are rejected (OOM), even if {{ $labels.node }} is a follower; reads and DEL still work. Delete keys, or raise `store_bytes_max` and run `paxosctl up -n {{ $labels.node }}`."
           command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosstorefull"
 
@@ -85,8 +85,8 @@ groups:
         for: 30s
         labels: {severity: critical, rank: "4"}
         annotations:
-          summary: "{{ $labels.cluster }}: the certificate of a node has expired"
-          description: "Programs and gateways cannot open new connections to such a node. `paxosctl up` replaces the certificate. If the inventory names your own certificate files, renew them first."
+          summary: "{{ $labels.cluster }}: a node's certificate has expired"
+          description: "Applications and gateways cannot open new connections to that node. `paxosctl up` replaces the certificate. If you provide your own certificate files, renew them first."
           command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxoscertificateexpired"
 
@@ -99,13 +99,13 @@ groups:
         for: 30s
         labels: {severity: critical, rank: "5"}
         annotations:
-          summary: "{{ $labels.cluster }}: writes are waiting, but no slot is chosen"
-          description: "Writes wait, and then fail. No slot was chosen for 30 s. Check the disk of the leader and its links to the other nodes."
+          summary: "{{ $labels.cluster }}: writes are pending, but no slots are being chosen"
+          description: "No slot has been chosen (committed) for 30 s. Writes block and then fail. Check the leader's disk and its connections to the other nodes."
           command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxoschosenstalled"
 
       - alert: PaxosAllGatewaysDown
-        # A single gateway may be off together with the programs of its machine.
+        # A lone gateway may have been shut down along with the applications on its machine.
         expr: |
           count by (cluster) (up{job="paxos-gateway"}) >= 2 and max by (cluster) (up{job="paxos-gateway"}) == 0
           unless on (cluster) last_over_time(ALERTS{alertstate="firing",severity="critical",rank=~"[1-5]"}[15s])
@@ -113,7 +113,7 @@ groups:
         labels: {severity: critical, rank: "6"}
         annotations:
           summary: "{{ $labels.cluster }}: all {{ $value }} gateways are down"
-          description: "No program that uses a gateway can reach the cluster."
+          description: "No application that uses a gateway can reach the cluster."
           command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosallgatewaysdown"
 
@@ -124,21 +124,22 @@ groups:
         for: 50s
         labels: {severity: critical, rank: "6"}
         annotations:
-          summary: "{{ $labels.cluster }}: the gateway at {{ $labels.instance }} reaches no node"
-          description: "Its clients wait, and then lose their connections. If `paxosctl status` says that the cluster serves, check the network of this machine."
+          summary: "{{ $labels.cluster }}: the gateway at {{ $labels.instance }} cannot reach any node"
+          description: "Its clients block and then lose their connections. If `paxosctl status` shows that the cluster is serving requests, check this machine's network."
           command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosgatewayreachesnonode"
 
       - alert: PaxosGatewayDead
-        # Only an installed monitor knows whether the machine runs, and with it probably its programs.
+        # Only an installed monitor can tell that the machine is up, which suggests that its applications
+        # are running too.
         expr: |
           up{job="paxos-gateway"} == 0 and on (cluster, gateway) paxos_monitor_gateway_host_up == 1
           unless on (cluster) last_over_time(ALERTS{alertstate="firing",severity="critical",rank=~"[1-6]"}[15s])
         for: 50s
         labels: {severity: critical, rank: "7"}
         annotations:
-          summary: "{{ $labels.cluster }}: the gateway {{ $labels.gateway }} is stopped or frozen, but its machine runs"
-          description: "Programs on this machine cannot reach the cluster."
+          summary: "{{ $labels.cluster }}: the gateway {{ $labels.gateway }} is stopped or frozen, but its machine is up"
+          description: "Applications on this machine cannot reach the cluster."
           command: "paxosctl logs -n {{ $labels.gateway }} --since 15m"
           runbook_url: "monitoring/RUNBOOK.md#paxosgatewaydead"
 
@@ -149,8 +150,8 @@ groups:
         for: 50s
         labels: {severity: critical, rank: "7"}
         annotations:
-          summary: "{{ $labels.cluster }}: requests exceed the limit `{{ $labels.limit }}` again and again"
-          description: "Programs get errors for these requests. A queue whose script always fails has stopped. The runbook names the setting for each limit."
+          summary: "{{ $labels.cluster }}: requests keep exceeding the `{{ $labels.limit }}` limit"
+          description: "Applications get errors for these requests. A job queue whose script fails every time is stalled. The runbook lists the setting for each limit."
           command: "paxosctl call INFO commandstats"
           runbook_url: "monitoring/RUNBOOK.md#paxosrequestskeepfailing"
 
@@ -168,14 +169,14 @@ groups:
         for: 50s
         labels: {severity: critical, rank: "8"}
         annotations:
-          summary: "{{ $labels.cluster }}: {{ or $labels.node $labels.gateway $labels.instance }} refuses or closes clients again and again"
-          description: "Programs cannot connect, or lose their connections. Usually there are too many clients, or they need too much memory."
+          summary: "{{ $labels.cluster }}: {{ or $labels.node $labels.gateway $labels.instance }} keeps rejecting or disconnecting clients"
+          description: "Applications cannot connect, or are being disconnected. Usually there are too many clients, or they use too much memory."
           command: "paxosctl {{ with or $labels.node $labels.gateway }}logs -n {{ . }} --since 15m{{ else }}status{{ end }}"
           runbook_url: "monitoring/RUNBOOK.md#paxosclientsrefused"
 
       - alert: PaxosClientErrors
-        # Commands wait before they fail, so they are few. Successes at other nodes, or from before the
-        # fault, must not hide them.
+        # Failing commands block first, so their rate is low. Successes on other nodes, or from before the
+        # outage, must not mask them.
         expr: |
           cluster_node:paxos_client_requests:failed_rate25s / (
             cluster_node:paxos_client_requests:failed_rate25s
@@ -186,13 +187,14 @@ groups:
         for: 50s
         labels: {severity: critical, rank: "9"}
         annotations:
-          summary: "{{ $labels.cluster }}: {{ $value | humanizePercentage }} of the commands at {{ $labels.node }} fail"
-          description: "Clients get errors, because this node is cut off, far behind or overloaded. Invalid commands are not counted. The dashboard shows the error codes, and the runbook explains them."
+          summary: "{{ $labels.cluster }}: {{ $value | humanizePercentage }} of the commands on {{ $labels.node }} are failing"
+          description: "Clients are getting errors because this node is partitioned, far behind or overloaded. Invalid commands are not counted. The dashboard shows the error codes, and the runbook explains them."
           command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosclienterrors"
 
       - alert: PaxosMonitorBlind
-        # It has no rank, because it is neither a cause nor a symptom. Without targets, old samples name the cluster.
+        # No rank, because this is neither a cause nor a symptom. If there are no targets, the cluster label
+        # comes from old samples.
         expr: |
           group by (cluster) (up{job="paxos"} == 1)
             unless on (cluster) (paxos_chosen_slot and on (cluster, node) up{job="paxos"} == 1)
@@ -201,8 +203,8 @@ groups:
         for: 45s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.cluster }}{{ if not $labels.cluster }}all clusters{{ end }}: Prometheus gets the metrics of no node"
-          description: "Programs may fail without any other alert. Either `scrape_from` lacks the machine of Prometheus, or Prometheus has no target files, or its disk is full."
+          summary: "{{ $labels.cluster }}{{ if not $labels.cluster }}all clusters{{ end }}: Prometheus is not receiving metrics from any node"
+          description: "Applications could be failing without any other alert. Either the Prometheus machine is missing from `scrape_from`, Prometheus has no target files, or its disk is full."
           command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosmonitorblind"
 
@@ -214,17 +216,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} is down"
-          description: "{{ $labels.node }} on {{ $labels.host }} has not answered for 30 s. Clients of the other nodes notice at most a short pause while these form a quorum. `paxosctl logs -n {{ $labels.node }}` shows the reason, and `paxosctl restart -n {{ $labels.node }}` starts the node, also if it is frozen."
+          description: "{{ $labels.node }} on {{ $labels.host }} has not responded for 30 s. Clients of the other nodes see at most a short pause, as long as those nodes form a quorum. `paxosctl logs -n {{ $labels.node }}` shows the reason, and `paxosctl restart -n {{ $labels.node }}` restarts the node, even if it is frozen."
           command: "paxosctl logs -n {{ $labels.node }} --since 15m"
           runbook_url: "monitoring/RUNBOOK.md#paxosnodedown"
 
       - alert: PaxosNodeRestarting
-        # The node is often down when Prometheus reads it, so use the readings of a whole minute.
+        # A crash-looping node is often down at scrape time, so use a full minute of samples.
         expr: max_over_time(paxos_recent_restarts[1m]) >= 3
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} restarted {{ $value }} times in 5 minutes"
-          description: "{{ $labels.node }} crashes, and its host starts it again. Clients of {{ $labels.node }} lose their connections each time, and {{ $labels.node }} cannot replace a failed node. `paxosctl logs -n {{ $labels.node }}` shows why it crashes."
+          description: "{{ $labels.node }} keeps crashing and being restarted by its host. Its clients lose their connections each time, and it provides no redundancy. `paxosctl logs -n {{ $labels.node }}` shows why it crashes."
           command: "paxosctl logs -n {{ $labels.node }} --since 15m"
           runbook_url: "monitoring/RUNBOOK.md#paxosnoderestarting"
 
@@ -232,8 +234,8 @@ groups:
         expr: paxos_data_folder_lost == 1
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }}: the data folder of {{ $labels.node }} is gone"
-          description: "{{ $labels.node }} still runs, but cannot start again. Clients notice nothing yet. If the folder was only moved or unmounted, put it back. Otherwise run `paxosctl member rebuild {{ $labels.node }}`."
+          summary: "{{ $labels.cluster }}: the data directory of {{ $labels.node }} is gone"
+          description: "{{ $labels.node }} is still running, but cannot restart. Clients are not affected yet. If the directory was only moved or unmounted, put it back. Otherwise, run `paxosctl member rebuild {{ $labels.node }}`."
           command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosdatafolderlost"
 
@@ -241,8 +243,8 @@ groups:
         expr: paxos_damaged_files > 0 or increase(paxos_repaired_files_total[1d]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }}: the disk of {{ $labels.node }} has damaged data"
-          description: "Clients notice nothing. A scrub has found damaged files. The node repairs them from its memory, but this disk may fail again. Do not stop the node before `paxosctl status` says that they are repaired."
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} has corrupt data on disk"
+          description: "Clients are not affected. A scrub found corrupt files. The node repairs them from memory, but this disk may fail again. Do not stop the node until `paxosctl status` shows that they are repaired."
           command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosdiskdamaged"
 
@@ -250,8 +252,8 @@ groups:
         expr: paxos_last_copy_saved == 1
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }}: {{ $labels.node }} has saved a state that may hold writes which the cluster does not have"
-          description: "Clients may miss acknowledged writes, or {{ $labels.node }} was only lagging. The cluster may have continued from a stale disk while {{ $labels.node }} was away, so {{ $labels.node }} saved its state before it installed a snapshot. `paxosctl status` names the file. The alert ends when the file is deleted or moved."
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} saved a state that may hold writes missing from the cluster"
+          description: "Acknowledged writes may be missing, or {{ $labels.node }} may merely have been lagging. The cluster may have continued from a stale disk while {{ $labels.node }} was offline, so {{ $labels.node }} saved its state before installing a snapshot. `paxosctl status` shows the file. The alert resolves when the file is deleted or moved."
           command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxoslastcopysaved"
 
@@ -259,8 +261,8 @@ groups:
         expr: paxos_snapshot_install_blocked == 1
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }}: {{ $labels.node }} does not catch up, because it cannot save its state"
-          description: "Clients of the other nodes notice nothing while these form a quorum. The state of {{ $labels.node }} may hold acknowledged writes that the cluster does not have, so {{ $labels.node }} must save it before it installs a snapshot. `paxosctl status` says what prevents this."
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} cannot catch up because it cannot save its state"
+          description: "Clients of the other nodes are not affected as long as those nodes form a quorum. {{ $labels.node }} may hold acknowledged writes that are missing from the cluster, so it must save its state before installing a snapshot. `paxosctl status` shows what is preventing this."
           command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxossnapshotinstallblocked"
 
@@ -269,18 +271,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} has not checked its files for three days"
-          description: "Clients notice nothing. Damage to its files would stay unnoticed until its next start. `paxosctl check` runs a scrub now."
+          description: "Clients are not affected, but corruption in its files would go undetected until the node restarts. `paxosctl check` runs a scrub now."
           command: "paxosctl check -n {{ $labels.node }}"
           runbook_url: "monitoring/RUNBOOK.md#paxosscruboverdue"
 
       - alert: PaxosQuorumAtRisk
-        # With one or two voters, this is always so. Do not report it.
+        # Clusters with one or two voters never have any headroom, so exclude them.
         expr: cluster:paxos_quorum_headroom:min == 0 and on (cluster) cluster:paxos_voters:max > 2
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: if one more voter fails, reads and writes stop"
-          description: "The voters of {{ $labels.cluster }} that answer are just enough for a quorum. Clients notice nothing yet. Run `paxosctl status`, and repair the voters that it names. Postpone restarts and upgrades."
+          description: "{{ $labels.cluster }} has just enough responding voters for a quorum. Clients are not affected yet. Run `paxosctl status`, and repair the voters that it lists. Postpone restarts and upgrades."
           command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosquorumatrisk"
 
@@ -289,15 +291,15 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }}: {{ $labels.node }} answers, but without Paxos metrics"
-          description: "No other alert can fire for this node, even if clients get errors. Either `scrape_from` lacks the machine of Prometheus, or another program uses the HTTP port of the node."
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} is responding, but returns no Paxos metrics"
+          description: "No other alert can fire for this node, even if clients get errors. Either the Prometheus machine is missing from `scrape_from`, or another process is using the node's HTTP port."
           command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosmetricsabsent"
 
   - name: paxos-leadership
     rules:
       - alert: PaxosTwoLeaders
-        # For a moment, an old and a new leader may both lead. So count only leaders of the highest round.
+        # An old and a new leader can overlap briefly, so count only leaders in the highest round.
         expr: |
           count by (cluster) (
             paxos_is_leader == 1
@@ -307,8 +309,8 @@ groups:
         for: 30s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }}: {{ $value }} nodes lead at the same time"
-          description: "The leaders of {{ $labels.cluster }} do not know of each other. Clients of some nodes may wait or get errors. No data is lost, because only one leader can have a quorum. Look for a link that works in one direction only."
+          summary: "{{ $labels.cluster }}: {{ $value }} nodes claim to be the leader"
+          description: "The leaders of {{ $labels.cluster }} are unaware of each other. Clients of some nodes may block or get errors. No data is lost, because only one leader can have a quorum. Look for a network link that works in only one direction."
           command: "paxosctl check"
           runbook_url: "monitoring/RUNBOOK.md#paxostwoleaders"
 
@@ -317,7 +319,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: {{ $value }} unplanned leader changes in 15 minutes"
-          description: "At each change, clients wait for a few hundred milliseconds. Look for crashes, slow syncs, lost packets or overloaded CPUs."
+          description: "Clients pause for a few hundred milliseconds on each change. Look for crashes, slow fsyncs, packet loss or overloaded CPUs."
           command: "paxosctl logs --since 15m"
           runbook_url: "monitoring/RUNBOOK.md#paxosfrequentleaderchanges"
 
@@ -326,21 +328,21 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: candidates keep interrupting each other's elections"
-          description: "Within 5 minutes, {{ $value | humanize }} ballots were ended by higher ones. Clients wait or get errors until a leader is elected. Look for links that are slower than the preset allows, or that work in one direction only."
+          description: "{{ $value | humanize }} ballots were preempted by higher ones in 5 minutes. Clients block or get errors until a leader is elected. Look for network links that are too slow for the preset, or that work in only one direction."
           command: "paxosctl check"
           runbook_url: "monitoring/RUNBOOK.md#paxospreemptionstorm"
 
   - name: paxos-replication
     rules:
       - alert: PaxosFollowerLagging
-        # Both limits are needed. With many writes, 1 000 slots are a short time. With few writes, a
-        # follower can be seconds behind because of a single slot.
+        # Both thresholds are needed. Under heavy write load, 1,000 slots take very little time. Under light
+        # load, a single slot can put a follower seconds behind.
         expr: cluster_node:paxos_replication_lag_slots:max > 1000 and cluster_node:paxos_replication_lag_seconds:max > 5
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} is {{ $value | humanize }} slots behind"
-          description: "Clients of {{ $labels.node }} wait or get errors, and {{ $labels.node }} cannot replace a failed node until it has caught up. If the lag does not shrink, check the disk of {{ $labels.node }} and its link to the leader."
+          description: "Clients of {{ $labels.node }} block or get errors, and {{ $labels.node }} provides no redundancy until it catches up. If the lag is not shrinking, check its disk and its network link to the leader."
           command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosfollowerlagging"
 
@@ -357,13 +359,13 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }}: {{ $labels.node }} is up but does not catch up"
-          description: "{{ $labels.node }} lacks {{ $value | humanize }} slots and has acknowledged none for minutes. Clients of {{ $labels.node }} wait or get errors, and {{ $labels.node }} cannot replace a failed node. `paxosctl logs -n {{ $labels.node }}` shows the reason."
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} is up but is not catching up"
+          description: "{{ $labels.node }} is {{ $value | humanize }} slots behind and has not acknowledged any for minutes. Its clients block or get errors, and it provides no redundancy. `paxosctl logs -n {{ $labels.node }}` shows the reason."
           command: "paxosctl logs -n {{ $labels.node }} --since 15m"
           runbook_url: "monitoring/RUNBOOK.md#paxosfollowerstuck"
 
       - alert: PaxosWritersSlowed
-        # The value is the lag of the follower in slots, as the leader knows it.
+        # The value is the follower's lag in slots, as seen by the leader.
         expr: |
           cluster_node:paxos_replication_lag_slots:max
             and on (cluster, node)
@@ -374,8 +376,8 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }}: writers are throttled because {{ $labels.node }} lacks {{ $value | humanize }} slots"
-          description: "Writes take longer; reads do not. {{ $labels.node }} receives data more slowly than clients write, so it would never catch up if the leader did not throttle writers. Check the disk of {{ $labels.node }} and its link to the leader."
+          summary: "{{ $labels.cluster }}: writes are throttled because {{ $labels.node }} is {{ $value | humanize }} slots behind"
+          description: "Writes are slower; reads are not affected. Clients are writing faster than {{ $labels.node }} can receive, so it would never catch up if the leader did not throttle them. Check its disk and its network link to the leader."
           command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxoswritersslowed"
 
@@ -385,8 +387,8 @@ groups:
         for: 30s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }}: {{ $labels.node }} has forgotten votes, and does not count for the quorum"
-          description: "The data folder of {{ $labels.node }} is an older copy. Clients of the other nodes notice nothing while these form a quorum. A restart does not help. Run `paxosctl status`: it names the command that rebuilds the node."
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} is fenced and does not count toward the quorum"
+          description: "The data directory of {{ $labels.node }} is stale: it is missing votes that the node has cast. Clients of the other nodes are not affected as long as those nodes form a quorum. A restart does not help. `paxosctl status` shows the command that rebuilds the node."
           command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosnodefenced"
 
@@ -395,8 +397,8 @@ groups:
         for: 30s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }}: {{ $labels.node }} and {{ $labels.peer }} refuse to connect to each other"
-          description: "{{ $labels.node }} or {{ $labels.peer }} runs twice, or an older copy of its disk was restored. Clients of the other nodes notice nothing while these form a quorum. Run `paxosctl status`: it says which node is a copy."
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} and {{ $labels.peer }} reject each other's connections"
+          description: "{{ $labels.node }} or {{ $labels.peer }} is running twice, or its disk was restored from an old copy. Clients of the other nodes are not affected as long as those nodes form a quorum. `paxosctl status` shows which node is the copy."
           command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosmemberrefused"
 
@@ -405,8 +407,8 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }}: {{ $labels.node }} lacks {{ $value }} slots in the middle of its log"
-          description: "{{ $labels.node }} cannot apply later slots until it has received the missing ones. Clients of {{ $labels.node }} wait; other clients notice nothing. `paxosctl logs -n {{ $labels.node }}` shows the reason."
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} is missing {{ $value }} slots in the middle of its log"
+          description: "{{ $labels.node }} cannot apply later slots until it receives the missing ones. Its clients block; other clients are not affected. `paxosctl logs -n {{ $labels.node }}` shows the reason."
           command: "paxosctl logs -n {{ $labels.node }} --since 15m"
           runbook_url: "monitoring/RUNBOOK.md#paxoslogholes"
 
@@ -417,13 +419,13 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }}: syncs on {{ $labels.node }} take {{ $value | humanizeDuration }} (p99)"
-          description: "The disk of {{ $labels.node }} is slow. Writes become slow only if the quorum needs this disk. While a sync takes longer than half a second, {{ $labels.node }} accepts no writes. Look for other programs that use the disk. If {{ $labels.node }} is the leader, run `paxosctl member lead`."
+          summary: "{{ $labels.cluster }}: p99 fsync latency on {{ $labels.node }} is {{ $value | humanizeDuration }}"
+          description: "{{ $labels.node }} has a slow disk. Writes slow down only if the quorum depends on this disk. While an fsync takes longer than half a second, {{ $labels.node }} accepts no writes. Look for other processes that use the disk. If {{ $labels.node }} is the leader, run `paxosctl member lead`."
           command: "paxosctl check -n {{ $labels.node }}"
           runbook_url: "monitoring/RUNBOOK.md#paxossyncslow"
 
       - alert: PaxosLeaderSlow
-        # If all nodes wait for a processor, another leader would not help.
+        # If all nodes are starved of CPU, a different leader would not help.
         expr: |
           (paxos_loop_waiting_ratio >= 0.5 and paxos_loop_working_ratio >= 0.01 and paxos_is_leader == 1)
             and on (cluster)
@@ -431,8 +433,8 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }}: {{ $labels.node }} leads but is slow"
-          description: "{{ $labels.node }} waits for a processor {{ $value | humanizePercentage }} of the time, and another voter does not. All requests are slow. Run `paxosctl status`: it names the node for `paxosctl member lead`."
+          summary: "{{ $labels.cluster }}: the leader {{ $labels.node }} is slow"
+          description: "{{ $labels.node }} spends {{ $value | humanizePercentage }} of its time waiting for a CPU, while another voter has no such contention. All requests are slow. `paxosctl status` shows which node to pass to `paxosctl member lead`."
           command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosleaderslow"
 
@@ -441,8 +443,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }}: writes take {{ $value | humanizeDuration }} until they are chosen (p99)"
-          description: "Clients wait for their writes. Each write needs one round trip and the syncs of a quorum. The dashboard shows which of the two is slow."
+          summary: "{{ $labels.cluster }}: p99 commit latency is {{ $value | humanizeDuration }}"
+          description: "Writes are slow. Each write needs one round trip and an fsync on a quorum of nodes. The dashboard shows which of the two is slow."
           command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxoscommitslow"
 
@@ -451,31 +453,32 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }}: the round trip from {{ $labels.node }} to {{ $labels.peer }} takes {{ $value | humanizeDuration }} (p99)"
-          description: "Writes become slow if the quorum needs this link. The network or one of the two nodes is slow. If a node is slow to all its peers, check that node, not the network."
+          summary: "{{ $labels.cluster }}: p99 round-trip time from {{ $labels.node }} to {{ $labels.peer }} is {{ $value | humanizeDuration }}"
+          description: "Writes slow down if the quorum depends on this connection. Either the network or one of the two nodes is slow. If a node has slow round trips to all its peers, check that node, not the network."
           command: "paxosctl check -n {{ $labels.node }}"
           runbook_url: "monitoring/RUNBOOK.md#paxospeerslow"
 
       - alert: PaxosRequestsRefused
-        # One refusal is enough, because libraries hide errors. Steady refusals fire PaxosRequestsKeepFailing.
+        # A single rejection is enough, because client libraries swallow errors. Sustained rejections fire
+        # PaxosRequestsKeepFailing.
         expr: sum by (cluster, limit) (increase(paxos_limit_refusals_total[10m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }}: requests exceed the limit `{{ $labels.limit }}`"
-          description: "These requests have changed nothing. Their programs may hide the error, and repeat them for ever. The runbook names the setting for each limit."
+          summary: "{{ $labels.cluster }}: requests exceeded the `{{ $labels.limit }}` limit"
+          description: "These requests were rejected and had no effect. Applications may swallow the error and retry them forever. The runbook lists the setting for each limit."
           command: "paxosctl call INFO commandstats"
           runbook_url: "monitoring/RUNBOOK.md#paxosrequestsrefused"
 
   - name: paxos-host
     rules:
       - alert: PaxosDiskFullSoon
-        # Ignore nodes without data from 30 minutes ago: a new node writes its first files quickly.
+        # Ignore nodes with no samples from 30 minutes ago: a new node's disk usage grows quickly at first.
         expr: predict_linear(paxos_data_disk_free_bytes[1h], 4 * 3600) < 0 and paxos_data_disk_free_bytes offset 30m
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }}: the disk of {{ $labels.node }} will be full within 4 hours"
-          description: "This is an estimate from the last hour. Clients notice nothing yet. Later, writes that add data are refused (OOM); reads and DEL still work. Free some space, but never delete files of the data directory."
+          summary: "{{ $labels.cluster }}: the disk on {{ $labels.node }} will be full within 4 hours"
+          description: "This estimate is based on the last hour. Clients are not affected yet. Once the disk is full, writes that add data are rejected (OOM); reads and DEL still work. Free up space, but never delete files in the data directory."
           command: "paxosctl exec -n {{ $labels.node }} -- df -h"
           runbook_url: "monitoring/RUNBOOK.md#paxosdiskfullsoon"
 
@@ -485,8 +488,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }}: only {{ $value | humanizePercentage }} of the disk of {{ $labels.node }} is free"
-          description: "Clients notice nothing yet. Writes that add data are refused (OOM) when the disk of the leader is full, or the disks of too many followers. Free some space, but never delete files of the data directory."
+          summary: "{{ $labels.cluster }}: only {{ $value | humanizePercentage }} of the disk on {{ $labels.node }} is free"
+          description: "Clients are not affected yet. Writes that add data are rejected (OOM) once the disk is full on the leader or on too many followers. Free up space, but never delete files in the data directory."
           command: "paxosctl exec -n {{ $labels.node }} -- df -h"
           runbook_url: "monitoring/RUNBOOK.md#paxosdisknearlyfull"
 
@@ -497,18 +500,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: the certificate of {{ $labels.node }} expires within 30 days, or has expired"
-          description: "Clients refuse new connections to {{ $labels.node }} when its certificate has expired. `paxosctl up` replaces it without a restart. If the inventory names your own certificate files, renew them first."
+          description: "Once the certificate expires, clients cannot open new connections to {{ $labels.node }}. `paxosctl up` replaces it without a restart. If you provide your own certificate files, renew them first."
           command: "paxosctl up --dry-run"
           runbook_url: "monitoring/RUNBOOK.md#paxoscertificateexpiressoon"
 
       - alert: PaxosBackupTooOld
-        # Without any success, the time is 0, so the age is above 1e9 s.
+        # If no backup has ever succeeded, the timestamp is 0, so the age exceeds 1e9 s.
         expr: time() - max by (cluster) (paxos_backup_time_seconds) > 2 * max by (cluster) (paxos_backup_interval_seconds > 0)
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: {{ if gt $value 1e9 }}no backup has succeeded yet{{ else }}the newest backup is {{ $value | humanizeDuration }} old{{ end }}"
-          description: "If the cluster is lost now, all writes since its newest backup are lost. `paxosctl status` shows why backups fail. `paxosctl backup` saves the data on your machine."
+          description: "If the cluster is lost now, all writes since its newest backup are lost. `paxosctl status` shows why backups are failing. `paxosctl backup` takes a backup to your machine."
           command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosbackuptooold"
 
@@ -516,8 +519,8 @@ groups:
         expr: paxos_backup_failed == 1
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }}: the last backup of {{ $labels.node }} has failed: {{ $labels.kind }}"
-          description: "Clients notice nothing. Other voters step in, unless they fail too. `paxosctl status` shows the error of the command, and the age of the newest backup."
+          summary: "{{ $labels.cluster }}: the last backup on {{ $labels.node }} failed: {{ $labels.kind }}"
+          description: "Clients are not affected. Other voters take over, unless they also fail. `paxosctl status` shows the backup command's error and the age of the newest backup."
           command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosbackupfailed"
 
@@ -526,8 +529,8 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }}: only {{ $value | humanizePercentage }} of the inodes of {{ $labels.node }} are free"
-          description: "Clients notice nothing yet. Without inodes, {{ $labels.node }} can create no files, so its disk counts as full. Look for many small files on that disk, and delete them. `paxosctl exec -n {{ $labels.node }} -- df -i` shows the disks."
+          summary: "{{ $labels.cluster }}: only {{ $value | humanizePercentage }} of the inodes on {{ $labels.node }} are free"
+          description: "Clients are not affected yet. Without free inodes, {{ $labels.node }} cannot create files, so its disk is treated as full. Look for large numbers of small files on that disk, and delete them. `paxosctl exec -n {{ $labels.node }} -- df -i` shows inode usage."
           command: "paxosctl exec -n {{ $labels.node }} -- df -i"
           runbook_url: "monitoring/RUNBOOK.md#paxosinodesnearlyusedup"
 
@@ -537,8 +540,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }}: the data uses {{ $value | humanizePercentage }} of the memory limit of {{ $labels.node }}"
-          description: "Large writes may be refused already. At 100%, the leader refuses writes that add data (OOM), even if {{ $labels.node }} is a follower: the smallest limit of all connected nodes counts. Delete keys, or add memory and raise `store_bytes_max` on every node."
+          summary: "{{ $labels.cluster }}: the data uses {{ $value | humanizePercentage }} of the memory limit on {{ $labels.node }}"
+          description: "Large writes may already be rejected. At 100%, the leader rejects writes that add data (OOM), even if {{ $labels.node }} is a follower: the lowest limit among the connected nodes applies. Delete keys, or add memory and raise `store_bytes_max` on every node."
           command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosstorenearlyfull"
 
@@ -558,13 +561,13 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }}: {{ $labels.node }} cannot shorten its journal"
-          description: "{{ $labels.node }} writes no snapshots, or they fail. Clients notice nothing, but the journal fills the disk, and a restart takes longer. Check the free space, and look for failed snapshots in `paxosctl logs -n {{ $labels.node }}`."
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} cannot trim its journal"
+          description: "{{ $labels.node }} is not writing snapshots, or they are failing. Clients are not affected, but the journal (write-ahead log) is filling the disk, and restarts take longer. Check the free space, and look for failed snapshots in `paxosctl logs -n {{ $labels.node }}`."
           command: "paxosctl logs -n {{ $labels.node }} --since 1h"
           runbook_url: "monitoring/RUNBOOK.md#paxossnapshotstale"
 
       - alert: PaxosClockSkew
-        # Compare the clock of each node with the clock of Prometheus at the same scrape.
+        # Compare each node's clock with the Prometheus timestamp of the same scrape.
         expr: |
           max by (cluster) (paxos_node_time_seconds - timestamp(paxos_node_time_seconds))
           -
@@ -573,21 +576,21 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }}: the clocks of the nodes differ by {{ $value | humanizeDuration }}"
-          description: "After a change of leader, keys may expire too early or too late. Nothing else depends on wall clocks. Repair NTP on the host whose clock differs; the dashboard shows which one it is."
+          summary: "{{ $labels.cluster }}: node clocks differ by {{ $value | humanizeDuration }}"
+          description: "After a leader change, keys may expire too early or too late. Nothing else depends on wall clocks. Fix NTP on the host whose clock is off; the dashboard shows which one it is."
           command: "paxosctl check"
           runbook_url: "monitoring/RUNBOOK.md#paxosclockskew"
 
       - alert: PaxosVersionSkew
-        # The label `build` differs even between two builds of the same version. The programs for two
-        # architectures are always two builds, so compare only the builds for the same architecture.
+        # The `build` label differs even between two builds of the same version. Binaries for different
+        # architectures are always separate builds, so compare only builds for the same architecture.
         expr: |
           count by (cluster) (count by (cluster, version, build) (paxos_build_info)) > 1
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }}: the nodes run {{ $value }} different builds"
-          description: "An upgrade started half an hour ago and is not finished. Clients notice nothing. `paxosctl up --dry-run` shows the remaining steps, and `paxosctl up` executes them."
+          summary: "{{ $labels.cluster }}: the nodes are running {{ $value }} different builds"
+          description: "An upgrade started half an hour ago and has not finished. Clients are not affected. `paxosctl up --dry-run` shows the remaining steps, and `paxosctl up` runs them."
           command: "paxosctl up --dry-run"
           runbook_url: "monitoring/RUNBOOK.md#paxosversionskew"
 
@@ -595,8 +598,8 @@ groups:
         expr: max by (cluster, node, kind) (paxos_chaos_active) == 1
         labels: {severity: info}
         annotations:
-          summary: "{{ $labels.cluster }}: fault `{{ $labels.kind }}` is injected into {{ $labels.node }} on purpose"
-          description: "A test or an operator has started this fault. It may slow clients down and cause other alerts. It ends by itself. The runbook has the command that ends it at once."
+          summary: "{{ $labels.cluster }}: a `{{ $labels.kind }}` fault is being injected into {{ $labels.node }}"
+          description: "A test or an operator injected this fault deliberately. It may slow down clients and cause other alerts. It expires automatically; the runbook has the command to clear it immediately."
           command: "paxosctl logs -n {{ $labels.node }} --since 15m"
           runbook_url: "monitoring/RUNBOOK.md#paxoschaosactive"
 
@@ -608,6 +611,6 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: the gateway at {{ $labels.instance }} is down"
-          description: "Programs on this machine cannot reach the cluster. `paxosctl status` shows the state of the gateway."
+          description: "Applications on this machine cannot reach the cluster. `paxosctl status` shows the gateway's state."
           command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosgatewaydown"

@@ -1,10 +1,11 @@
-# The name of a recorded series has three parts: its labels, the name of the metric, and the operation.
-# All series have the label `cluster`, so one Prometheus can watch many clusters.
+# Recorded series are named labels:metric:operation. Every series has a `cluster` label, so one Prometheus
+# can monitor many clusters.
 #
-# After a restart, Prometheus takes the last samples of a dead target as current, by default for
-# 5 minutes. `paxosctl` shortens this time. For a user's own Prometheus, the rules also require `up == 1`.
+# After a restart, Prometheus treats a dead target's last samples as current, by default for 5 minutes.
+# `paxosctl` shortens this lookback. The rules also require `up == 1`, so that they work in a user's own
+# Prometheus.
 #
-# `rate(x[25s]) or irate(x[90s])` is the present rate. The second part serves long scrape intervals.
+# `rate(x[25s]) or irate(x[90s])` is the current rate. The `irate` is a fallback for long scrape intervals.
 groups:
   - name: paxos-recording
     rules:
@@ -14,8 +15,8 @@ groups:
       - record: cluster:paxos_configuration_number:max
         expr: max by (cluster) (paxos_configuration_number and on (cluster, node) up{job="paxos"} == 1)
 
-      # Number of voters in the newest configuration that any node knows. If no node answers, this is
-      # the last known number. So PaxosQuorumLost also fires if all nodes are down.
+      # Number of voters in the newest configuration known to any node. If no node is responding, this is
+      # the last known value, so that PaxosQuorumLost also fires when all nodes are down.
       - record: cluster:paxos_voters:max
         expr: |
           max by (cluster) (
@@ -26,9 +27,9 @@ groups:
           or
           max by (cluster) (last_over_time(paxos_voters[6h]))
 
-      # How many more voters can fail before the quorum is lost. Below 0, it is lost. Only voters that
-      # answer Prometheus and know the newest configuration count. A voter that has crashed twice counts
-      # again when it has run for 20 s.
+      # How many more voters can fail before the quorum is lost; negative if it is already lost. Counts only
+      # voters that respond to Prometheus and have the newest configuration. A voter that has crashed twice
+      # is counted again once it has been up for 20 s.
       - record: cluster:paxos_quorum_headroom:min
         expr: |
           (
@@ -47,34 +48,35 @@ groups:
           - on (cluster)
           (floor(cluster:paxos_voters:max / 2) + 1)
 
-      # 1 while a node leads, otherwise 0. It is also 0 if no node answers.
+      # 1 if there is a leader, otherwise 0, including when no node is responding.
       - record: cluster:paxos_is_leader:max
         expr: max by (cluster) (paxos_is_leader and on (cluster, node) up{job="paxos"} == 1) or 0 * cluster:up:sum
 
-      # 1 if the gateway serves, 0 if it reaches no node, and -1 if it is down. The labels come from `up`,
-      # so that a gateway chooses none.
+      # 1 if the gateway is serving, 0 if it cannot reach any node, and -1 if it is down. The labels come
+      # from `up`, so that a gateway cannot set them.
       - record: cluster_instance:paxos_gateway_serving_nodes:state
         expr: |
           (up{job="paxos-gateway"} == 1 unless on (job, instance) paxos_gateway_serving_nodes == 0)
           or
           up{job="paxos-gateway"} - 1
 
-      # A node that is cut off or has just started reports less than the others, so the highest value counts.
+      # Take the maximum, because a partitioned or newly started node reports a lower count.
       - record: cluster:paxos_leader_changes:max
         expr: max by (cluster) (paxos_leader_changes_total)
-      # A node reports the slot 0 while it loads its data.
+      # A node reports slot 0 while it is loading its data.
       - record: cluster:paxos_chosen_slot:max
         expr: max by (cluster) (paxos_chosen_slot > 0)
 
-      # The rate of one node is too high while this node catches up. So this rate uses the slot above.
+      # A node's own rate is inflated while it catches up, so use the cluster-wide slot recorded above.
       - record: cluster:paxos_slots_chosen:rate1m
         expr: clamp_min(delta(cluster:paxos_chosen_slot:max[1m]), 0) / 60
 
-      # Every node counts all unplanned elections. A node that was down or paused has counted fewer.
+      # Every node counts all failovers. Take the maximum, because a node that was down or paused missed
+      # some.
       - record: cluster:paxos_failovers:increase15m
         expr: max by (cluster) (increase(paxos_failovers_total[15m]))
 
-      # Lag of each follower, as the leader knows it. The label `node` names the follower, not the leader.
+      # Each follower's lag, as seen by the leader. The `node` label is the follower, not the leader.
       - record: cluster_node:paxos_replication_lag_slots:max
         expr: |
           max by (cluster, node) (
@@ -101,7 +103,7 @@ groups:
               and on (cluster, node) up{job="paxos"} == 1
           )
 
-      # Rate of the commands that fail because of the cluster.
+      # Rate of commands that fail because of a cluster problem.
       - record: cluster_node:paxos_client_requests:failed_rate25s
         expr: |
           sum by (cluster, node) (
@@ -111,8 +113,9 @@ groups:
           )
           and on (cluster, node) up{job="paxos"} == 1
 
-      # Nodes whose limit for data refuses writes. A large write is refused while small ones still fit, so a
-      # nearly full node counts too if clients of any node were refused, however rarely they write.
+      # Nodes whose data size limit is causing writes to be rejected. Large writes are rejected while small
+      # ones still fit, so a nearly full node also counts if any node has rejected a write, however
+      # infrequent the writes are.
       - record: cluster_node:paxos_store_bytes:full
         expr: |
           paxos_store_bytes and (paxos_store_limit_bytes > 0) - paxos_store_bytes < 4096
@@ -128,8 +131,8 @@ groups:
       - record: cluster:paxos_commit_duration_seconds:p999_5m
         expr: histogram_quantile(0.999, sum by (cluster, le) (rate(paxos_commit_duration_seconds_bucket[5m])))
 
-      # Share of the running gateways that serve, or 1 without any. It is 0 without a leader, and if all
-      # of several gateways are down.
+      # Fraction of the running gateways that are serving, or 1 if there are none. 0 if there is no leader,
+      # or if there are several gateways and all are down.
       - record: cluster:paxos_serving:ratio
         expr: |
           (max by (cluster) (paxos_has_leader and on (cluster, node) up{job="paxos"} == 1) or cluster:paxos_is_leader:max)
@@ -142,9 +145,9 @@ groups:
               group by (cluster) (cluster:up:sum)
           )
 
-      # Share of the reads and writes that did not fail because of the cluster: no leader, overload, no
-      # space, or an unknown outcome. Redirected commands do not count. Nobody counts the commands that
-      # reach no node, so the average of the series above is used if it is lower.
+      # Fraction of reads and writes that did not fail because of a cluster problem: no leader, overload, no
+      # space, or an unknown outcome. Redirected commands are excluded. Commands that never reach a node
+      # cannot be counted, so the average of the series above is used if it is lower.
       - record: cluster:paxos_availability:ratio5m
         expr: |
           (

@@ -1,5 +1,6 @@
-//! The memory and CPU time of this process, for the command `INFO`. The process metrics of the crate
-//! `prometheus` lack the peak of the memory, and have only one sum of whole seconds.
+//! This process's memory and CPU usage, for the `INFO` command. The process metrics of the
+//! `prometheus` crate do not include peak memory, and report CPU time only as a single total in
+//! whole seconds.
 
 use std::fs::read_to_string;
 
@@ -10,7 +11,7 @@ const TICKS_PER_SECOND: f64 = 100.0;
 const USER_TIME_FIELD: usize = 14;
 const SYSTEM_TIME_FIELD: usize = 15;
 
-/// What this process uses now. A value is 0 if it cannot be read.
+/// This process's current resource usage. A value that cannot be read is 0.
 pub struct ProcessUsage {
     pub user_seconds: f64,
     pub system_seconds: f64,

@@ -1,4 +1,4 @@
-//! Combines what the nodes report about the backups that their hosts send.
+//! Aggregates the nodes' reports on scheduled backups.
 
 use std::collections::BTreeMap;
 
@@ -9,16 +9,16 @@ use serde::{Deserialize, Serialize};
 
 use super::findings::{Finding, Severity};
 
-/// A backup is too old after two intervals and this time (PaxosBackupTooOld).
+/// A backup is overdue after two intervals plus this grace period (PaxosBackupTooOld).
 const GRACE_MS: u64 = 300_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backups {
     pub every_ms: u64,
-    /// The age of the newest backup, and its name. Both are `None` if no attempt has succeeded.
+    /// The age and file name of the newest backup. Both are `None` if no attempt has succeeded.
     pub age_ms: Option<u64>,
     pub file: Option<String>,
-    /// The nodes whose last attempt has failed, by name.
+    /// The nodes whose last attempt failed, by name.
     pub failures: BTreeMap<String, Failure>,
 }
 
@@ -42,7 +42,7 @@ impl Backups {
         summary
     }
 
-    /// Returns the words for the first line of the status.
+    /// Returns the backup summary for the first line of the status output.
     pub(super) fn fact(&self) -> String {
         match self.age_ms {
             Some(age_ms) => format!("backup {} ago", duration(age_ms)),
@@ -50,8 +50,8 @@ impl Backups {
         }
     }
 
-    /// Reports an overdue backup, and each reason why attempts have failed. A failure degrades the
-    /// cluster only while there is no backup at all.
+    /// Reports an overdue backup, and each distinct reason for failed attempts. A failure degrades
+    /// the cluster only if there is no backup at all.
     pub(super) fn findings(&self) -> Vec<Finding> {
         let mut nodes_by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for (node, failure) in &self.failures {
@@ -59,8 +59,8 @@ impl Backups {
         }
         let failed = nodes_by_reason.into_iter().map(|(reason, nodes)| Finding {
             severity: if self.age_ms.is_some() { Severity::Advice } else { Severity::Degrades },
-            what: format!("the last backup of {} has failed ({reason})", nodes.join(", ")).into(),
-            next_step: "repair the cause. Each host tries again in its next turn".into(),
+            what: format!("the last backup on {} failed ({reason})", nodes.join(", ")).into(),
+            next_step: "fix the cause. Each host retries at its next scheduled backup".into(),
             needs_up: false,
         });
         self.too_old().into_iter().chain(failed).collect()
@@ -73,8 +73,11 @@ impl Backups {
         let every = duration(self.every_ms);
         Some(Finding {
             severity: Severity::Degrades,
-            what: format!("the newest backup is {age} old, but one is due every {every}").into(),
-            next_step: "`paxosctl backup` saves the data on this machine now".into(),
+            what: format!(
+                "the newest backup is {age} old, but backups are scheduled every {every}"
+            )
+            .into(),
+            next_step: "run `paxosctl backup` to save a backup on this machine now".into(),
             needs_up: false,
         })
     }
@@ -87,7 +90,7 @@ mod tests {
 
     const HOUR_MS: u64 = 3_600_000;
 
-    /// Judges two nodes at hour 10. Their newest hourly backups began at these hours.
+    /// Evaluates two nodes at hour 10, whose newest hourly backups started at the given hours.
     fn judged(hours: [Option<u64>; 2], error: Option<&str>) -> (String, Vec<(Severity, String)>) {
         let [first, second] = [0, 1].map(|index| NodeStatus {
             name: format!("n{}", index + 1),
@@ -111,13 +114,14 @@ mod tests {
     #[test]
     fn newest_backup_of_any_node_counts_unless_it_is_from_the_future() {
         assert_eq!(judged([Some(1), Some(8)], None), ("backup 2h0m ago".to_owned(), vec![]));
-        let too_old = "the newest backup is 3h0m old, but one is due every 1h0m".to_owned();
+        let too_old =
+            "the newest backup is 3h0m old, but backups are scheduled every 1h0m".to_owned();
         assert_eq!(judged([Some(7), Some(99)], None).1, [(Severity::Degrades, too_old)]);
     }
 
     #[test]
     fn equal_failures_are_named_once_and_degrade_a_cluster_without_a_backup() {
-        let what = "the last backup of n1, n2 has failed (denied)".to_owned();
+        let what = "the last backup on n1, n2 failed (denied)".to_owned();
         assert_eq!(judged([None, Some(9)], Some("denied")).1, [(Severity::Advice, what.clone())]);
         assert_eq!(judged([None, None], Some("denied")).1, [(Severity::Degrades, what)]);
     }

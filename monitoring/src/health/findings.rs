@@ -1,5 +1,6 @@
-//! Turns the statistics that the nodes report into findings: what is wrong, how bad it is, and what
-//! the operator can do. A comment names the alert that has the same limit.
+//! Turns the statistics that nodes report into findings: what is wrong, how severe it is, and what
+//! the operator can do about it. Names in parentheses refer to the Prometheus alert with the same
+//! threshold.
 
 use api::format::{counted, duration, mebibytes, millis, used_percent};
 use api::last_copy::InstallBlocker;
@@ -9,42 +10,36 @@ use api::status::{CERTIFICATE_WARNING_DAYS, NodeStatus, RESTARTS_WITHIN_MS};
 use super::hint::Hint;
 use crate::sample::Sample;
 
-/// The most urgent first. Each severity except `Advice` makes the cluster degraded.
+/// Ordered from most to least urgent. Every severity except `Advice` marks the cluster as degraded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Severity {
     /// Clients get `OOM` for writes that add data.
     RefusesWrites,
-    /// The node adds no redundancy.
+    /// The node does not contribute redundancy.
     Unreliable,
     Degrades,
     Advice,
 }
 
-/// Something that is wrong with a node. It is displayed as a hint, with the next step.
+/// A problem with a node. It is displayed as a hint, together with the suggested next step.
 pub struct Finding {
     pub(super) severity: Severity,
     /// What is wrong, and where.
     pub what: Message,
     pub(super) next_step: Message,
-    /// True if `next_step` names `paxosctl up`.
+    /// True if `next_step` suggests `paxosctl up`.
     pub(super) needs_up: bool,
 }
 
 impl Finding {
-    /// A `part` of the installation on the host `name`, such as its program, was changed.
+    /// Reports that a `part` of the installation on host `name`, such as its binary, was modified.
     pub fn changed(name: &str, part: &str) -> Finding {
         Finding {
             severity: Severity::Advice,
-            what: message!(
-                "the node {part} on {name} was changed or deleted after its installation"
-            )
-            .about(name),
+            what: message!("the node {part} on {name} was modified or deleted after installation")
+                .about(name),
             needs_up: true,
-            next_step: message!(
-                "find out who has done this. ",
-                Verb::Up.on(name),
-                " installs it again"
-            ),
+            next_step: message!("find out who did this. ", Verb::Up.on(name), " reinstalls it"),
         }
     }
 
@@ -57,28 +52,31 @@ impl Finding {
     }
 }
 
-/// Limit for the used space and inodes of a disk, and for the used part of `store_bytes_max`, in
-/// per cent (PaxosDiskNearlyFull, PaxosInodesNearlyUsedUp, PaxosStoreNearlyFull).
+/// Threshold for disk space usage, inode usage and usage of `store_bytes_max`, in percent
+/// (PaxosDiskNearlyFull, PaxosInodesNearlyUsedUp, PaxosStoreNearlyFull).
 const USED_PERCENT_MAX: u64 = 90;
-/// Limit for the 99th percentile of the sync times (PaxosSyncSlow).
+/// Threshold for the 99th percentile of fsync latency (PaxosSyncSlow).
 const SLOW_SYNC_US: u64 = 100_000;
-/// If the leader's syncs take less time than this, do not recommend a follower with a faster disk.
+/// If the leader's fsync latency is below this, a follower with a faster disk is not recommended.
 const SLOW_LEADER_US: u64 = 40_000;
-/// A follower is recommended only if its syncs are this many times as fast as the leader's.
+/// A follower is recommended only if its fsyncs are at least this many times faster than the
+/// leader's.
 const SLOWER_DISK_FACTOR: u64 = 4;
-/// A slow leader waits for a processor, and works, for at least these shares of the time.
+/// A leader counts as slow if it spends at least these fractions of its time waiting for a CPU and
+/// running, respectively.
 const SLOW_WAITING_MIN: f64 = 0.5;
 const SLOW_WORKING_MIN: f64 = 0.01;
-/// A follower that could lead instead waits for at most this share of the time.
+/// A follower is recommended as leader only if it spends at most this fraction of its time waiting
+/// for a CPU.
 const FREE_WAITING_MAX: f64 = 0.1;
-const PROCESSOR_SUSPECTS: &str = "other programs or a CPU limit";
-/// Fewer restarts than this are no finding (PaxosNodeRestarting).
+const PROCESSOR_SUSPECTS: &str = "competing processes or a CPU limit";
+/// Minimum number of restarts to report (PaxosNodeRestarting).
 const RESTARTS_MIN: usize = 3;
-/// A series of crashes is over at the latest when the node has run for this time.
+/// A crash loop is always considered over once the node has been running this long.
 const STABLE_MS: u64 = 60_000;
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
-/// Returns the findings about one member.
+/// Returns the findings for one member.
 pub(super) fn of_node(status: &NodeStatus) -> impl Iterator<Item = Finding> {
     let checks = [
         lost_data,
@@ -95,12 +93,13 @@ pub(super) fn of_node(status: &NodeStatus) -> impl Iterator<Item = Finding> {
     checks.into_iter().filter_map(|check| check(status))
 }
 
-/// Returns the first finding because of which this node adds no redundancy.
+/// Returns the first finding that prevents this node from contributing redundancy.
 pub(super) fn unreliable(status: &NodeStatus) -> Option<Finding> {
     of_node(status).find(|finding| finding.severity == Severity::Unreliable)
 }
 
-/// `followers` are the healthy voters that could replace the leader.
+/// Reports a slow leader and recommends a replacement. `followers` are the healthy voters that
+/// could replace it.
 pub(super) fn slow_leader(leader: &NodeStatus, followers: &[&NodeStatus]) -> Option<Finding> {
     let is_fit = |status: &&NodeStatus| disk(status).is_none() && status.resignation.is_none();
     let candidates: Vec<&NodeStatus> = followers.iter().copied().filter(is_fit).collect();
@@ -108,66 +107,66 @@ pub(super) fn slow_leader(leader: &NodeStatus, followers: &[&NodeStatus]) -> Opt
     slow_processor(leader, &candidates).or_else(|| slower_disk(leader, &candidates))
 }
 
-/// Reports a running node whose data folder is gone (PaxosDataFolderLost).
+/// Reports a running node whose data directory is gone (PaxosDataFolderLost).
 fn lost_data(status: &NodeStatus) -> Option<Finding> {
     let name = &status.name;
     status.has_lost_data.then(|| Finding {
         severity: Severity::Unreliable,
-        what: message!("the data folder of {name} is gone, so {name} cannot start again")
+        what: message!("the data directory of {name} is gone, so {name} cannot be restarted")
             .about(name),
         needs_up: false,
         next_step: message!(
-            "if the folder was only moved or unmounted, put it back. Otherwise run ",
+            "if the directory was only moved or unmounted, put it back. Otherwise run ",
             Verb::MemberRebuild.with(name)
         ),
     })
 }
 
-/// Reports lost slots, damaged files, or a repair in the last week (PaxosDiskDamaged).
+/// Reports lost slots, corrupt files, or a repair within the last week (PaxosDiskDamaged).
 fn damage(status: &NodeStatus) -> Option<Finding> {
     let (name, scrub) = (&status.name, status.scrub.filter(|_| !status.has_lost_data)?);
     if let Some(slots) = status.lost_slots() {
         return Some(Finding {
             severity: Severity::Unreliable,
             what: Message::from(format!(
-                "{name} has lost the slots {} to {} with a damaged file",
+                "{name} lost slots {} to {} because of a corrupt file",
                 slots.start(),
                 slots.end()
             ))
             .about(name),
             needs_up: false,
-            next_step: "it fetches them as soon as it reaches a node that has them".into(),
+            next_step: "it will fetch them as soon as it reaches a node that has them".into(),
         });
     }
     if scrub.damaged_count > 0 {
-        let files = counted(scrub.damaged_count as usize, "damaged file");
+        let files = counted(scrub.damaged_count as usize, "corrupt file");
         return Some(Finding {
             severity: Severity::Unreliable,
-            what: message!("{name} has {files}, so it may not start again").about(name),
+            what: message!("{name} has {files}, so it might fail to restart").about(name),
             needs_up: false,
             next_step: message!(
-                "do not stop it, because it repairs them from its memory. If this lasts although \
-                 its disk has space, run ",
+                "do not stop it, because it repairs corrupt files from memory. If this persists \
+                 even though its disk has free space, run ",
                 Verb::MemberRebuild.with(name)
             ),
         });
     }
     let ago = duration(scrub.repaired_ago_ms.filter(|ago_ms| *ago_ms < 7 * DAY_MS)?);
-    let files = counted(scrub.repaired_count as usize, "damaged file");
+    let files = counted(scrub.repaired_count as usize, "corrupt file");
     Some(Finding {
         severity: Severity::Advice,
-        what: message!("{name} has repaired {files}, last {ago} ago"),
+        what: message!("{name} repaired {files}, most recently {ago} ago"),
         needs_up: false,
         next_step: message!(
             "its disk may fail again. ",
             Verb::DamageLogs.on(name),
-            " names the files"
+            " lists the files"
         ),
     })
 }
 
-/// Reports a saved state (PaxosLastCopySaved). The node itself is healthy, so this is only advice,
-/// and does not block restarts or upgrades.
+/// Reports a saved copy of the node's previous state (PaxosLastCopySaved). The node itself is
+/// healthy, so this is only advice, and does not block restarts or upgrades.
 fn last_copy(status: &NodeStatus) -> Option<Finding> {
     let (name, file) = (&status.name, status.last_copy_file.as_ref()?);
     Some(Finding {
@@ -191,10 +190,12 @@ fn blocked_install(status: &NodeStatus) -> Option<Finding> {
     let next_step = match blocker {
         InstallBlocker::NoSpace => {
             let needed = mebibytes(status.store_bytes.saturating_add(1 << 20));
-            message!("make sure that {needed} are free, and {name} continues by itself")
+            message!("make sure that {needed} are free, and {name} will resume automatically")
         }
         InstallBlocker::EarlierFile => {
-            message!("move that file out of the data directory, and {name} continues by itself")
+            message!(
+                "move that file out of the data directory, and {name} will resume automatically"
+            )
         }
         InstallBlocker::WriteFailed | InstallBlocker::Other => {
             message!(Verb::Logs.on(name), " shows the error")
@@ -203,7 +204,7 @@ fn blocked_install(status: &NodeStatus) -> Option<Finding> {
     Some(Finding {
         severity: Severity::Unreliable,
         what: message!(
-            "{name} does not catch up: it must first save its state, which may hold acknowledged \
+            "{name} cannot catch up: it must first save its state, which may hold acknowledged \
              writes that the cluster does not have, but {blocker}"
         ),
         needs_up: false,
@@ -211,34 +212,38 @@ fn blocked_install(status: &NodeStatus) -> Option<Finding> {
     })
 }
 
-/// Reports a node that answers, but whose event loop no longer updates its status.
+/// Reports a node that responds, but whose event loop has stopped updating its status.
 fn stuck(status: &NodeStatus) -> Option<Finding> {
     let (name, age) = (&status.name, duration(status.age_ms));
     status.is_stuck().then(|| Finding {
         severity: Severity::Unreliable,
-        what: message!("{name} runs, but its event loop has been stuck for {age}"),
+        what: message!("{name} is running, but its event loop has been stuck for {age}"),
         needs_up: false,
         next_step: restart_if_frozen(name),
     })
 }
 
 pub(super) fn restart_if_frozen(name: &str) -> Message {
-    message!("if it stays frozen, ", Verb::Restart.on(name), " ends it and starts it again")
+    message!("if it stays frozen, ", Verb::Restart.on(name), " kills and restarts it")
 }
 
-/// Reports a node that has crashed repeatedly. This is only advice once the node runs stably again.
+/// Reports a node that has crashed repeatedly. Downgraded to advice once the node is stable again.
 fn restarts(status: &NodeStatus) -> Option<Finding> {
     let (name, ago_ms) = (&status.name, &status.restarts_ago_ms);
     let (first_ago_ms, last_ago_ms) = (ago_ms.iter().max()?, ago_ms.iter().min()?);
     if ago_ms.len() < RESTARTS_MIN {
         return None;
     }
-    // The series is over when the node has run three times as long as between two crashes.
+    // The crash loop is over once the node has been up for three times the mean interval between
+    // crashes.
     let mean_gap_ms = (first_ago_ms - last_ago_ms) / (ago_ms.len() as u64 - 1);
     let is_over = *last_ago_ms > mean_gap_ms.saturating_mul(3).min(STABLE_MS);
     let (times, minutes) = (counted(ago_ms.len(), "time"), RESTARTS_WITHIN_MS / 60_000);
-    let stable_note =
-        if is_over { format!(", but has run for {}", duration(*last_ago_ms)) } else { "".into() };
+    let stable_note = if is_over {
+        format!(", but has been up for {}", duration(*last_ago_ms))
+    } else {
+        "".into()
+    };
     Some(Finding {
         severity: if is_over { Severity::Advice } else { Severity::Unreliable },
         what: message!("{name} restarted {times} in {minutes} minutes{stable_note}"),
@@ -249,10 +254,10 @@ fn restarts(status: &NodeStatus) -> Option<Finding> {
 
 pub(super) fn changed_program(sample: &Sample) -> Option<Finding> {
     let status = &sample.outcome.as_ref().ok()?.status;
-    status.has_changed_program.then(|| Finding::changed(&sample.target.node, "program"))
+    status.has_changed_program.then(|| Finding::changed(&sample.target.node, "binary"))
 }
 
-/// Reports a disk whose space or inodes are used up, or nearly so.
+/// Reports a disk that has run out of space or inodes, or is about to.
 fn disk(status: &NodeStatus) -> Option<Finding> {
     let name = &status.name;
     let space_percent = used_percent(status.disk_free_bytes, status.disk_total_bytes).unwrap_or(0);
@@ -267,14 +272,19 @@ fn disk(status: &NodeStatus) -> Option<Finding> {
         (_, true) => ("is full".to_owned(), "large", "-h"),
         (false, false) => (format!("is {space_percent}% full"), "large", "-h"),
     };
-    // The journal has files in reserve. So a node still writes for a while after its disk is full.
+    // The journal preallocates files, so a node can keep writing for a while after its disk fills
+    // up.
     let (severity, effect) = match percent {
         _ if status.journal_is_blocked => {
             (Severity::Unreliable, format!("so {name} cannot write at all, not even deletions"))
         }
-        _ if status.disk_is_full => (Severity::Unreliable, format!("so {name} takes no new data")),
-        100 => (Severity::Degrades, format!("so {name} will soon take no new data")),
-        USED_PERCENT_MAX.. => (Severity::Advice, "and a full disk takes no new data".to_owned()),
+        _ if status.disk_is_full => {
+            (Severity::Unreliable, format!("so {name} accepts no new data"))
+        }
+        100 => (Severity::Degrades, format!("so {name} will soon stop accepting new data")),
+        USED_PERCENT_MAX.. => {
+            (Severity::Advice, "and a node with a full disk accepts no new data".to_owned())
+        }
         _ => return None,
     };
     Some(Finding {
@@ -282,26 +292,27 @@ fn disk(status: &NodeStatus) -> Option<Finding> {
         what: message!("the disk of {name} {state}, {effect}"),
         needs_up: false,
         next_step: message!(
-            "delete {file_size} files on it, but in the data folder only `replaced-*`. ",
+            "delete {file_size} files from it, but inside the data directory delete only \
+             `replaced-*`. ",
             Verb::Exec.on(name).with(format!("df {df_option}")),
-            " shows the disks"
+            " shows the disk usage"
         ),
     })
 }
 
-/// Reports why the leader refuses writes that add data (PaxosReadOnly).
+/// Reports why the leader rejects writes that add data (PaxosReadOnly).
 pub(super) fn read_only(leader: &NodeStatus, members: &[&NodeStatus]) -> Option<Finding> {
     let has_full_disk = members.iter().any(|status| status.disk_is_full);
     let (cause, next_step) = if !has_full_disk && members.iter().any(|it| it.has_lost_data) {
         (
-            "the quorum needs a node without a data folder",
-            "writes work again when a majority runs with its data",
+            "the quorum depends on a node that has lost its data directory",
+            "writes resume once a majority of voters is running with its data",
         )
     } else {
         (
             "disks are full",
-            "delete keys that are not needed (`paxosctl call DEL KEY`), or other files on these \
-             disks. Writes then work again without a restart",
+            "delete unneeded keys (`paxosctl call DEL KEY`) or other files on these disks. Writes \
+             then resume without a restart",
         )
     };
     leader.is_read_only.then(|| Finding {
@@ -312,19 +323,22 @@ pub(super) fn read_only(leader: &NodeStatus, members: &[&NodeStatus]) -> Option<
     })
 }
 
-/// Reports data near or at the memory limit (PaxosStoreFull).
-/// `refused_ago_ms` is the time since the limit of this node has refused a write.
+/// Reports that the data is near or at the memory limit (PaxosStoreFull). `refused_ago_ms` is the
+/// time since this node's limit caused a write to be rejected.
 pub(super) fn memory(status: &NodeStatus, refused_ago_ms: Option<u64>) -> Option<Finding> {
     let (name, bytes, limit) = (&status.name, status.store_bytes, status.store_limit_bytes);
     let percent = used_percent(limit.saturating_sub(bytes), limit)?;
-    // The limit of a node counts only while the node is connected to the leader.
+    // A node's limit only applies while the node is connected to the leader.
     let (severity, what) = if status.lacks_memory() && status.leader.is_some() {
-        (Severity::RefusesWrites, format!("writes are refused: {name} has no memory for more data"))
+        (
+            Severity::RefusesWrites,
+            format!("writes are rejected: {name} has no memory for more data"),
+        )
     } else if let Some(ago) = refused_ago_ms.map(duration) {
-        let what = format!("a write was refused {ago} ago: {name} had no memory for it");
+        let what = format!("a write was rejected {ago} ago: {name} had no memory for it");
         (Severity::RefusesWrites, what)
     } else if percent >= USED_PERCENT_MAX {
-        (Severity::Advice, format!("{name} will soon have no memory for more data"))
+        (Severity::Advice, format!("{name} will soon run out of memory for data"))
     } else {
         return None;
     };
@@ -340,17 +354,17 @@ pub(super) fn memory(status: &NodeStatus, refused_ago_ms: Option<u64>) -> Option
     })
 }
 
-/// Reports a disk whose syncs take at least [`SLOW_SYNC_US`].
+/// Reports a disk whose p99 fsync latency is at least [`SLOW_SYNC_US`].
 fn slow_sync(status: &NodeStatus) -> Option<Finding> {
     let took = status.sync_p99_us.filter(|took_us| *took_us >= SLOW_SYNC_US).map(millis)?;
     let name = &status.name;
     Some(Finding {
         severity: Severity::Advice,
         what: message!(
-            "the disk of {name} is slow: a sync takes {took} (99th percentile of the last minute)"
+            "the disk of {name} is slow: fsync takes {took} (99th percentile over the last minute)"
         ),
         needs_up: false,
-        next_step: message!(Verb::Check.on(name), " measures the disk"),
+        next_step: message!(Verb::Check.on(name), " benchmarks the disk"),
     })
 }
 
@@ -369,29 +383,30 @@ fn certificate(status: &NodeStatus) -> Option<Finding> {
         needs_up: true,
         severity,
         what: message!("the certificate of {name} {state}").about(name),
-        next_step: "`paxosctl up` replaces it without a restart. If the inventory names your own \
+        next_step: "`paxosctl up` replaces it without a restart. If the inventory uses your own \
                     certificate files, renew them first"
             .into(),
     })
 }
 
-/// Reports a former leader that was left because it was slow.
+/// Reports a previous leader that stepped down because it was slow.
 fn resignation(status: &NodeStatus) -> Option<Finding> {
     let (name, why) = (&status.name, status.resignation?);
     let ago = duration(status.time_ms.saturating_sub(why.time_ms));
     let suspects =
-        if why.lacked_processor() { PROCESSOR_SUSPECTS } else { "delays or lost packets" };
+        if why.lacked_processor() { PROCESSOR_SUSPECTS } else { "network latency or packet loss" };
     Some(Finding {
         severity: Severity::Advice,
-        what: message!("{name} gave up the leadership {ago} ago, because {why}"),
+        what: message!("{name} stepped down as leader {ago} ago, because {why}"),
         needs_up: false,
-        next_step: message!("look for {suspects} on the host of {name}"),
+        next_step: message!("check the host of {name} for {suspects}"),
     })
 }
 
-/// Recommends another leader if this one mostly waits for a processor, and a candidate does not
-/// (PaxosLeaderSlow). If all nodes wait, as on one busy machine, another leader would not help.
-/// A leader with little work does not need this advice: it resigns by itself.
+/// Recommends another leader if this one spends most of its time waiting for a CPU and a candidate
+/// does not (PaxosLeaderSlow). If all nodes are waiting, as on a single busy machine, a different
+/// leader would not help. A lightly loaded leader does not need this advice, because it steps down
+/// automatically.
 fn slow_processor(leader: &NodeStatus, candidates: &[&NodeStatus]) -> Option<Finding> {
     let leader_load = leader.loop_load?;
     let is_starved =
@@ -403,17 +418,17 @@ fn slow_processor(leader: &NodeStatus, candidates: &[&NodeStatus]) -> Option<Fin
     is_starved.then(|| Finding {
         severity: Severity::Degrades,
         what: message!(
-            "{name} leads but is slow, because it waits for a processor {percent:.0}% of the time"
+            "the leader {name} is slow, because it is waiting for a CPU {percent:.0}% of the time"
         ),
         needs_up: false,
         next_step: message!(
             Verb::MemberLead.with(successor),
-            " makes requests faster. Then look for {PROCESSOR_SUSPECTS} on the host of {name}"
+            " speeds up requests. Then check the host of {name} for {PROCESSOR_SUSPECTS}"
         ),
     })
 }
 
-/// Recommends the candidate with the fastest disk, if the disk of the leader is much slower.
+/// Recommends the candidate with the fastest disk, if the leader's disk is much slower.
 fn slower_disk(leader: &NodeStatus, candidates: &[&NodeStatus]) -> Option<Finding> {
     let leader_us = leader.sync_p99_us?;
     let sync_times =
@@ -424,11 +439,11 @@ fn slower_disk(leader: &NodeStatus, candidates: &[&NodeStatus]) -> Option<Findin
     (leader_us >= too_slow_us).then(|| Finding {
         severity: Severity::Advice,
         what: message!(
-            "the disk of the leader {name} is slower than that of {other} (a sync takes {took}, on \
-             {other} {other_took})"
+            "the leader {name} has a slower disk than {other} (fsync takes {took}, versus \
+             {other_took} on {other})"
         ),
         needs_up: false,
-        next_step: message!(Verb::MemberLead.with(other), " makes writes faster"),
+        next_step: message!(Verb::MemberLead.with(other), " speeds up writes"),
     })
 }
 

@@ -1,30 +1,30 @@
-//! One hint below the status table.
+//! A hint shown below the status table.
 
 use std::fmt;
 
 use api::messages::{Message, Verb, message};
 use serde::{Deserialize, Serialize};
 
-/// A problem, and what the operator can do. In JSON, a hint is one sentence.
+/// A problem and what the operator can do about it. Serialized to JSON as a single string.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "String", into = "Message")]
 pub struct Hint {
     text: Message,
-    /// The next step, if it is `paxosctl up` or `paxosctl start`. Other steps are a part of `text`.
+    /// The next step, if it is `paxosctl up` or `paxosctl start`. Any other step is part of `text`.
     up_or_start: Option<Message>,
-    /// The node, if the next step is to start only this one.
+    /// The node's name, if the next step is to start just that node.
     started: Option<String>,
 }
 
 impl Hint {
-    /// Returns a hint whose `next_step` names `paxosctl up` or `paxosctl start`.
+    /// Returns a hint whose `next_step` suggests `paxosctl up` or `paxosctl start`.
     pub fn with_up_or_start(what: impl Into<Message>, next_step: impl Into<Message>) -> Hint {
         Hint { text: what.into(), up_or_start: Some(next_step.into()), started: None }
     }
 
     pub(super) fn down(name: &str, reason: &str) -> Hint {
         let next_step =
-            message!(Verb::Logs.on(name), " shows why, ", Verb::Start.on(name), " starts it again");
+            message!(Verb::Logs.on(name), " shows why, and ", Verb::Start.on(name), " starts it");
         let hint = Hint::with_up_or_start(format!("{name} is down ({reason})"), next_step);
         Hint { started: Some(name.to_owned()), ..hint }
     }
@@ -41,8 +41,9 @@ impl Hint {
         self.started.as_deref() == Some(name)
     }
 
-    /// Removes the advice to run `up` or `start`, because another command must finish first. The
-    /// problem stays in the hint: a hostile host could pretend an unfinished command to hide it.
+    /// Removes the suggestion to run `up` or `start`, for use when another command must finish
+    /// first. The problem itself stays in the hint, so that a compromised host cannot hide it by
+    /// faking an unfinished command.
     pub fn remove_up_or_start(&mut self) {
         self.up_or_start = None;
     }

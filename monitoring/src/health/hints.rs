@@ -1,4 +1,5 @@
-//! The hints below the status table: the problems of the cluster and what the operator can do.
+//! Builds the hints below the status table, which describe the cluster's problems and what the
+//! operator can do about them.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -19,7 +20,7 @@ const KEEP_EVIDENCE: &str = "Stop all clients that write, do not delete any data
                              `paxosctl status -o json > status.json`";
 
 impl View<'_> {
-    /// Returns hints for the operator, the most urgent first.
+    /// Returns the hints for the operator, most urgent first.
     pub(super) fn hints(
         &self,
         samples: &[Sample],
@@ -40,7 +41,7 @@ impl View<'_> {
             self.older_copies.iter().map(|id| older_copy_hint(&self.configuration.name_of(*id))),
         );
         let hint_of_node = |(sample, row): (&Sample, &Row)| {
-            // The hint about an older copy also explains why this node is down or not healthy.
+            // The stale-disk hint already explains why this node is down or unhealthy.
             if self.older_copies.contains(&row.id) && (row.state == State::Down || row.is_marked())
             {
                 return None;
@@ -55,9 +56,10 @@ impl View<'_> {
         let slowed = self.leader.and_then(|leader| writers_slowed(&leader.peers));
         hints.extend(slowed.map(|slowed| {
             format!(
-                "{slowed}: clients write faster than this node receives. Use a faster link, or stop \
-                 the node if fast writes matter more than this copy of the data"
-            ).into()
+                "{slowed}: clients are writing faster than this node can receive. Use a faster \
+                 network link, or stop the node if write throughput matters more than this replica"
+            )
+            .into()
         }));
         hints.extend(self.refused_hints().into_iter().map(Hint::from));
         if self.leader.is_some_and(NodeStatus::lacks_users) {
@@ -70,14 +72,14 @@ impl View<'_> {
         hints.extend(self.membership_hints(rows).into_iter().map(Hint::from));
         hints.extend(self.two_leaders_hint().map(Hint::from));
         if rows.iter().any(Row::is_marked) {
-            hints.push("`!` marks a node that does not count towards the quorum".to_owned().into());
+            hints.push("`!` marks a node that does not count toward the quorum".to_owned().into());
         }
         hints
     }
 
-    /// Returns a hint for each urgent finding. But if no quorum of voters has its data folder, the
-    /// voters without one share a single hint: none of them can be rebuilt, and their memory may hold
-    /// the last copy of the data.
+    /// Returns a hint for each urgent finding. However, if fewer than a quorum of voters still have
+    /// their data directory, the voters without one share a single hint: none of them can be
+    /// rebuilt, and their memory may hold the last copy of the data.
     fn urgent_hints(&self, urgent: &[Finding]) -> Vec<Hint> {
         let is_lost_voter =
             |it: &&&NodeStatus| it.has_lost_data && self.configuration.is_voter(it.id);
@@ -87,11 +89,12 @@ impl View<'_> {
         }
         let names = Vec::from_iter(lost.iter().map(|status| status.name.as_str())).join(", ");
         let mut hints = vec![Hint::from(format!(
-            "the data folder is gone on {names}, so too few voters could start again: do not stop \
-             them yet. If the folders were only moved or unmounted, put them back. Otherwise save \
-             the data now, with `paxosctl export redis://HOST` into an empty Redis. After `paxosctl \
-             stop --all`, `paxosctl recover` starts a new cluster from the remaining disks, or \
-             `paxosctl restore --set-aside FILE` from a backup"
+            "the data directory is gone on {names}, so too few voters would survive a restart: do \
+             not stop them yet. If the directories were only moved or unmounted, put them back. \
+             Otherwise save the data now by running `paxosctl export redis://HOST` against an \
+             empty Redis. After `paxosctl stop --all`, start a new cluster from the remaining \
+             disks with `paxosctl recover`, or from a backup with \
+             `paxosctl restore --set-aside FILE`"
         ))];
         let covered_findings =
             Vec::from_iter(lost.iter().filter_map(|it| findings::unreliable(it)));
@@ -101,8 +104,8 @@ impl View<'_> {
         hints
     }
 
-    /// Describes a member that reaches no other node, although the others have a leader. If they
-    /// refuse this member, another hint says why.
+    /// Describes a member that cannot reach any other node while the others have a leader. If they
+    /// are rejecting this member, a different hint explains why.
     fn isolation_hint(&self, sample: &Sample) -> Option<Message> {
         let status = &sample.outcome.as_ref().ok()?.status;
         let leader = self.leader.filter(|leader| leader.id != status.id)?;
@@ -111,22 +114,23 @@ impl View<'_> {
         let is_cut_off = status.alone.is_some() && status.listens_elsewhere.is_empty();
         (is_cut_off && !is_refused && self.is_member(status.id)).then(|| {
             message!(
-                "{name} runs, but reaches no other node: check the network and the firewall of its \
-                 host. ",
+                "{name} is running, but cannot reach any other node: check its host's network and \
+                 firewall. ",
                 Verb::Logs.on(name),
                 " shows why its connections fail"
             )
         })
     }
 
-    /// Describes a host that does not answer. Only a quorum of healthy voters can replace a member.
+    /// Describes an unreachable host. Suggests a replacement only if a quorum of voters is healthy,
+    /// because replacing a member requires one.
     fn unreachable_hint(&self, row: &Row, rows: &[Row], verdict: Health) -> Option<Message> {
         let (name, reason) = (&row.node, row.reason.as_ref()?);
         if row.state != State::Unreachable {
             return None;
         }
         let mut hint = message!(
-            "the host of {name} answers neither HTTP nor ssh ({reason}): check its power and its \
+            "the host of {name} responds to neither HTTP nor ssh ({reason}): check its power and \
              network; ",
             Verb::Check.on(name),
             " tries again"
@@ -137,15 +141,16 @@ impl View<'_> {
             && let Some(id) = self.id_for_replacement(row, rows)
         {
             hint = hint.and(message!(
-                ". If the host is lost for good, add a `[[host]]` with the name n{id} and the id \
-                 {id} to the inventory, and run ",
+                ". If the host is permanently lost, add a `[[host]]` with name n{id} and id {id} \
+                 to the inventory, and run ",
                 Verb::MemberReplace.with(format!("{name} n{id}"))
             ));
         }
         Some(hint)
     }
 
-    /// Returns an id N that was never used, and whose name `nN` is free. Each lost host gets another one.
+    /// Returns an id N that has never been used and whose name `nN` is free. Each lost host gets a
+    /// different id.
     fn id_for_replacement(&self, lost: &Row, rows: &[Row]) -> Option<u32> {
         let members = self.configuration.members.iter().map(|it| (it.id, &it.name));
         let known = Vec::from_iter(rows.iter().map(|row| (row.id, &row.node)).chain(members));
@@ -156,17 +161,17 @@ impl View<'_> {
         (highest_id.checked_add(1)?..u32::MAX).filter(has_free_name).nth(earlier_lost.count())
     }
 
-    /// Explains why the cluster serves no requests: too few voters, lost slots, or no leader.
+    /// Explains why the cluster is not serving requests: too few voters, lost slots, or no leader.
     fn why_unavailable(&self) -> Hint {
         if self.statuses.is_empty() {
             return Hint::with_up_or_start(
-                "no node serves requests",
-                "`paxosctl logs` shows the last messages of the nodes, `paxosctl start` starts the \
-                 nodes that are down",
+                "no node is serving requests",
+                "`paxosctl logs` shows the nodes' latest log messages, and `paxosctl start` starts \
+                 the nodes that are down",
             );
         }
         let (voters_read, voters) = (self.voters_read(), self.configuration.voters().count());
-        let verb = if voters_read == 1 { "answers" } else { "answer" };
+        let verb = if voters_read == 1 { "is responding" } else { "are responding" };
         if voters_read < self.quorum {
             format!("only {voters_read} of {voters} voters {verb}, but {} are needed", self.quorum)
                 .into()
@@ -177,21 +182,23 @@ impl View<'_> {
                 ""
             };
             format!(
-                "damaged disks have lost the slots {} to {}, and no running node can supply them: \
-                 {first_step}run `paxosctl stop --all`. Then `paxosctl recover` combines the rest of all disks, \
-                 and says what is really lost. Only if a backup has more, use `paxosctl restore --set-aside FILE`",
+                "slots {} to {} were lost to disk corruption, and no running node has them: \
+                 {first_step}run `paxosctl stop --all`. Then `paxosctl recover` merges what is \
+                 left on all disks, and reports what is actually lost. Use \
+                 `paxosctl restore --set-aside FILE` only if a backup has more data",
                 slots.start(),
                 slots.end()
             )
             .into()
         } else {
-            format!("{voters_read} of {voters} voters {verb}, but no leader serves requests").into()
+            format!("{voters_read} of {voters} voters {verb}, but no leader is serving requests")
+                .into()
         }
     }
 
-    /// Returns the slots that damaged disks have lost, and that no running node can supply. Returns
-    /// `None` if the intact voters form a quorum, or if a node can still fetch slots from an intact
-    /// one.
+    /// Returns the slots that were lost to disk corruption and that no running node can supply.
+    /// Returns `None` if the intact voters form a quorum, or if a node can still fetch slots from
+    /// an intact one.
     fn slots_on_no_node(&self) -> Option<RangeInclusive<u64>> {
         let intact = Vec::from_iter(self.members().filter(|status| status.lost_slots().is_none()));
         let fetchable_up_to = intact.iter().map(|status| status.chosen_slot).max().unwrap_or(0);
@@ -206,12 +213,12 @@ impl View<'_> {
         Some(first..=lost_ranges.iter().map(|slots| *slots.end()).max()?)
     }
 
-    /// Returns one hint for each pair of members that are not connected, because one refuses the
+    /// Returns one hint for each pair of members that are disconnected because one rejects the
     /// other.
     fn refused_hints(&self) -> Vec<Message> {
         let mut hint_by_pair = BTreeMap::new();
         for status in &self.statuses {
-            // A node that is refused as an older copy has its own hint.
+            // A node that is rejected because of a stale disk has its own hint.
             let refusals = status.refused.iter().filter(|refused| refused.older_copy.is_none());
             for Refused { name, why, .. } in refusals {
                 let reporter = &status.name;
@@ -223,7 +230,7 @@ impl View<'_> {
         hint_by_pair.into_values().collect()
     }
 
-    /// Names the nodes that run another version than most nodes, if there are any.
+    /// Lists the nodes, if any, that run a different version than most nodes.
     fn version_hint(&self, rows: &[Row]) -> Option<Hint> {
         let drifted = rows.iter().filter(|row| row.version_drift);
         let drifted = drifted
@@ -239,10 +246,9 @@ impl View<'_> {
         ))
     }
 
-    /// The store version says how nodes execute commands. Returns a hint for
-    /// each member that does not support the store version in effect, and for each member that
-    /// supports only an older version than other members. A node that reports version 0 supports
-    /// only version 1.
+    /// Returns a hint for each member that does not support the active store version, or that
+    /// supports only an older version than other members do. The store version defines how nodes
+    /// execute commands. A node that reports version 0 supports only version 1.
     fn store_version_hints(&self) -> Vec<Hint> {
         let members = || self.statuses.iter().filter(|status| self.is_member(status.id));
         let supported = |status: &NodeStatus| status.store_version_newest.max(1);
@@ -263,7 +269,7 @@ impl View<'_> {
                 Hint::with_up_or_start(
                     format!("{what}, others up to {newest}"),
                     format!(
-                        "the store version cannot be raised before {name} runs a newer release, \
+                        "the store version cannot be raised until {name} runs a newer release, \
                          which `paxosctl up` installs"
                     ),
                 )
@@ -273,26 +279,28 @@ impl View<'_> {
         hints.collect()
     }
 
-    /// Recommends `up --finish` if all members support a newer store version than the one in effect,
-    /// or if a member still has snapshots of an older one.
+    /// Recommends `up --finish` if all members support a newer store version than the active one,
+    /// or if a member still has snapshots of an older version.
     fn unfinished_update_hint(&self) -> Option<Hint> {
         let members = || self.statuses.iter().filter(|status| self.is_member(status.id));
         let in_effect = self.configuration.store_version;
         let supported = members().map(|status| status.store_version_newest).min()?;
         if supported > in_effect {
             return Some(Hint::with_up_or_start(
-                format!("the update is not finished, so store version {supported} is still off"),
-                "`paxosctl up --finish` switches it on. After that, there is no rollback",
+                format!(
+                    "the upgrade is not finished, so store version {supported} is not enabled yet"
+                ),
+                "`paxosctl up --finish` enables it. After that, you cannot roll back",
             ));
         }
         let late = members().find(|status| status.store_version_on_disk < in_effect)?;
-        let what = format!("the update is not finished, because {} has old snapshots", late.name);
+        let what = format!("the upgrade is not finished, because {} has old snapshots", late.name);
         (supported == in_effect)
             .then(|| Hint::with_up_or_start(what, "`paxosctl up --finish` waits for new ones"))
     }
 
-    /// Returns a hint for each difference between the inventory (`rows`) and the members of the
-    /// cluster.
+    /// Returns a hint for each difference between the inventory (`rows`) and the cluster's
+    /// membership.
     fn membership_hints(&self, rows: &[Row]) -> Vec<Message> {
         if self.configuration.members.is_empty() {
             return Vec::new();
@@ -308,7 +316,7 @@ impl View<'_> {
         hints.chain(unlisted.map(membership::not_in_inventory)).collect()
     }
 
-    /// Returns a hint if several nodes claim to lead, with different ballots.
+    /// Returns a hint if several nodes claim to be the leader, with different ballots.
     fn two_leaders_hint(&self) -> Option<String> {
         let leaders = self.statuses.iter().filter(|status| status.role == Role::Leader);
         let leaders: BTreeMap<Ballot, &str> =
@@ -316,73 +324,76 @@ impl View<'_> {
         let names = leaders.iter().map(|(ballot, name)| format!("{name} ({ballot})"));
         (leaders.len() > 1).then(|| {
             format!(
-                "several nodes report that they lead: {}. The one with the highest ballot is the \
-                 leader, the others will step down",
+                "several nodes claim to be the leader: {}. The one with the highest ballot is the \
+                 leader; the others will step down",
                 names.collect::<Vec<_>>().join(", ")
             )
         })
     }
 }
 
-/// Describes a node that runs on an older copy of its data (PaxosNodeFenced).
+/// Describes a node that is running on a stale copy of its data directory (PaxosNodeFenced).
 fn older_copy_hint(name: &str) -> Hint {
     Hint::with_up_or_start(
         message!(
-            "{name} does not count, because its data folder is an older copy and lacks votes that \
-             {name} has given"
+            "{name} does not count toward the quorum, because its data directory is stale and is \
+             missing votes that {name} has cast"
         )
         .about(name),
         message!(
             Verb::MemberRebuild.with(name),
-            " copies the data from the other nodes. If the newest data folder still exists, you \
-             can instead stop {name}, put that folder back, and start {name}"
+            " copies the data from the other nodes. If the up-to-date data directory still exists, \
+             you can instead stop {name}, put that directory back, and start {name}"
         ),
     )
 }
 
 fn why_unknown(rows: &[Row]) -> &'static str {
     if rows.iter().all(|row| row.state == State::Unreachable) {
-        "no host can be reached, so the fault may be the network of this machine"
+        "no host is reachable, so the problem may be this machine's network"
     } else {
-        "cannot tell whether the cluster serves requests, because too few voters returned their \
-         status"
+        "cannot tell whether the cluster is serving requests, because too few voters returned \
+         their status"
     }
 }
 
-/// Describes a node whose process runs, but does not return its status.
+/// Describes a node whose process is running but does not return its status.
 pub fn frozen_hint(name: &str) -> Message {
-    message!("{name} runs, but it does not answer: ", findings::restart_if_frozen(name))
+    message!("{name} is running, but not responding: ", findings::restart_if_frozen(name))
 }
 
-/// Describes the problem of one member, if it has one. `is_alive` is true if the status of the node
-/// could not be read, but the node certainly runs.
+/// Describes a member's problem, if it has one. `is_alive` is true if the node is known to be
+/// running even though its status could not be read.
 fn node_hint(sample: &Sample, row: &Row, is_alive: bool) -> Option<Hint> {
     let (name, reason) = (&row.node, row.reason.as_ref()?);
     Some(match (row.state, &sample.outcome) {
         (State::NonMember, _) => return None,
-        // The finding has a hint of its own.
+        // The finding has its own hint.
         (_, Ok(reading)) if findings::unreliable(&reading.status).is_some() => return None,
         (State::Down, _) => Hint::down(name, reason),
         (_, Err(Failure::Frozen(_))) => frozen_hint(name).into(),
         (State::NoAnswer, _) => Hint::from(message!(
-            "{name} has not answered in time ({reason}): `paxosctl status --timeout 60s` waits \
+            "{name} did not respond in time ({reason}): `paxosctl status --timeout 60s` waits \
              longer. If the node is frozen, ",
             Verb::Restart.on(name),
-            " ends it and starts it again"
+            " kills and restarts it"
         )),
         (State::Unreadable, Err(Failure::Forbidden(_))) => Hint::with_up_or_start(
-            format!("{name} is alive, but does not let this machine read its status ({reason})"),
-            "add this machine to `scrape_from` in the inventory and run `paxosctl up`, or repair the \
-             ssh login to its host. If the login is slow, `paxosctl status --timeout 60s` waits longer",
+            format!(
+                "{name} is alive, but does not allow this machine to read its status ({reason})"
+            ),
+            "add this machine to `scrape_from` in the inventory and run `paxosctl up`, or fix the \
+             ssh login to its host. If the login is slow, `paxosctl status --timeout 60s` waits \
+             longer",
         ),
         (State::Unreadable, Err(Failure::NoLogin(_))) if !is_alive => Hint::from(message!(
-            "the host of {name} answers, but this machine cannot read the status of the node \
-             ({reason}): repair the ssh login; ",
+            "the host of {name} is reachable, but this machine cannot read the node's status \
+             ({reason}): fix the ssh login; ",
             Verb::Check.on(name),
             " shows what is wrong"
         )),
         (State::Unreadable, _) => Hint::from(message!(
-            "{name} is alive, because other nodes reach it, but this machine cannot read its \
+            "{name} is alive, since other nodes can reach it, but this machine cannot read its \
              status ({reason}): ",
             Verb::Check.on(name),
             " shows what is wrong with ssh"
@@ -390,23 +401,23 @@ fn node_hint(sample: &Sample, row: &Row, is_alive: bool) -> Option<Hint> {
         (State::Crashing, _) => format!("{name} is {reason}").into(),
         (State::Loading, _) => format!("{name} is starting: {reason}").into(),
         (State::Unexpected, _) => {
-            format!("another process answers at the address of {name}: {reason}").into()
+            format!("another process is listening at the address of {name}: {reason}").into()
         }
         (_, Ok(reading)) if !reading.status.listens_elsewhere.is_empty() => Hint::with_up_or_start(
             format!(
-                "{name} does not listen on its address in the cluster configuration ({})",
+                "{name} is not listening on its address in the cluster configuration ({})",
                 reading.status.listens_elsewhere.join("; ")
             ),
-            "`paxosctl up` corrects this",
+            "`paxosctl up` fixes this",
         ),
         _ => format!("{name}: {reason}").into(),
     })
 }
 
-/// Finds reports of two nodes that cannot both be true: safety violations.
+/// Finds safety violations: pairs of node reports that cannot both be true.
 pub(super) fn contradictions(statuses: &[&NodeStatus]) -> Vec<String> {
     let mut found = Vec::new();
-    // The names of the nodes, by slot and then by their state hash at this slot.
+    // Node names, grouped by slot and then by state hash at that slot.
     let mut hashes: BTreeMap<u64, BTreeMap<&str, Vec<&str>>> = BTreeMap::new();
     let mut leaders: BTreeMap<Ballot, Vec<&str>> = BTreeMap::new();
     for status in statuses {

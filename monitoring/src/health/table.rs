@@ -1,30 +1,34 @@
-//! Formats a [`ClusterStatus`] as text. `ctl` adds colours and column widths.
+//! Formats a [`ClusterStatus`] as text. `ctl` adds colors and column widths.
 
 use api::format::{counted, duration, grouped, mebibytes, millis};
 
 use super::{Backups, ClusterStatus, Health, Leader, Row, State};
 
-/// The titles of the columns of [`Row::cells`], without the last column.
+/// The column headers for [`Row::cells`], except for the last column.
 pub const COLUMNS: [&str; 10] =
     ["NODE", "HOST", "STATE", "BALLOT", "CHOSEN", "APPLIED", "LAG", "RTT", "FSYNC p99", "DISK"];
-/// The title of the last column, which does not fit into 80 characters.
+/// The header of the last column, which does not fit within 80 characters.
 pub const VERSION_COLUMN: &str = "VERSION";
 
 impl Health {
     /// Returns what the verdict means for clients and operators.
     pub fn meaning(self) -> &'static str {
         match self {
-            Health::Healthy => "The cluster serves requests with full redundancy.",
-            Health::Degraded => "The cluster serves requests, but it needs attention.",
-            Health::Unavailable => "The cluster serves no requests.",
-            Health::Unknown => "Too few nodes answer to tell whether the cluster serves requests.",
-            Health::Divergent => "Two nodes contradict each other. Clients may read wrong data.",
+            Health::Healthy => "The cluster is serving requests with full redundancy.",
+            Health::Degraded => "The cluster is serving requests, but needs attention.",
+            Health::Unavailable => "The cluster is not serving requests.",
+            Health::Unknown => {
+                "Too few nodes are responding to tell whether the cluster is serving requests."
+            }
+            Health::Divergent => {
+                "Two nodes contradict each other. Clients may read incorrect data."
+            }
         }
     }
 }
 
 impl ClusterStatus {
-    /// Returns the first line of the status.
+    /// Returns the first line of the status output.
     pub fn headline(&self) -> String {
         self.facts().join("   ")
     }
@@ -36,7 +40,7 @@ impl ClusterStatus {
             let read_count = self.up - self.unreadable;
             parts.push(format!("{read_count} of {} could be read", counted(self.total, "node")));
         } else {
-            parts.extend(self.refuses_writes.then(|| "writes are refused".to_owned()));
+            parts.extend(self.refuses_writes.then(|| "writes are rejected".to_owned()));
             parts.push(format!("{}/{} up", self.up, self.total));
             parts.push(match &self.leader {
                 Some(Leader { name, ballot, for_ms, .. }) => {
@@ -51,7 +55,7 @@ impl ClusterStatus {
                 parts.push(format!("needs {}", counted(self.voters_missing, "more voter")));
             }
             if self.total > self.up {
-                parts.push(format!("{} did not answer", counted(self.total - self.up, "node")));
+                parts.push(format!("{} not responding", counted(self.total - self.up, "node")));
             }
             if self.unreadable > 0 {
                 parts.push(format!("{} not readable from here", counted(self.unreadable, "node")));
@@ -76,7 +80,7 @@ impl ClusterStatus {
 }
 
 impl Row {
-    /// Returns the texts for [`COLUMNS`] and [`VERSION_COLUMN`], with `-` for an unknown value.
+    /// Returns the cells for [`COLUMNS`] and [`VERSION_COLUMN`], with `-` for unknown values.
     pub fn cells(&self) -> Vec<String> {
         let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
         let lag = self.lag_slots.map(|slots| match self.lag_ms {
@@ -114,7 +118,7 @@ impl Row {
             State::Loading => "loading",
             State::Crashing => "CRASHING",
             State::Unreadable => "unreadable",
-            State::NoAnswer => "no answer",
+            State::NoAnswer => "no response",
             State::Unreachable => "unreachable",
             State::Down => "DOWN",
             State::Unexpected => "UNEXPECTED",

@@ -1,4 +1,4 @@
-//! Combines the samples of all nodes, and judges each node.
+//! Combines the samples of all nodes into one view of the cluster, and evaluates each node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ pub(super) struct View<'a> {
     /// The statuses that could be read, at most one for each node.
     pub(super) statuses: Vec<&'a NodeStatus>,
     pub(super) configuration: Configuration,
-    /// The node that reports that it leads. If several nodes do, the one with the highest ballot.
+    /// The node that claims to be the leader. If several do, the one with the highest ballot.
     pub(super) leader: Option<&'a NodeStatus>,
     /// The ids of the healthy voters whose status could be read.
     pub(super) healthy: BTreeSet<u32>,
@@ -70,11 +70,12 @@ impl<'a> View<'a> {
         self.members().map(|status| status.store_limit_bytes).filter(|bytes| *bytes > 0).min()
     }
 
-    /// Returns the findings about all members and the leader, the most urgent first.
+    /// Returns the findings for all members and the leader, most urgent first.
     pub(super) fn findings(&self) -> Vec<Finding> {
         let members = self.members();
         let mut found: Vec<Finding> = members.clone().flat_map(findings::of_node).collect();
-        // Any node may report a refused write, but the node with the lowest memory limit caused it.
+        // Any node may report a rejected write, but the cause is the node with the lowest memory
+        // limit.
         let refused_ago_ms = members.clone().filter_map(|status| status.refused_write_ago_ms).min();
         for status in members.clone() {
             let has_lowest_limit = Some(status.store_limit_bytes) == self.lowest_limit_bytes();
@@ -94,10 +95,10 @@ impl<'a> View<'a> {
         found
     }
 
-    /// Returns the reason why this node is not healthy, or `None` if it is healthy.
+    /// Returns why this node is unhealthy, or `None` if it is healthy.
     fn problem(&self, status: &NodeStatus) -> Option<String> {
         if self.older_copies.contains(&status.id) {
-            return Some("is refused as an older copy".to_owned());
+            return Some("is rejected because its data directory is stale".to_owned());
         }
         if let Some(finding) = findings::unreliable(status) {
             return Some(finding.what.to_string());
@@ -106,7 +107,7 @@ impl<'a> View<'a> {
             return Some(reason);
         }
         if !status.listens_elsewhere.is_empty() {
-            return Some("does not listen on its address in the cluster configuration".to_owned());
+            return Some("is not listening on its address in the cluster configuration".to_owned());
         }
         if let (Some(followed), Some(leader)) = (status.leader, self.leader)
             && followed != leader.id
@@ -119,8 +120,8 @@ impl<'a> View<'a> {
             .then(|| status::too_far_behind(lag_slots, self.lag_slots_max))
     }
 
-    /// Returns the leader if a quorum follows it. One of these observations is enough:
-    /// * Enough voters, including the leader, have reported that they are healthy.
+    /// Returns the leader if a quorum follows it. Any one of these observations is sufficient:
+    /// * A quorum of voters, including the leader, reported that they are healthy.
     /// * The leader itself reports that it is connected to enough voters.
     /// * The leader could not be read, but enough followers report that they follow it.
     pub(super) fn acknowledged_leader(&self) -> Option<Leader> {
@@ -147,15 +148,15 @@ impl<'a> View<'a> {
             .then(|| self.describe_leader(id, follower))
     }
 
-    /// Returns true if the nodes whose status could not be read may form a quorum that serves
-    /// requests. An unreachable node may run if another node is connected to it. It may also run if
-    /// no status could be read at all, because then the fault may be on this machine.
+    /// Returns true if the nodes whose status could not be read might form a quorum that serves
+    /// requests. An unreachable node may be running if a peer is connected to it, or if no status
+    /// could be read at all, in which case the problem may be on this machine.
     pub(super) fn unread_nodes_may_serve(&self, samples: &[Sample]) -> bool {
         let may_serve = |id: u32| {
             let sample = samples.iter().find(|sample| sample.target.id == id);
             match sample.map(|sample| &sample.outcome) {
-                // A healthy follower counts only if the status of its leader could not be read.
-                // Otherwise, that status already shows whether the leader serves requests.
+                // A healthy follower counts only if its leader's status could not be read.
+                // Otherwise that status already shows whether the leader is serving requests.
                 Some(Ok(reading)) => {
                     let leader = reading.status.leader;
                     self.healthy.contains(&id)
@@ -172,7 +173,8 @@ impl<'a> View<'a> {
                 Some(Err(Failure::Silent(_) | Failure::NoLogin(_) | Failure::Forbidden(_))) => true,
             }
         };
-        // Take the voters from the configuration, or else from the inventory, or else take all nodes.
+        // Take the voters from the configuration, falling back to the inventory and then to all
+        // nodes.
         let mut voters: BTreeSet<u32> = self.configuration.voters().map(|voter| voter.id).collect();
         if voters.is_empty() {
             voters.clone_from(&self.expect.voters);
@@ -184,7 +186,7 @@ impl<'a> View<'a> {
         voters.into_iter().filter(|id| may_serve(*id)).count() >= quorum
     }
 
-    /// Returns whether this member certainly runs, although its status could not be read.
+    /// Returns whether this member is known to be running even though its status could not be read.
     pub(super) fn is_alive_but_unread(&self, sample: &Sample) -> bool {
         let id = sample.target.id;
         self.is_member(id)
@@ -197,14 +199,14 @@ impl<'a> View<'a> {
             }
     }
 
-    /// Returns the lag of a node behind the leader, in slots and in milliseconds. `None` for the
-    /// leader itself, or if no leader is known.
+    /// Returns how far a node lags behind the leader, in slots and in milliseconds. Returns `None`
+    /// for the leader itself, or if no leader is known.
     fn lag(&self, status: &NodeStatus) -> Option<(u64, u64)> {
         let leader = self.leader.filter(|leader| leader.id != status.id)?;
         let sampled_lag = leader.chosen_slot.saturating_sub(status.chosen_slot);
         let reported = self.reported_by_leader(status.id);
         let fresh_report = reported.filter(|peer| peer.connected);
-        // An outdated value can only be too high, so take the smaller one.
+        // A stale value can only overstate the lag, so take the smaller one.
         let lag_slots = fresh_report.map_or(sampled_lag, |peer| sampled_lag.min(peer.lag_slots));
         let lag_ms = if lag_slots == 0 { 0 } else { reported.map_or(0, |peer| peer.lag_ms) };
         Some((lag_slots, lag_ms))
@@ -215,8 +217,8 @@ impl<'a> View<'a> {
         self.leader?.peers.iter().find(|peer| peer.id == id && !peer.lag_is_unknown)
     }
 
-    /// Returns the line of the status table for one node. If its status was not read, the line has
-    /// the failure, and what the leader knows about the node.
+    /// Returns a node's row in the status table. If its status could not be read, the row shows the
+    /// failure and what the leader knows about the node.
     pub(super) fn row(&self, sample: &Sample) -> Row {
         let Target { node, id, host, .. } = &sample.target;
         let link = self.link_to(*id);
@@ -281,8 +283,8 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Returns the open connection from the leader to this node. If the leader was not read,
-    /// returns the open connection from any node.
+    /// Returns the leader's open peer connection to this node. If the leader was not read, returns
+    /// any node's open connection to it.
     fn link_to(&self, id: u32) -> Option<&Peer> {
         let is_witness =
             |status: &&'a NodeStatus| self.leader.is_none_or(|leader| leader.id == status.id);
@@ -297,7 +299,7 @@ impl<'a> View<'a> {
         self.configuration.members.is_empty() || self.configuration.member(id).is_some()
     }
 
-    /// Returns whether the node runs another version or build than most nodes.
+    /// Returns whether the node runs a different version or build than most nodes.
     fn is_other_version(&self, status: &NodeStatus) -> bool {
         let version = most_common(self.statuses.iter().map(|other| &other.version));
         let build = most_common(self.statuses.iter().map(|other| &other.build));

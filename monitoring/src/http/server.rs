@@ -1,4 +1,5 @@
-//! Serves read-only pages with hyper. A connection gets one answer, and has limits for its time and memory.
+//! Serves read-only HTTP endpoints with hyper. Each connection gets a single response, and is
+//! limited in time and memory.
 
 use std::io;
 use std::time::Duration;
@@ -12,7 +13,8 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Notify;
 
-/// Maximum length of a request without its body, in bytes. hyper allows no lower limit.
+/// Maximum size of a request line and its headers, in bytes. This is the lowest limit that hyper
+/// allows.
 pub const HEADER_BYTES_MAX: usize = 8 << 10;
 pub const SEND_WITHIN: Duration = Duration::from_secs(5);
 
@@ -20,14 +22,16 @@ pub const SEND_WITHIN: Duration = Duration::from_secs(5);
 pub struct Request {
     pub method: String,
     pub path: String,
-    /// The part of the URL behind `?`.
+    /// The part of the URL after `?`.
     pub query: String,
-    /// The hosts for which the request is meant (`Host`), and whose web page sends it (`Origin`).
+    /// The hosts named by the `Host` header (the request's target) and the `Origin` header (the web
+    /// page that sent it).
     pub hosts: Vec<String>,
 }
 
 impl Request {
-    /// Extracts what our pages need from a request. Returns `None` if `Host` or `Origin` is invalid.
+    /// Extracts the fields that our endpoints need. Returns `None` if `Host` or `Origin` is
+    /// invalid.
     fn of(request: hyper::Request<Incoming>) -> Option<Request> {
         let mut hosts = Vec::new();
         for host in request.headers().get_all(HOST) {
@@ -79,8 +83,8 @@ impl Answer {
     }
 }
 
-/// Answers one request, if its head arrives within `header_timeout`. The answer also gets these
-/// `headers`. The caller then closes the connection.
+/// Responds to one request, provided that its headers arrive within `header_timeout`. `headers` are
+/// added to the response. The caller then closes the connection.
 pub async fn serve<F: Future<Output = Answer>>(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     header_timeout: Duration,
@@ -91,7 +95,7 @@ pub async fn serve<F: Future<Output = Answer>>(
     let respond = |request| async {
         let answer = match Request::of(request) {
             Some(request) => answer(request).await,
-            None => Answer::plain(400, "the headers Host and Origin are invalid\n"),
+            None => Answer::plain(400, "invalid Host or Origin header\n"),
         };
         answer_is_ready.notify_one();
         answer.into_response(headers)
@@ -109,7 +113,7 @@ pub async fn serve<F: Future<Output = Answer>>(
     };
     tokio::select! {
         ended = connection => match ended {
-            // hyper has answered the invalid request itself.
+            // hyper has already responded to the invalid request.
             Err(error) if error.is_parse() => Ok(()),
             ended => ended.map_err(io::Error::other),
         },
@@ -133,8 +137,8 @@ mod tests {
         )
     }
 
-    /// Sends this text to the server as a client, and then closes the sending side. Returns all
-    /// answers of the server.
+    /// Sends `requests` to the server and shuts down the sending side. Returns everything that the
+    /// server sent back.
     async fn answers(requests: &str) -> String {
         let (mut client, mut stream) = duplex(1 << 20);
         client.write_all(requests.as_bytes()).await.unwrap();
@@ -189,7 +193,7 @@ mod tests {
             ("GET / HTTP/1.1\r\nHost", HEADER_TIMEOUT),
             ("GET / HTTP/1.1\r\n\r\n", SEND_WITHIN),
         ] {
-            // The answer does not fit into this buffer.
+            // The response does not fit in this buffer.
             let (mut client, mut stream) = duplex(32);
             client.write_all(request.as_bytes()).await.unwrap();
             let began = Instant::now();

@@ -1,4 +1,4 @@
-//! Limits repeated lines in the log, for example about a peer that is down for a week.
+//! Rate-limits repeated log lines, such as those about a peer that is down for a week.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 /// Maximum number of lines of one kind within `WINDOW`.
 const LINES_MAX: u32 = 3;
 const WINDOW: Duration = Duration::from_secs(60);
-/// Maximum number of remembered kinds, so that unknown senders cannot use up memory.
+/// Maximum number of kinds to track, so that unknown senders cannot exhaust memory.
 const KINDS_MAX: usize = 256;
 
 /// For each kind, the time of its first line within the current `WINDOW`, and the number of lines.
@@ -15,14 +15,15 @@ const KINDS_MAX: usize = 256;
 pub struct LogLimiter(RefCell<BTreeMap<String, (Instant, u32)>>);
 
 impl LogLimiter {
-    /// Calls `write` to write a line, unless a few lines of this kind were written within a minute.
-    /// `write` must append the given text. It is not empty if further lines will be dropped.
+    /// Calls `write` to log a line, unless the per-minute limit for this `kind` has been reached.
+    /// `write` must append the suffix that it is given, which is non-empty if further lines will be
+    /// dropped.
     pub fn log(&self, kind: String, write: impl FnOnce(&str)) {
         self.log_at(Instant::now(), kind, write);
     }
 
     /// Counts a line of this `kind`, and calls `write` unless a limit is exceeded. The last line
-    /// before a limit gets a suffix that says so.
+    /// before a limit takes effect gets a suffix announcing that.
     fn log_at(&self, now: Instant, kind: String, write: impl FnOnce(&str)) {
         let mut kinds = self.0.borrow_mut();
         kinds.retain(|_, (since, _)| now.duration_since(*since) < WINDOW);
@@ -66,7 +67,7 @@ mod tests {
             quiet.log(format!("outsider {outsider}"), |more| lines.push(more.to_owned()));
         }
         assert_eq!((lines.len(), quiet.0.borrow().len()), (KINDS_MAX, KINDS_MAX));
-        // The last line says that further lines are missing.
+        // The last line announces that further lines are dropped.
         let (last, others) = lines.split_last().expect("many lines");
         assert!(last.contains("not logged") && others.iter().all(String::is_empty), "{last}");
     }

@@ -1,10 +1,11 @@
-//! The files and the command line of Grafana 10 to 13, and a check of a running Grafana.
+//! Generates the configuration files and command line for Grafana 10 to 13, and checks a running
+//! Grafana.
 //!
-//! Our tests have no real Grafana. So this module follows Grafana's source and bug reports, and
-//! [`check`] tests the result on the user's machine.
+//! Our tests do not run a real Grafana. This module is therefore based on Grafana's source code and
+//! bug reports, and [`check`] verifies the result on the user's machine.
 //!
-//! Since Grafana 13.2, the data source for Prometheus is a *bundled plugin*: a separate program that
-//! comes with Grafana. Without this plugin, Grafana reports that it is ready, but all panels are empty.
+//! Since Grafana 13.2, the Prometheus data source is a *bundled plugin*: a separate binary that
+//! ships with Grafana. Without it, Grafana reports that it is ready, but all panels are empty.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -26,7 +27,7 @@ const OVERVIEW_UID: &str = "paxos-cluster";
 const DETAILS_UID: &str = "paxos-details";
 const DATA_SOURCE_UID: &str = "paxos-prometheus";
 
-/// The path and the text of each file. [`files`] replaces some settings in these texts.
+/// The path and contents of each file. [`files`] substitutes some settings in them.
 const FILES: [(&str, &str); 5] = [
     ("grafana/grafana.ini", include_str!("../../grafana/grafana.ini")),
     (
@@ -42,19 +43,20 @@ const FILES: [(&str, &str); 5] = [
 ];
 pub(crate) const DATA_DIR: &str = "grafana/data";
 
-/// Grafana's own packages put only a script into `PATH`. Their program comes first, because older
-/// versions of that script pass no signal on, so we could not stop Grafana.
+/// Grafana's official packages put only a wrapper script in `PATH`. The real binary is listed
+/// first, because older versions of that script do not forward signals, which would prevent us from
+/// stopping Grafana.
 const PROGRAMS: &[&str] = &["/usr/share/grafana/bin/grafana", "grafana", "/usr/sbin/grafana"];
 
-/// The path of a Unix socket has at most 107 bytes.
+/// A Unix socket path is limited to 107 bytes.
 const SOCKET_DIR_BYTES_MAX: usize = 107 - "/plugin4294967295".len();
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 const MESSAGE_CHARS_MAX: usize = 200;
 
-/// The folders of an installed Grafana.
+/// The directories of a Grafana installation.
 #[derive(Debug, PartialEq, Eq)]
 struct Folders {
-    /// Holds the default settings and the web pages.
+    /// Holds the default settings and the web assets.
     home: PathBuf,
     /// Need not exist before Grafana 13.2.
     bundled_plugins: PathBuf,
@@ -65,12 +67,12 @@ impl Folders {
         Folders::find(Path::new("/"), monitor::find_program(PROGRAMS).as_deref())
     }
 
-    /// Returns the folders that belong to `program`, in the file system that begins at `root`.
+    /// Returns the directories that belong to `program`, in the file system rooted at `root`.
     fn find(root: &Path, program: Option<&Path>) -> Folders {
         let package_home = root.join("usr/share/grafana");
         let home = program.and_then(home_around).unwrap_or_else(|| package_home.clone());
         let shipped = home.join("data/plugins-bundled");
-        // The installation of some packages moves the plugins to this folder.
+        // Some packages move the plugins to this directory during installation.
         let moved = root.join("var/lib/grafana/plugins-bundled");
         let has_plugin = |folder: &Path| folder.join("prometheus/plugin.json").is_file();
         let is_moved = home == package_home && !has_plugin(&shipped) && has_plugin(&moved);
@@ -78,19 +80,20 @@ impl Folders {
     }
 }
 
-/// Returns `HOME` if the program is `HOME/bin/grafana` or a link to it, as in an unpacked archive.
+/// Returns `HOME` if the binary is `HOME/bin/grafana` or a symlink to it, as in an unpacked
+/// archive.
 fn home_around(program: &Path) -> Option<PathBuf> {
     let program = program.canonicalize().ok()?;
     let home = program.parent()?.parent()?;
     home.join("conf/defaults.ini").is_file().then(|| home.to_owned())
 }
 
-/// Returns the files for the Grafana of this machine.
+/// Returns the files for the Grafana installed on this machine.
 pub(crate) fn files(dir: &Path, settings: &ProgramSettings) -> Vec<File> {
     files_for(&Folders::of_this_machine(), dir, settings)
 }
 
-/// Returns Grafana's files, with the real addresses and folders in place of the shipped ones.
+/// Returns Grafana's files, with the real addresses and directories in place of the shipped ones.
 fn files_for(folders: &Folders, dir: &Path, settings: &ProgramSettings) -> Vec<File> {
     let (ip, port) = (settings.grafana.ip(), settings.grafana.port());
     let replacements = [
@@ -98,7 +101,8 @@ fn files_for(folders: &Folders, dir: &Path, settings: &ProgramSettings) -> Vec<F
         // Grafana derives the window of each rate from this interval. A window needs two samples.
         ("timeInterval: 5s", format!("timeInterval: {}ms", settings.scrape_interval.as_millis())),
         ("/srv/grafana", dir.join("grafana").display().to_string()),
-        // Some versions ignore this setting on the command line, because their defaults lack it.
+        // Some versions ignore this setting on the command line, because it is missing from their
+        // defaults.
         (
             "bundled_plugins = data/plugins-bundled",
             format!("bundled_plugins = {}", folders.bundled_plugins.display()),
@@ -111,10 +115,10 @@ fn files_for(folders: &Folders, dir: &Path, settings: &ProgramSettings) -> Vec<F
     monitor::replace_settings(&FILES, &replacements)
 }
 
-/// Returns the command line for the Grafana of this machine.
+/// Returns the command line for the Grafana installed on this machine.
 pub fn command(dir: &Path, settings: &ProgramSettings) -> CommandLine {
-    // Each plugin listens at a Unix socket, by default in /tmp. But systemd deletes old files there,
-    // and makes /tmp read-only for a unit without `PrivateTmp`.
+    // Each plugin listens on a Unix socket, in /tmp by default. However, systemd deletes old files
+    // there, and makes /tmp read-only for a unit without `PrivateTmp`.
     let socket_dir = dir.join(DATA_DIR).display().to_string();
     let mut environment = Vec::new();
     if socket_dir.len() <= SOCKET_DIR_BYTES_MAX {
@@ -139,21 +143,22 @@ pub fn command(dir: &Path, settings: &ProgramSettings) -> CommandLine {
 /// Why a running Grafana cannot show the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
-    #[error("Grafana does not answer: {0}")]
+    #[error("Grafana is not responding: {0}")]
     NoAnswer(String),
-    #[error("Grafana does not show the dashboard {uid}: {answer}")]
+    #[error("Grafana cannot load the dashboard {uid}: {answer}")]
     Dashboard { uid: &'static str, answer: String },
     #[error(
-        "Grafana has not loaded its plugin for Prometheus, so its dashboards are empty; install \
-         Grafana again, let all accounts read its folder plugins-bundled, and restart the monitor"
+        "Grafana did not load its Prometheus plugin, so its dashboards are empty; reinstall \
+         Grafana, make its plugins-bundled directory readable by all accounts, and restart the \
+         monitor"
     )]
     NoPlugin,
     #[error("Grafana cannot query Prometheus, so its dashboards are empty: {0}")]
     DataSource(String),
 }
 
-/// Asks the Grafana that listens at this address for both dashboards, and for the health of the data
-/// source. Like a visitor, the check does not log in. It takes at most five seconds.
+/// Queries the Grafana at this address for both dashboards and for the health of the data source.
+/// The check is anonymous, like a visitor, and takes at most five seconds.
 ///
 /// A Grafana that has just become ready may still be loading the dashboards.
 pub async fn check(address: SocketAddr) -> Result<(), Failure> {
@@ -194,7 +199,7 @@ async fn ask(address: SocketAddr, path: &str) -> Result<(u16, Value), Failure> {
 }
 
 fn describe(code: u16, body: &Value) -> String {
-    let message = body["message"].as_str().unwrap_or("unexpected answer");
+    let message = body["message"].as_str().unwrap_or("unexpected response");
     let message: String = message.chars().take(MESSAGE_CHARS_MAX).collect();
     format!("{} (HTTP {code})", harmless_text(&message))
 }

@@ -1,10 +1,10 @@
-//! The words of the page `/` that a newcomer may not know. The page explains each in a tooltip.
+//! Terms on the status page that a newcomer may not know. The page explains each one in a tooltip.
 
 use serde::Serialize;
 
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Term {
-    /// In lower case. The page also marks the word where it is written in capitals.
+    /// In lowercase. The page matches it case-insensitively.
     pub word: &'static str,
     pub meaning: &'static str,
 }
@@ -12,10 +12,10 @@ pub struct Term {
 pub(super) const TERMS: &[Term] = &[
     Term {
         word: "ballot",
-        meaning: "The number of a leadership in Paxos, like a term in Raft. c2/6.2 means \
-                  configuration 2, round 6, started by the node with the id 2. Each election raises \
-                  the round. Each change of the members or cluster settings raises the \
-                  configuration; c0/ is left out.",
+        meaning: "Identifies a period of leadership in Paxos, like a term in Raft. c2/6.2 means \
+                  configuration 2, round 6, started by the node with id 2. Each election increases \
+                  the round. Each change to the membership or cluster settings increases the \
+                  configuration; c0/ is omitted.",
     },
     Term {
         word: "chosen",
@@ -24,18 +24,18 @@ pub(super) const TERMS: &[Term] = &[
     },
     Term {
         word: "can lose",
-        meaning: "How many more voters may fail while the cluster still serves requests. It needs a \
-                  majority of its voters.",
+        meaning: "How many more voters may fail without the cluster becoming unavailable. It needs \
+                  a majority of its voters.",
     },
     Term {
         word: "insecure",
-        meaning: "The settings switch off a protection. This is normal for a test on one machine. \
-                  For production, see [security] in the inventory.",
+        meaning: "The settings disable a security feature. This is normal for a test on one \
+                  machine. For production, see [security] in the inventory.",
     },
     Term {
         word: "clients=open",
-        meaning: "Clients need no password. Any program that reaches a client port may read and \
-                  write all data.",
+        meaning: "Clients need no password. Anyone who can reach a client port can read and write \
+                  all data.",
     },
     Term {
         word: "peers=plain",
@@ -43,13 +43,13 @@ pub(super) const TERMS: &[Term] = &[
     },
     Term {
         word: "leader changes",
-        meaning: "How often another node has become the leader since the cluster was created, after \
-                  a failure or as planned.",
+        meaning: "How many times the leader has changed since the cluster was created, whether \
+                  planned or after a failure.",
     },
     Term {
         word: "replication lag",
-        meaning: "How many chosen slots the slowest follower lacks. The graph has the highest value \
-                  of each five seconds.",
+        meaning: "How many chosen slots the slowest follower is missing. The graph shows the \
+                  maximum of each five-second interval.",
     },
     Term {
         word: "leader",
@@ -63,21 +63,21 @@ pub(super) const TERMS: &[Term] = &[
     Term { word: "candidate", meaning: "A voter that is trying to become the leader." },
     Term {
         word: "learner",
-        meaning: "A member that gets all data, but has no vote. A new member is a learner until it \
+        meaning: "A non-voting member that replicates all data. A new member is a learner until it \
                   has caught up.",
     },
     Term {
         word: "slots behind",
-        meaning: "How many chosen slots of the log this node still lacks. A slot can hold many \
-                  writes.",
+        meaning: "How many chosen slots of the log this node is still missing. A slot can hold \
+                  many writes.",
     },
     Term {
-        word: "sync",
-        meaning: "The time that this node needs to make a write durable on its disk: 99 % of the \
-                  syncs in the last minute were at least this fast.",
+        word: "fsync",
+        meaning: "How long this node takes to make a write durable on disk: 99% of the fsyncs in \
+                  the last minute were at least this fast.",
     },
     Term {
         word: "round trip",
-        meaning: "The time that a message needs from the leader to this node and back.",
+        meaning: "How long a message takes to travel from the leader to this node and back.",
     },
 ];

@@ -1,6 +1,6 @@
-//! One outage fires one critical alert, and a harmless event fires none.
+//! Checks that each outage fires exactly one critical alert, and that benign events fire none.
 //!
-//! Each case changes the metrics of a healthy cluster with three nodes and two gateways. promtool
+//! Each case modifies the metrics of a healthy cluster with three nodes and two gateways. promtool
 //! evaluates the rules on a simulated clock.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::{ALERTS, RECORDING, panels, promtool};
 
-/// The times of each case, in seconds. The fault begins at 0.
+/// The timeline of each case, in seconds. The fault starts at 0.
 const START: i32 = -120;
 const REPAIR: i32 = 120;
 const END: i32 = 210;
@@ -25,18 +25,18 @@ const DISK: &str = r#"paxos_limit_refusals_total{limit="disk"}"#;
 const MEMORY: &str = r#"paxos_limit_refusals_total{limit="working_memory"}"#;
 const NO_SERVICE: &str = r#"paxos_gateway_closed_clients_total{reason="no_service"}"#;
 const TOO_MANY: &str = r#"paxos_gateway_closed_clients_total{reason="too_many_clients"}"#;
-/// The monitor measures this, so it exists also for a gateway that is not read.
+/// The monitor measures this, so it exists even for a gateway that cannot be scraped.
 const HOST_UP: &str = "paxos_monitor_gateway_host_up";
 
 /// Target and name of a series.
 type Series = (&'static str, &'static str);
 
-/// The metrics of the cluster in one second.
+/// The cluster's metrics during one second.
 #[derive(Default)]
 struct Second {
     now: i32,
     gauges: BTreeMap<Series, i32>,
-    /// How much each counter rises in this second.
+    /// How much each counter increases in this second.
     rates: BTreeMap<Series, i32>,
     /// Targets whose metrics are missing, except for `up`.
     unread: Vec<&'static str>,
@@ -117,7 +117,7 @@ impl Second {
     }
 }
 
-/// Changes each second between the fault and its repair.
+/// Modifies the metrics of each second between the start of the fault and its repair.
 type Fault = fn(&mut Second) -> &mut Second;
 
 /// The name of each outage, its only critical alert, and its symptoms.
@@ -129,12 +129,12 @@ const OUTAGES: &[(&str, &str, Fault)] = &[
         s.has_monitor_restarted = true;
         s.lose_leader().switch_off(&["n1", "n2"])
     }),
-    ("all nodes crash again and again", "PaxosQuorumLost", |s| {
+    ("all nodes are in a crash loop", "PaxosQuorumLost", |s| {
         s.when(s.now % 7 < 3, Second::lose_leader).crash(NODES)
     }),
-    ("the nodes do not reach each other", "PaxosNoLeader", Second::lose_leader),
+    ("the nodes cannot reach each other", "PaxosNoLeader", Second::lose_leader),
     ("writes stall", "PaxosChosenStalled", |s| s.stall(NODES).cut_off(GATEWAYS)),
-    ("one gateway is cut off", "PaxosGatewayReachesNoNode", |s| s.cut_off(&["g1"])),
+    ("one gateway is partitioned", "PaxosGatewayReachesNoNode", |s| s.cut_off(&["g1"])),
     ("all gateways are off", "PaxosAllGatewaysDown", |s| s.switch_off(GATEWAYS)),
     ("all gateways are dead", "PaxosAllGatewaysDown", |s| {
         s.switch_off(GATEWAYS).set(GATEWAYS, HOST_UP, 1)
@@ -152,7 +152,7 @@ const OUTAGES: &[(&str, &str, Fault)] = &[
     ("the disks are full", "PaxosReadOnly", |s| {
         s.set(&["n1"], "paxos_read_only", 1).count(NODES, DISK, 500).count(NODES, OOM, 500)
     }),
-    ("nodes differ, and elect no leader", "PaxosStateDivergence", |s| {
+    ("nodes diverge and elect no leader", "PaxosStateDivergence", |s| {
         s.set(&["n1"], "paxos_state_hash_low48", 1).set(&["n2"], "paxos_state_hash_low48", 2);
         s.set(NODES, "paxos_state_hash_slot", 64).lose_leader()
     }),
@@ -173,20 +173,20 @@ const OUTAGES: &[(&str, &str, Fault)] = &[
     ("a node has no memory for clients", "PaxosClientsRefused", |s| {
         s.count(&["n2"], "paxos_client_evictions_total", 1)
     }),
-    ("a node with its own clients is cut off", "PaxosClientErrors", |s| {
+    ("a node with direct clients is partitioned", "PaxosClientErrors", |s| {
         s.set(&["n3"], "paxos_has_leader", 0).stall(&["n3"])
     }),
-    ("the leader comes and goes", "PaxosClientErrors", |s| {
+    ("the leader is flapping", "PaxosClientErrors", |s| {
         s.when(s.now % 20 < 10, |s| s.set(NODES, "paxos_is_leader", 0));
         s.count(NODES, CLUSTERDOWN, 100)
     }),
-    ("the nodes refuse the monitor", "PaxosMonitorBlind", |s| s.hide(NODES)),
+    ("the nodes reject the monitor", "PaxosMonitorBlind", |s| s.hide(NODES)),
 ];
 
 const HARMLESS: &[(&str, Fault)] = &[
     ("a follower and a gateway are off", |s| s.switch_off(&["n3", "g1"])),
-    ("a follower crashes again and again", |s| s.crash(&["n3"])),
-    ("rolling restart or update", |s| {
+    ("a follower is in a crash loop", |s| s.crash(&["n3"])),
+    ("rolling restart or upgrade", |s| {
         let (target, age) = (["n3", "n2", "n1", "g1", "g2"][s.now as usize / 24], s.now % 24);
         s.when(target == "n1" && age > 2, |s| {
             s.set(&["n1"], "paxos_is_leader", 0).set(&["n2"], "paxos_is_leader", 1)
@@ -265,7 +265,7 @@ fn critical_rules() -> impl Iterator<Item = &'static str> {
     rules.filter(|rule| rule.contains("severity: critical"))
 }
 
-/// Runs the cases, with `interval` seconds between two scrapes. Warnings are left out, to save time.
+/// Runs the cases with `interval` seconds between scrapes. Warning alerts are omitted to save time.
 fn run(interval: i32, cases: Vec<(Fault, Vec<Value>)>) {
     let mut rules = RECORDING.to_owned();
     for rule in critical_rules() {
@@ -289,7 +289,8 @@ fn run(interval: i32, cases: Vec<(Fault, Vec<Value>)>) {
 #[test]
 #[ignore = "needs promtool"]
 fn each_outage_fires_one_critical_alert_until_its_repair() {
-    // A real Prometheus needs up to one more interval for each of scrape, recording and alert.
+    // A real Prometheus needs up to one more interval each for the scrape, the recording rule and
+    // the alert.
     for (interval, deadline) in [(5, 60), (30, 90)] {
         let cases = OUTAGES.iter().map(|&(case, alert, fault)| {
             let checks = vec![
@@ -342,7 +343,7 @@ fn overview_shows_the_harm() {
         (|s| s.switch_off(NODES), vec![availability("== 0.5")]),
         (|s| s.cut_off(&["g1"]), vec![availability("== 0.75"), shows("Gateways", "== 0")]),
         (|s| s.switch_off(&["g1"]), vec![availability("== 1"), shows("Gateways", "== -1")]),
-        (unseen_failure, vec![shows("Leader", "== 0"), shows("Voters that may still fail", "< 0")]),
+        (unseen_failure, vec![shows("Leader", "== 0"), shows("Failure tolerance", "< 0")]),
     ];
     run(30, cases);
 }

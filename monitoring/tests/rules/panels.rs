@@ -1,16 +1,16 @@
-//! The panels and queries of the Grafana dashboards. The tests of `ctl` use this file too.
+//! The panels and queries of the Grafana dashboards. The `ctl` tests use this file too.
 
 use monitoring::monitor::grafana::{DETAILS, OVERVIEW};
 use serde_json::Value;
 
-/// Returns all panels of a dashboard: rows, and also the panels in closed rows.
+/// Returns all panels of a dashboard, including rows and the panels in collapsed rows.
 pub(crate) fn of(dashboard: &str) -> Vec<Value> {
     let dashboard: Value = serde_json::from_str(dashboard).unwrap();
     let with_content = |panel: Value| [vec![panel.clone()], list(&panel, "panels")].concat();
     list(&dashboard, "panels").into_iter().flat_map(with_content).collect()
 }
 
-/// Returns the title of a panel and the query, for each query of both dashboards.
+/// Returns the panel title and the query, for each query in both dashboards.
 pub(crate) fn queries() -> Vec<(String, String)> {
     let text = |value: &Value, key: &str| value[key].as_str().unwrap().to_owned();
     let of_panel = |panel: Value| {

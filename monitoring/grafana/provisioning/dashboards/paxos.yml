@@ -1,4 +1,4 @@
-# Grafana reads the dashboards from files, and does not save changes from the browser.
+# Grafana loads the dashboards from files, and does not save changes made in the browser.
 apiVersion: 1
 providers:
   - name: paxos

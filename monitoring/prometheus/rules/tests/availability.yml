@@ -1,10 +1,10 @@
-# Alerts about the quorum, the leader, different data, and nodes that are down. Each alert has a test in
+# Alerts about the quorum, the leader, divergence, and nodes that are down. Each alert has a test in
 # which it fires, and one in which it stays silent.
 rule_files: [../recording.yml, ../alerts.yml]
 group_eval_order: [paxos-recording, paxos-outages, paxos-availability, paxos-leadership, paxos-replication, paxos-speed, paxos-host]
 evaluation_interval: 15s
 tests:
-  - name: 'PaxosNodeDown fires for the node that does not answer, and for no other'
+  - name: 'PaxosNodeDown fires only for the node that is not responding'
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
@@ -32,11 +32,11 @@ tests:
           - exp_labels: {severity: warning, cluster: demo, node: n3, host: h-n3, job: paxos}
             exp_annotations:
               summary: 'demo: n3 is down'
-              description: 'n3 on h-n3 has not answered for 30 s. Clients of the other nodes notice at most a short pause while these form a quorum. `paxosctl logs -n n3` shows the reason, and `paxosctl restart -n n3` starts the node, also if it is frozen.'
+              description: 'n3 on h-n3 has not responded for 30 s. Clients of the other nodes see at most a short pause, as long as those nodes form a quorum. `paxosctl logs -n n3` shows the reason, and `paxosctl restart -n n3` restarts the node, even if it is frozen.'
               command: 'paxosctl logs -n n3 --since 15m'
               runbook_url: 'monitoring/RUNBOOK.md#paxosnodedown'
 
-  - name: 'PaxosNodeDown stays silent through a restart of 15 seconds'
+  - name: 'PaxosNodeDown stays silent during a 15-second restart'
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
@@ -90,11 +90,11 @@ tests:
           - exp_labels: {severity: warning, cluster: demo}
             exp_annotations:
               summary: 'demo: if one more voter fails, reads and writes stop'
-              description: 'The voters of demo that answer are just enough for a quorum. Clients notice nothing yet. Run `paxosctl status`, and repair the voters that it names. Postpone restarts and upgrades.'
+              description: 'demo has just enough responding voters for a quorum. Clients are not affected yet. Run `paxosctl status`, and repair the voters that it lists. Postpone restarts and upgrades.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosquorumatrisk'
 
-  - name: 'PaxosQuorumAtRisk stays silent while five voters have lost one'
+  - name: 'PaxosQuorumAtRisk stays silent when one of five voters is gone'
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
@@ -132,7 +132,7 @@ tests:
         eval_time: 3m
         exp_alerts: []
 
-  - name: 'PaxosQuorumAtRisk stays silent for a cluster of one node'
+  - name: 'PaxosQuorumAtRisk stays silent for a single-node cluster'
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
@@ -178,11 +178,11 @@ tests:
           - exp_labels: {severity: warning, cluster: demo}
             exp_annotations:
               summary: 'demo: if one more voter fails, reads and writes stop'
-              description: 'The voters of demo that answer are just enough for a quorum. Clients notice nothing yet. Run `paxosctl status`, and repair the voters that it names. Postpone restarts and upgrades.'
+              description: 'demo has just enough responding voters for a quorum. Clients are not affected yet. Run `paxosctl status`, and repair the voters that it lists. Postpone restarts and upgrades.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosquorumatrisk'
 
-  - name: 'PaxosQuorumAtRisk stays silent after five voters became three, although a removed node still reports five'
+  - name: 'PaxosQuorumAtRisk stays silent after shrinking from five voters to three, although a removed node still reports five'
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
@@ -239,12 +239,12 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, rank: 2, cluster: demo}
             exp_annotations:
-              summary: 'demo: the quorum is lost'
-              description: 'Reads and writes fail, because too many voters do not answer, or crash again and again. No acknowledged write is lost.'
+              summary: 'demo: quorum lost'
+              description: 'Reads and writes are failing because too many voters are not responding or keep crashing. No acknowledged write is lost.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosquorumlost'
 
-  - name: 'PaxosQuorumLost fires when all nodes are down, and does not stop'
+  - name: 'PaxosQuorumLost fires when all nodes are down, and keeps firing'
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x9 0x60'}
@@ -271,12 +271,12 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, rank: 2, cluster: demo}
             exp_annotations:
-              summary: 'demo: the quorum is lost'
-              description: 'Reads and writes fail, because too many voters do not answer, or crash again and again. No acknowledged write is lost.'
+              summary: 'demo: quorum lost'
+              description: 'Reads and writes are failing because too many voters are not responding or keep crashing. No acknowledged write is lost.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosquorumlost'
 
-  - name: 'PaxosQuorumLost stays silent while exactly a quorum answers'
+  - name: 'PaxosQuorumLost stays silent while exactly a quorum is responding'
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
@@ -302,7 +302,7 @@ tests:
         eval_time: 2m
         exp_alerts: []
 
-  - name: 'PaxosNoLeader fires when a quorum is up but no node leads'
+  - name: 'PaxosNoLeader fires when a quorum is up but there is no leader'
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
@@ -330,11 +330,11 @@ tests:
           - exp_labels: {severity: critical, rank: 3, cluster: demo}
             exp_annotations:
               summary: 'demo: no leader, although a quorum is up'
-              description: 'Enough voters of demo answer Prometheus, but none has led for 30 s. Reads and writes fail with CLUSTERDOWN. `paxosctl check` shows whether the nodes can reach each other.'
+              description: 'Enough voters of demo are responding to Prometheus, but there has been no leader for 30 s. Reads and writes are failing with CLUSTERDOWN. `paxosctl check` shows whether the nodes can reach each other.'
               command: 'paxosctl check'
               runbook_url: 'monitoring/RUNBOOK.md#paxosnoleader'
 
-  - name: 'PaxosNoLeader stays silent through an election of 15 seconds'
+  - name: 'PaxosNoLeader stays silent during a 15-second election'
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
@@ -414,8 +414,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, rank: 1, cluster: demo}
             exp_annotations:
-              summary: 'demo: nodes hold different data'
-              description: 'Two nodes of demo applied the same slots and hold different data. Clients may read wrong values. Stop all writers first, and do not delete any data. The runbook has the next steps.'
+              summary: 'demo: nodes have diverged'
+              description: 'Two nodes of demo applied the same slots but have different data. Clients may read wrong values. Stop all writers first, and do not delete any data. See the runbook for the next steps.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosstatedivergence'
 
@@ -452,8 +452,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, rank: 1, cluster: demo}
             exp_annotations:
-              summary: 'demo: nodes hold different data'
-              description: 'Two nodes of demo applied the same slots and hold different data. Clients may read wrong values. Stop all writers first, and do not delete any data. The runbook has the next steps.'
+              summary: 'demo: nodes have diverged'
+              description: 'Two nodes of demo applied the same slots but have different data. Clients may read wrong values. Stop all writers first, and do not delete any data. See the runbook for the next steps.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosstatedivergence'
 
@@ -492,7 +492,7 @@ tests:
         eval_time: 1m
         exp_alerts: []
 
-  - name: 'PaxosMetricsAbsent fires for a target that answers without Paxos metrics'
+  - name: 'PaxosMetricsAbsent fires for a target that responds without Paxos metrics'
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
@@ -519,8 +519,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: demo, node: n3, host: h-n3, job: paxos}
             exp_annotations:
-              summary: 'demo: n3 answers, but without Paxos metrics'
-              description: 'No other alert can fire for this node, even if clients get errors. Either `scrape_from` lacks the machine of Prometheus, or another program uses the HTTP port of the node.'
+              summary: 'demo: n3 is responding, but returns no Paxos metrics'
+              description: 'No other alert can fire for this node, even if clients get errors. Either the Prometheus machine is missing from `scrape_from`, or another process is using the node''s HTTP port.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosmetricsabsent'
 

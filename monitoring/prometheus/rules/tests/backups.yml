@@ -1,4 +1,4 @@
-# Alerts about the backups that hosts send.
+# Alerts about scheduled backups.
 rule_files: [../alerts.yml]
 evaluation_interval: 1m
 tests:
@@ -20,11 +20,11 @@ tests:
           - exp_labels: {severity: warning, cluster: demo}
             exp_annotations:
               summary: 'demo: the newest backup is 30m 0s old'
-              description: 'If the cluster is lost now, all writes since its newest backup are lost. `paxosctl status` shows why backups fail. `paxosctl backup` saves the data on your machine.'
+              description: 'If the cluster is lost now, all writes since its newest backup are lost. `paxosctl status` shows why backups are failing. `paxosctl backup` takes a backup to your machine.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosbackuptooold'
 
-  # The clock of a test begins at 0. So a negative time stands for the year 1970.
+  # The test clock starts at 0, so a negative time stands in for 1970.
   - name: 'PaxosBackupTooOld fires if no backup has ever succeeded'
     interval: 1m
     input_series:
@@ -40,7 +40,7 @@ tests:
           - exp_labels: {severity: warning, cluster: demo}
             exp_annotations:
               summary: 'demo: no backup has succeeded yet'
-              description: 'If the cluster is lost now, all writes since its newest backup are lost. `paxosctl status` shows why backups fail. `paxosctl backup` saves the data on your machine.'
+              description: 'If the cluster is lost now, all writes since its newest backup are lost. `paxosctl status` shows why backups are failing. `paxosctl backup` takes a backup to your machine.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosbackuptooold'
 
@@ -57,7 +57,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: demo, node: n1, kind: time_limit}
             exp_annotations:
-              summary: 'demo: the last backup of n1 has failed: time_limit'
-              description: 'Clients notice nothing. Other voters step in, unless they fail too. `paxosctl status` shows the error of the command, and the age of the newest backup.'
+              summary: 'demo: the last backup on n1 failed: time_limit'
+              description: 'Clients are not affected. Other voters take over, unless they also fail. `paxosctl status` shows the backup command''s error and the age of the newest backup.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosbackupfailed'

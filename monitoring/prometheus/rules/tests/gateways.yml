@@ -1,9 +1,9 @@
-# Alerts about gateways, and about nodes that Prometheus may not read.
+# Alerts about gateways, and about nodes that deny access to Prometheus.
 rule_files: [../recording.yml, ../alerts.yml]
 group_eval_order: [paxos-recording, paxos-outages]
 evaluation_interval: 30s
 tests:
-  - name: 'one gateway dies, and another loses the nodes; later the cluster loses its quorum'
+  - name: 'one gateway dies, and another loses contact with the nodes; later the cluster loses its quorum'
     interval: 1m
     input_series:
       - {series: 'up{job="paxos-gateway",cluster="demo",instance="a:7383"}', values: '1 1 0x5'}
@@ -20,7 +20,7 @@ tests:
           - exp_labels: {severity: warning, cluster: demo, job: paxos-gateway, instance: 'a:7383'}
             exp_annotations:
               summary: 'demo: the gateway at a:7383 is down'
-              description: 'Programs on this machine cannot reach the cluster. `paxosctl status` shows the state of the gateway.'
+              description: 'Applications on this machine cannot reach the cluster. `paxosctl status` shows the gateway''s state.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosgatewaydown'
       - alertname: PaxosGatewayReachesNoNode
@@ -31,15 +31,15 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, rank: 6, cluster: demo, job: paxos-gateway, instance: 'b:7383'}
             exp_annotations:
-              summary: 'demo: the gateway at b:7383 reaches no node'
-              description: 'Its clients wait, and then lose their connections. If `paxosctl status` says that the cluster serves, check the network of this machine.'
+              summary: 'demo: the gateway at b:7383 cannot reach any node'
+              description: 'Its clients block and then lose their connections. If `paxosctl status` shows that the cluster is serving requests, check this machine''s network.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosgatewayreachesnonode'
       - alertname: PaxosGatewayReachesNoNode
         eval_time: 7m
         exp_alerts: []
 
-  - name: 'a node that stops showing its metrics to Prometheus has not lost its quorum'
+  - name: 'a node that stops exposing its metrics does not count as a lost quorum'
     interval: 1m
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1"}', values: '1x5'}
@@ -49,7 +49,7 @@ tests:
         eval_time: 4m
         exp_alerts: []
 
-  - name: 'a gateway is dead, and its machine answers'
+  - name: 'a gateway is dead, but its machine is up'
     interval: 1m
     input_series:
       - {series: 'up{job="paxos-gateway",cluster="demo",gateway="shop"}', values: '0x3'}
@@ -60,7 +60,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, rank: 7, cluster: demo, job: paxos-gateway, gateway: shop}
             exp_annotations:
-              summary: 'demo: the gateway shop is stopped or frozen, but its machine runs'
-              description: 'Programs on this machine cannot reach the cluster.'
+              summary: 'demo: the gateway shop is stopped or frozen, but its machine is up'
+              description: 'Applications on this machine cannot reach the cluster.'
               command: 'paxosctl logs -n shop --since 15m'
               runbook_url: 'monitoring/RUNBOOK.md#paxosgatewaydead'

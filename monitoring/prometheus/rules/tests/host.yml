@@ -3,7 +3,7 @@ rule_files: [../recording.yml, ../alerts.yml]
 group_eval_order: [paxos-recording, paxos-outages, paxos-availability, paxos-leadership, paxos-replication, paxos-speed, paxos-host]
 evaluation_interval: 1m
 tests:
-  - name: 'PaxosDiskFullSoon fires when the disk is full within four hours'
+  - name: 'PaxosDiskFullSoon fires when the disk will be full within four hours'
     interval: 1m
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
@@ -31,8 +31,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: demo, node: n1, host: h-n1}
             exp_annotations:
-              summary: 'demo: the disk of n1 will be full within 4 hours'
-              description: 'This is an estimate from the last hour. Clients notice nothing yet. Later, writes that add data are refused (OOM); reads and DEL still work. Free some space, but never delete files of the data directory.'
+              summary: 'demo: the disk on n1 will be full within 4 hours'
+              description: 'This estimate is based on the last hour. Clients are not affected yet. Once the disk is full, writes that add data are rejected (OOM); reads and DEL still work. Free up space, but never delete files in the data directory.'
               command: 'paxosctl exec -n n1 -- df -h'
               runbook_url: 'monitoring/RUNBOOK.md#paxosdiskfullsoon'
 
@@ -63,7 +63,7 @@ tests:
         eval_time: 20m
         exp_alerts: []
 
-  - name: 'PaxosDiskFullSoon stays silent for a disk that fills up and is freed again and again'
+  - name: 'PaxosDiskFullSoon stays silent for a disk that repeatedly fills up and is freed'
     interval: 1m
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
@@ -119,12 +119,12 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: demo, node: n1, host: h-n1, kind: write, result: failed}
             exp_annotations:
-              summary: 'demo: n1 cannot shorten its journal'
-              description: 'n1 writes no snapshots, or they fail. Clients notice nothing, but the journal fills the disk, and a restart takes longer. Check the free space, and look for failed snapshots in `paxosctl logs -n n1`.'
+              summary: 'demo: n1 cannot trim its journal'
+              description: 'n1 is not writing snapshots, or they are failing. Clients are not affected, but the journal (write-ahead log) is filling the disk, and restarts take longer. Check the free space, and look for failed snapshots in `paxosctl logs -n n1`.'
               command: 'paxosctl logs -n n1 --since 1h'
               runbook_url: 'monitoring/RUNBOOK.md#paxossnapshotstale'
 
-  - name: 'PaxosSnapshotStale fires when the journal is never shortened'
+  - name: 'PaxosSnapshotStale fires when the journal is never trimmed'
     interval: 1m
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
@@ -147,7 +147,7 @@ tests:
       - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
       - {series: 'paxos_journal_bytes{cluster="demo",node="n1",host="h-n1"}', values: '3000000000x70'}
       - {series: 'paxos_store_bytes{cluster="demo",node="n1",host="h-n1"}', values: '100000000x70'}
-      # The same journal is normal for a node with much data.
+      # The same journal is normal for a node with a large data set.
       - {series: 'paxos_journal_bytes{cluster="demo",node="n2",host="h-n2"}', values: '3000000000x70'}
       - {series: 'paxos_store_bytes{cluster="demo",node="n2",host="h-n2"}', values: '1500000000x70'}
     alert_rule_test:
@@ -156,8 +156,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: demo, node: n1, host: h-n1}
             exp_annotations:
-              summary: 'demo: n1 cannot shorten its journal'
-              description: 'n1 writes no snapshots, or they fail. Clients notice nothing, but the journal fills the disk, and a restart takes longer. Check the free space, and look for failed snapshots in `paxosctl logs -n n1`.'
+              summary: 'demo: n1 cannot trim its journal'
+              description: 'n1 is not writing snapshots, or they are failing. Clients are not affected, but the journal (write-ahead log) is filling the disk, and restarts take longer. Check the free space, and look for failed snapshots in `paxosctl logs -n n1`.'
               command: 'paxosctl logs -n n1 --since 1h'
               runbook_url: 'monitoring/RUNBOOK.md#paxossnapshotstale'
 
@@ -220,8 +220,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: demo}
             exp_annotations:
-              summary: 'demo: the clocks of the nodes differ by 2s'
-              description: 'After a change of leader, keys may expire too early or too late. Nothing else depends on wall clocks. Repair NTP on the host whose clock differs; the dashboard shows which one it is.'
+              summary: 'demo: node clocks differ by 2s'
+              description: 'After a leader change, keys may expire too early or too late. Nothing else depends on wall clocks. Fix NTP on the host whose clock is off; the dashboard shows which one it is.'
               command: 'paxosctl check'
               runbook_url: 'monitoring/RUNBOOK.md#paxosclockskew'
 
@@ -253,7 +253,7 @@ tests:
         eval_time: 5m
         exp_alerts: []
 
-  - name: 'PaxosVersionSkew fires when an upgrade does not continue'
+  - name: 'PaxosVersionSkew fires when an upgrade stalls'
     interval: 1m
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
@@ -282,8 +282,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: demo}
             exp_annotations:
-              summary: 'demo: the nodes run 2 different builds'
-              description: 'An upgrade started half an hour ago and is not finished. Clients notice nothing. `paxosctl up --dry-run` shows the remaining steps, and `paxosctl up` executes them.'
+              summary: 'demo: the nodes are running 2 different builds'
+              description: 'An upgrade started half an hour ago and has not finished. Clients are not affected. `paxosctl up --dry-run` shows the remaining steps, and `paxosctl up` runs them.'
               command: 'paxosctl up --dry-run'
               runbook_url: 'monitoring/RUNBOOK.md#paxosversionskew'
 
@@ -346,8 +346,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: info, cluster: demo, node: n1, kind: disk}
             exp_annotations:
-              summary: 'demo: fault `disk` is injected into n1 on purpose'
-              description: 'A test or an operator has started this fault. It may slow clients down and cause other alerts. It ends by itself. The runbook has the command that ends it at once.'
+              summary: 'demo: a `disk` fault is being injected into n1'
+              description: 'A test or an operator injected this fault deliberately. It may slow down clients and cause other alerts. It expires automatically; the runbook has the command to clear it immediately.'
               command: 'paxosctl logs -n n1 --since 15m'
               runbook_url: 'monitoring/RUNBOOK.md#paxoschaosactive'
 
@@ -378,7 +378,7 @@ tests:
         eval_time: 1m
         exp_alerts: []
 
-  - name: 'PaxosDiskNearlyFull fires when little space is left, also if the disk fills slowly'
+  - name: 'PaxosDiskNearlyFull fires when space is low, even if the disk fills slowly'
     interval: 1m
     input_series:
       - {series: 'paxos_data_disk_free_bytes{cluster="demo",node="n1",host="h-n1"}', values: '8000000000x60'}
@@ -391,8 +391,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: demo, node: n1, host: h-n1}
             exp_annotations:
-              summary: 'demo: only 8% of the disk of n1 is free'
-              description: 'Clients notice nothing yet. Writes that add data are refused (OOM) when the disk of the leader is full, or the disks of too many followers. Free some space, but never delete files of the data directory.'
+              summary: 'demo: only 8% of the disk on n1 is free'
+              description: 'Clients are not affected yet. Writes that add data are rejected (OOM) once the disk is full on the leader or on too many followers. Free up space, but never delete files in the data directory.'
               command: 'paxosctl exec -n n1 -- df -h'
               runbook_url: 'monitoring/RUNBOOK.md#paxosdisknearlyfull'
 
@@ -420,7 +420,7 @@ tests:
         eval_time: 20m
         exp_alerts: []
 
-  - name: 'PaxosStoreNearlyFull fires before the leader refuses writes'
+  - name: 'PaxosStoreNearlyFull fires before the leader rejects writes'
     interval: 1m
     input_series:
       - {series: 'paxos_store_bytes{cluster="demo",node="n1",host="h-n1"}', values: '3800000000x60'}
@@ -431,8 +431,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: demo, node: n1, host: h-n1}
             exp_annotations:
-              summary: 'demo: the data uses 95% of the memory limit of n1'
-              description: 'Large writes may be refused already. At 100%, the leader refuses writes that add data (OOM), even if n1 is a follower: the smallest limit of all connected nodes counts. Delete keys, or add memory and raise `store_bytes_max` on every node.'
+              summary: 'demo: the data uses 95% of the memory limit on n1'
+              description: 'Large writes may already be rejected. At 100%, the leader rejects writes that add data (OOM), even if n1 is a follower: the lowest limit among the connected nodes applies. Delete keys, or add memory and raise `store_bytes_max` on every node.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosstorenearlyfull'
 
@@ -456,7 +456,7 @@ tests:
         eval_time: 20m
         exp_alerts: []
 
-  - name: 'PaxosCertificateExpiresSoon fires 29 days before the end'
+  - name: 'PaxosCertificateExpiresSoon fires 29 days before expiry'
     interval: 1m
     input_series:
       - {series: 'paxos_certificate_expiry_time_seconds{cluster="demo",node="n1",host="h-n1"}', values: '2505600x60'}
@@ -467,11 +467,11 @@ tests:
           - exp_labels: {severity: warning, cluster: demo, node: n1, host: h-n1}
             exp_annotations:
               summary: 'demo: the certificate of n1 expires within 30 days, or has expired'
-              description: 'Clients refuse new connections to n1 when its certificate has expired. `paxosctl up` replaces it without a restart. If the inventory names your own certificate files, renew them first.'
+              description: 'Once the certificate expires, clients cannot open new connections to n1. `paxosctl up` replaces it without a restart. If you provide your own certificate files, renew them first.'
               command: 'paxosctl up --dry-run'
               runbook_url: 'monitoring/RUNBOOK.md#paxoscertificateexpiressoon'
 
-  - name: 'PaxosCertificateExpiresSoon stays silent 31 days before the end, and without TLS'
+  - name: 'PaxosCertificateExpiresSoon stays silent 31 days before expiry, and without TLS'
     interval: 1m
     input_series:
       - {series: 'paxos_certificate_expiry_time_seconds{cluster="demo",node="n1",host="h-n1"}', values: '2678400x60'}

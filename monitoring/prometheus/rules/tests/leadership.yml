@@ -3,7 +3,7 @@ rule_files: [../recording.yml, ../alerts.yml]
 group_eval_order: [paxos-recording, paxos-outages, paxos-availability, paxos-leadership, paxos-replication, paxos-speed, paxos-host]
 evaluation_interval: 15s
 tests:
-  - name: 'PaxosTwoLeaders fires when two nodes lead in one round'
+  - name: 'PaxosTwoLeaders fires when two nodes are leader in the same round'
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
@@ -33,12 +33,12 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: demo}
             exp_annotations:
-              summary: 'demo: 2 nodes lead at the same time'
-              description: 'The leaders of demo do not know of each other. Clients of some nodes may wait or get errors. No data is lost, because only one leader can have a quorum. Look for a link that works in one direction only.'
+              summary: 'demo: 2 nodes claim to be the leader'
+              description: 'The leaders of demo are unaware of each other. Clients of some nodes may block or get errors. No data is lost, because only one leader can have a quorum. Look for a network link that works in only one direction.'
               command: 'paxosctl check'
               runbook_url: 'monitoring/RUNBOOK.md#paxostwoleaders'
 
-  - name: 'PaxosTwoLeaders stays silent while an old leader of a lower round still runs'
+  - name: 'PaxosTwoLeaders stays silent while an old leader from a lower round is still running'
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
@@ -98,11 +98,11 @@ tests:
           - exp_labels: {severity: warning, cluster: demo}
             exp_annotations:
               summary: 'demo: 4 unplanned leader changes in 15 minutes'
-              description: 'At each change, clients wait for a few hundred milliseconds. Look for crashes, slow syncs, lost packets or overloaded CPUs.'
+              description: 'Clients pause for a few hundred milliseconds on each change. Look for crashes, slow fsyncs, packet loss or overloaded CPUs.'
               command: 'paxosctl logs --since 15m'
               runbook_url: 'monitoring/RUNBOOK.md#paxosfrequentleaderchanges'
 
-  - name: 'PaxosFrequentLeaderChanges stays silent for rolling restarts: many planned changes, and counters that start again at 0'
+  - name: 'PaxosFrequentLeaderChanges stays silent for rolling restarts: many planned changes, and counters that reset to 0'
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
@@ -164,11 +164,11 @@ tests:
           - exp_labels: {severity: warning, cluster: demo}
             exp_annotations:
               summary: 'demo: candidates keep interrupting each other''s elections'
-              description: 'Within 5 minutes, 80 ballots were ended by higher ones. Clients wait or get errors until a leader is elected. Look for links that are slower than the preset allows, or that work in one direction only.'
+              description: '80 ballots were preempted by higher ones in 5 minutes. Clients block or get errors until a leader is elected. Look for network links that are too slow for the preset, or that work in only one direction.'
               command: 'paxosctl check'
               runbook_url: 'monitoring/RUNBOOK.md#paxospreemptionstorm'
 
-  - name: 'PaxosPreemptionStorm stays silent for a normal change of leader'
+  - name: 'PaxosPreemptionStorm stays silent for a normal leader change'
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}

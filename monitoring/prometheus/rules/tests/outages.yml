@@ -1,4 +1,4 @@
-# The texts of critical alerts. `tests/rules/outages.rs` tests when these alerts fire.
+# Tests the annotations of critical alerts. `tests/rules/outages.rs` tests when these alerts fire.
 rule_files: [../recording.yml, ../alerts.yml]
 group_eval_order: [paxos-recording, paxos-outages]
 evaluation_interval: 30s
@@ -13,8 +13,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: 'all clusters: Prometheus gets the metrics of no node'
-              description: 'Programs may fail without any other alert. Either `scrape_from` lacks the machine of Prometheus, or Prometheus has no target files, or its disk is full.'
+              summary: 'all clusters: Prometheus is not receiving metrics from any node'
+              description: 'Applications could be failing without any other alert. Either the Prometheus machine is missing from `scrape_from`, Prometheus has no target files, or its disk is full.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosmonitorblind'
 
@@ -28,8 +28,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, cluster: demo}
             exp_annotations:
-              summary: 'demo: Prometheus gets the metrics of no node'
-              description: 'Programs may fail without any other alert. Either `scrape_from` lacks the machine of Prometheus, or Prometheus has no target files, or its disk is full.'
+              summary: 'demo: Prometheus is not receiving metrics from any node'
+              description: 'Applications could be failing without any other alert. Either the Prometheus machine is missing from `scrape_from`, Prometheus has no target files, or its disk is full.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosmonitorblind'
 
@@ -44,8 +44,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, rank: 4, cluster: demo}
             exp_annotations:
-              summary: 'demo: the certificate of a node has expired'
-              description: 'Programs and gateways cannot open new connections to such a node. `paxosctl up` replaces the certificate. If the inventory names your own certificate files, renew them first.'
+              summary: 'demo: a node''s certificate has expired'
+              description: 'Applications and gateways cannot open new connections to that node. `paxosctl up` replaces the certificate. If you provide your own certificate files, renew them first.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxoscertificateexpired'
 
@@ -62,7 +62,7 @@ tests:
           - exp_labels: {severity: critical, rank: 6, cluster: demo}
             exp_annotations:
               summary: 'demo: all 2 gateways are down'
-              description: 'No program that uses a gateway can reach the cluster.'
+              description: 'No application that uses a gateway can reach the cluster.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosallgatewaysdown'
 
@@ -77,8 +77,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, rank: 7, cluster: demo, limit: steps}
             exp_annotations:
-              summary: 'demo: requests exceed the limit `steps` again and again'
-              description: 'Programs get errors for these requests. A queue whose script always fails has stopped. The runbook names the setting for each limit.'
+              summary: 'demo: requests keep exceeding the `steps` limit'
+              description: 'Applications get errors for these requests. A job queue whose script fails every time is stalled. The runbook lists the setting for each limit.'
               command: 'paxosctl call INFO commandstats'
               runbook_url: 'monitoring/RUNBOOK.md#paxosrequestskeepfailing'
 
@@ -93,7 +93,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, rank: 8, cluster: demo, job: paxos-gateway, instance: 'a:7383', gateway: app}
             exp_annotations:
-              summary: 'demo: app refuses or closes clients again and again'
-              description: 'Programs cannot connect, or lose their connections. Usually there are too many clients, or they need too much memory.'
+              summary: 'demo: app keeps rejecting or disconnecting clients'
+              description: 'Applications cannot connect, or are being disconnected. Usually there are too many clients, or they use too much memory.'
               command: 'paxosctl logs -n app --since 15m'
               runbook_url: 'monitoring/RUNBOOK.md#paxosclientsrefused'

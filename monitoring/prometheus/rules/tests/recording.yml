@@ -1,8 +1,8 @@
-# Tests of recording rules that the tests of the alerts do not cover.
+# Tests of recording rules that the alert tests do not cover.
 rule_files: [../recording.yml]
 evaluation_interval: 15s
 tests:
-  - name: 'availability is the share of successful commands, without redirected commands'
+  - name: 'availability is the fraction of successful commands, excluding redirected commands'
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n2"}', values: '1x60'}
@@ -16,7 +16,7 @@ tests:
         exp_samples:
           - {labels: 'cluster:paxos_availability:ratio5m{cluster="demo"}', value: 0.9}
 
-  - name: 'availability without clients is the share of the time with a leader'
+  - name: 'availability without clients is the fraction of time with a leader'
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1"}', values: '1x60'}
@@ -48,7 +48,7 @@ tests:
         exp_samples:
           - {labels: '{cluster="demo"}', value: 2}
 
-  - name: 'lag comes from the leader and has the name of the follower'
+  - name: 'lag comes from the leader and is labeled with the follower'
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1"}', values: '1x60'}
@@ -70,7 +70,7 @@ tests:
         exp_samples:
           - {labels: 'cluster_node:paxos_replication_lag_seconds:max{cluster="demo",node="n1"}', value: 0.5}
 
-  - name: 'one Prometheus can watch two clusters'
+  - name: 'one Prometheus can monitor two clusters'
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="a",node="n1"}', values: '1x10'}

@@ -35,11 +35,11 @@ tests:
           - exp_labels: {severity: warning, cluster: demo, node: n3}
             exp_annotations:
               summary: 'demo: n3 is 5k slots behind'
-              description: 'Clients of n3 wait or get errors, and n3 cannot replace a failed node until it has caught up. If the lag does not shrink, check the disk of n3 and its link to the leader.'
+              description: 'Clients of n3 block or get errors, and n3 provides no redundancy until it catches up. If the lag is not shrinking, check its disk and its network link to the leader.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosfollowerlagging'
 
-  - name: 'PaxosFollowerLagging stays silent at a high rate of writes, when many slots are a short time'
+  - name: 'PaxosFollowerLagging stays silent under heavy write load, when many slots take little time'
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
@@ -67,7 +67,7 @@ tests:
         eval_time: 3m
         exp_alerts: []
 
-  - name: 'PaxosFollowerLagging ignores the lag that a former leader reports'
+  - name: 'PaxosFollowerLagging ignores the lag that a previous leader reports'
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
@@ -124,8 +124,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: demo, node: n3}
             exp_annotations:
-              summary: 'demo: n3 is up but does not catch up'
-              description: 'n3 lacks 250 slots and has acknowledged none for minutes. Clients of n3 wait or get errors, and n3 cannot replace a failed node. `paxosctl logs -n n3` shows the reason.'
+              summary: 'demo: n3 is up but is not catching up'
+              description: 'n3 is 250 slots behind and has not acknowledged any for minutes. Its clients block or get errors, and it provides no redundancy. `paxosctl logs -n n3` shows the reason.'
               command: 'paxosctl logs -n n3 --since 15m'
               runbook_url: 'monitoring/RUNBOOK.md#paxosfollowerstuck'
 
@@ -187,13 +187,13 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, rank: 5, cluster: demo}
             exp_annotations:
-              summary: 'demo: writes are waiting, but no slot is chosen'
-              description: 'Writes wait, and then fail. No slot was chosen for 30 s. Check the disk of the leader and its links to the other nodes.'
+              summary: 'demo: writes are pending, but no slots are being chosen'
+              description: 'No slot has been chosen (committed) for 30 s. Writes block and then fail. Check the leader''s disk and its connections to the other nodes.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxoschosenstalled'
 
-  # 30 s is the longest `scrape_interval` without a warning about the inventory.
-  - name: 'PaxosChosenStalled fires with two readings in a minute'
+  # 30 s is the longest `scrape_interval` that does not cause an inventory warning.
+  - name: 'PaxosChosenStalled fires with only two samples per minute'
     interval: 30s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n2"}', values: '1x60'}
@@ -205,8 +205,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, rank: 5, cluster: demo}
             exp_annotations:
-              summary: 'demo: writes are waiting, but no slot is chosen'
-              description: 'Writes wait, and then fail. No slot was chosen for 30 s. Check the disk of the leader and its links to the other nodes.'
+              summary: 'demo: writes are pending, but no slots are being chosen'
+              description: 'No slot has been chosen (committed) for 30 s. Writes block and then fail. Check the leader''s disk and its connections to the other nodes.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxoschosenstalled'
 
@@ -292,8 +292,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: demo, node: n1, host: h-n1}
             exp_annotations:
-              summary: 'demo: n1 lacks 3 slots in the middle of its log'
-              description: 'n1 cannot apply later slots until it has received the missing ones. Clients of n1 wait; other clients notice nothing. `paxosctl logs -n n1` shows the reason.'
+              summary: 'demo: n1 is missing 3 slots in the middle of its log'
+              description: 'n1 cannot apply later slots until it receives the missing ones. Its clients block; other clients are not affected. `paxosctl logs -n n1` shows the reason.'
               command: 'paxosctl logs -n n1 --since 15m'
               runbook_url: 'monitoring/RUNBOOK.md#paxoslogholes'
 
@@ -341,8 +341,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: demo, node: n3}
             exp_annotations:
-              summary: 'demo: writers are throttled because n3 lacks 120k slots'
-              description: 'Writes take longer; reads do not. n3 receives data more slowly than clients write, so it would never catch up if the leader did not throttle writers. Check the disk of n3 and its link to the leader.'
+              summary: 'demo: writes are throttled because n3 is 120k slots behind'
+              description: 'Writes are slower; reads are not affected. Clients are writing faster than n3 can receive, so it would never catch up if the leader did not throttle them. Check its disk and its network link to the leader.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxoswritersslowed'
 
@@ -378,7 +378,7 @@ tests:
         eval_time: 5m
         exp_alerts: []
 
-  - name: 'PaxosWritersSlowed stays silent if only a former leader reports throttled writers'
+  - name: 'PaxosWritersSlowed stays silent if only a previous leader reports throttled writers'
     interval: 1m
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1"}', values: '1x60'}
@@ -394,7 +394,7 @@ tests:
         eval_time: 5m
         exp_alerts: []
 
-  - name: 'PaxosNodeFenced fires once for a node that two peers refuse'
+  - name: 'PaxosNodeFenced fires once for a node that two peers reject'
     interval: 1m
     input_series:
       - {series: 'paxos_peer_older_copy{cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '1x60'}
@@ -407,8 +407,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: demo, node: n1}
             exp_annotations:
-              summary: 'demo: n1 has forgotten votes, and does not count for the quorum'
-              description: 'The data folder of n1 is an older copy. Clients of the other nodes notice nothing while these form a quorum. A restart does not help. Run `paxosctl status`: it names the command that rebuilds the node.'
+              summary: 'demo: n1 is fenced and does not count toward the quorum'
+              description: 'The data directory of n1 is stale: it is missing votes that the node has cast. Clients of the other nodes are not affected as long as those nodes form a quorum. A restart does not help. `paxosctl status` shows the command that rebuilds the node.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosnodefenced'
       - alertname: PaxosMemberRefused
@@ -435,8 +435,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: demo, node: n2, peer: n1}
             exp_annotations:
-              summary: 'demo: n2 and n1 refuse to connect to each other'
-              description: 'n2 or n1 runs twice, or an older copy of its disk was restored. Clients of the other nodes notice nothing while these form a quorum. Run `paxosctl status`: it says which node is a copy.'
+              summary: 'demo: n2 and n1 reject each other''s connections'
+              description: 'n2 or n1 is running twice, or its disk was restored from an old copy. Clients of the other nodes are not affected as long as those nodes form a quorum. `paxosctl status` shows which node is the copy.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosmemberrefused'
 

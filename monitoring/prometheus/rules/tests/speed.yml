@@ -3,7 +3,7 @@ rule_files: [../recording.yml, ../alerts.yml]
 group_eval_order: [paxos-recording, paxos-outages, paxos-availability, paxos-leadership, paxos-replication, paxos-speed, paxos-host]
 evaluation_interval: 15s
 tests:
-  - name: 'PaxosSyncSlow fires when two syncs of a hundred are slow'
+  - name: 'PaxosSyncSlow fires when two fsyncs in a hundred are slow'
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
@@ -34,12 +34,12 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: demo, node: n1}
             exp_annotations:
-              summary: 'demo: syncs on n1 take 1.024s (p99)'
-              description: 'The disk of n1 is slow. Writes become slow only if the quorum needs this disk. While a sync takes longer than half a second, n1 accepts no writes. Look for other programs that use the disk. If n1 is the leader, run `paxosctl member lead`.'
+              summary: 'demo: p99 fsync latency on n1 is 1.024s'
+              description: 'n1 has a slow disk. Writes slow down only if the quorum depends on this disk. While an fsync takes longer than half a second, n1 accepts no writes. Look for other processes that use the disk. If n1 is the leader, run `paxosctl member lead`.'
               command: 'paxosctl check -n n1'
               runbook_url: 'monitoring/RUNBOOK.md#paxossyncslow'
 
-  - name: 'PaxosSyncSlow stays silent for one slow sync in a thousand'
+  - name: 'PaxosSyncSlow stays silent for one slow fsync in a thousand'
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
@@ -69,7 +69,7 @@ tests:
         eval_time: 12m
         exp_alerts: []
 
-  - name: 'PaxosCommitSlow fires when two commits of a hundred are slow'
+  - name: 'PaxosCommitSlow fires when two commits in a hundred are slow'
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
@@ -100,8 +100,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: demo}
             exp_annotations:
-              summary: 'demo: writes take 1.024s until they are chosen (p99)'
-              description: 'Clients wait for their writes. Each write needs one round trip and the syncs of a quorum. The dashboard shows which of the two is slow.'
+              summary: 'demo: p99 commit latency is 1.024s'
+              description: 'Writes are slow. Each write needs one round trip and an fsync on a quorum of nodes. The dashboard shows which of the two is slow.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxoscommitslow'
 
@@ -170,8 +170,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: demo, node: n2, peer: n3}
             exp_annotations:
-              summary: 'demo: the round trip from n2 to n3 takes 1.024s (p99)'
-              description: 'Writes become slow if the quorum needs this link. The network or one of the two nodes is slow. If a node is slow to all its peers, check that node, not the network.'
+              summary: 'demo: p99 round-trip time from n2 to n3 is 1.024s'
+              description: 'Writes slow down if the quorum depends on this connection. Either the network or one of the two nodes is slow. If a node has slow round trips to all its peers, check that node, not the network.'
               command: 'paxosctl check -n n2'
               runbook_url: 'monitoring/RUNBOOK.md#paxospeerslow'
 
@@ -205,7 +205,7 @@ tests:
         eval_time: 12m
         exp_alerts: []
 
-  - name: 'PaxosClientErrors fires when one command of twenty fails because there is no leader'
+  - name: 'PaxosClientErrors fires when one command in twenty fails because there is no leader'
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
@@ -234,8 +234,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, rank: 9, cluster: demo, node: n2}
             exp_annotations:
-              summary: 'demo: 5% of the commands at n2 fail'
-              description: 'Clients get errors, because this node is cut off, far behind or overloaded. Invalid commands are not counted. The dashboard shows the error codes, and the runbook explains them.'
+              summary: 'demo: 5% of the commands on n2 are failing'
+              description: 'Clients are getting errors because this node is partitioned, far behind or overloaded. Invalid commands are not counted. The dashboard shows the error codes, and the runbook explains them.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosclienterrors'
 

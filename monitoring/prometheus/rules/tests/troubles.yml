@@ -1,9 +1,9 @@
-# Alerts about nodes that answer, but are in trouble. `paxosctl status` has the same limits.
+# Alerts about nodes that are responding but unhealthy. `paxosctl status` uses the same thresholds.
 rule_files: [../recording.yml, ../alerts.yml]
 group_eval_order: [paxos-recording, paxos-outages, paxos-availability, paxos-leadership, paxos-replication, paxos-speed, paxos-host]
 evaluation_interval: 30s
 tests:
-  - name: 'PaxosNodeRestarting fires after three crashes, also while the node is down'
+  - name: 'PaxosNodeRestarting fires after three crashes, even while the node is down'
     interval: 30s
     input_series:
       - {series: 'paxos_recent_restarts{cluster="demo",node="n2"}', values: '0 2 2 11 stale 0x5'}
@@ -17,14 +17,14 @@ tests:
           - exp_labels: {severity: warning, cluster: demo, node: n2}
             exp_annotations:
               summary: 'demo: n2 restarted 11 times in 5 minutes'
-              description: 'n2 crashes, and its host starts it again. Clients of n2 lose their connections each time, and n2 cannot replace a failed node. `paxosctl logs -n n2` shows why it crashes.'
+              description: 'n2 keeps crashing and being restarted by its host. Its clients lose their connections each time, and it provides no redundancy. `paxosctl logs -n n2` shows why it crashes.'
               command: 'paxosctl logs -n n2 --since 15m'
               runbook_url: 'monitoring/RUNBOOK.md#paxosnoderestarting'
       - alertname: PaxosNodeRestarting
         eval_time: 4m
         exp_alerts: []
 
-  - name: 'PaxosDataFolderLost fires at once'
+  - name: 'PaxosDataFolderLost fires immediately'
     interval: 30s
     input_series:
       - {series: 'paxos_data_folder_lost{cluster="demo",node="n2"}', values: '0 0 1'}
@@ -37,12 +37,12 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: demo, node: n2}
             exp_annotations:
-              summary: 'demo: the data folder of n2 is gone'
-              description: 'n2 still runs, but cannot start again. Clients notice nothing yet. If the folder was only moved or unmounted, put it back. Otherwise run `paxosctl member rebuild n2`.'
+              summary: 'demo: the data directory of n2 is gone'
+              description: 'n2 is still running, but cannot restart. Clients are not affected yet. If the directory was only moved or unmounted, put it back. Otherwise, run `paxosctl member rebuild n2`.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosdatafolderlost'
 
-  - name: 'PaxosLeaderSlow fires for a busy leader, but not if all nodes wait or the leader is idle'
+  - name: 'PaxosLeaderSlow fires for a busy leader, but not if all nodes wait for a CPU or the leader is idle'
     interval: 30s
     input_series:
       - {series: 'paxos_is_leader{cluster="demo",node="n1"}', values: '1x14'}
@@ -58,8 +58,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: demo, node: n1}
             exp_annotations:
-              summary: 'demo: n1 leads but is slow'
-              description: 'n1 waits for a processor 80% of the time, and another voter does not. All requests are slow. Run `paxosctl status`: it names the node for `paxosctl member lead`.'
+              summary: 'demo: the leader n1 is slow'
+              description: 'n1 spends 80% of its time waiting for a CPU, while another voter has no such contention. All requests are slow. `paxosctl status` shows which node to pass to `paxosctl member lead`.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosleaderslow'
       - alertname: PaxosLeaderSlow
@@ -85,12 +85,12 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: demo, node: n1}
             exp_annotations:
-              summary: 'demo: only 0% of the inodes of n1 are free'
-              description: 'Clients notice nothing yet. Without inodes, n1 can create no files, so its disk counts as full. Look for many small files on that disk, and delete them. `paxosctl exec -n n1 -- df -i` shows the disks.'
+              summary: 'demo: only 0% of the inodes on n1 are free'
+              description: 'Clients are not affected yet. Without free inodes, n1 cannot create files, so its disk is treated as full. Look for large numbers of small files on that disk, and delete them. `paxosctl exec -n n1 -- df -i` shows inode usage.'
               command: 'paxosctl exec -n n1 -- df -i'
               runbook_url: 'monitoring/RUNBOOK.md#paxosinodesnearlyusedup'
 
-  - name: 'PaxosReadOnly replaces the alert that says that clients notice nothing'
+  - name: 'PaxosReadOnly replaces the warning that says clients are not affected'
     interval: 30s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1"}', values: '1x60'}
@@ -107,14 +107,14 @@ tests:
           - exp_labels: {severity: critical, rank: 4, cluster: demo}
             exp_annotations:
               summary: 'demo: read-only: disks are full'
-              description: 'Writes that add data are refused (OOM); reads and DEL still work. `paxosctl status` names the disks. Delete keys that are not needed, or other files on these disks.'
+              description: 'Writes that add data are rejected (OOM); reads and DEL still work. `paxosctl status` lists the full disks. Delete unneeded keys, or other files on those disks.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosreadonly'
       - alertname: PaxosDiskNearlyFull
         eval_time: 7m
         exp_alerts: []
 
-  - name: 'PaxosStoreFull replaces the alert that says that clients notice nothing'
+  - name: 'PaxosStoreFull replaces the warning that says clients are not affected'
     interval: 30s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1"}', values: '1x60'}
@@ -132,15 +132,15 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, rank: 4, cluster: demo, node: n2}
             exp_annotations:
-              summary: 'demo: writes are refused: n2 has no memory for more data'
-              description: 'Writes that add data are refused (OOM), even if n2 is a follower; reads and DEL still work. Delete keys, or raise `store_bytes_max` and run `paxosctl up -n n2`.'
+              summary: 'demo: writes are rejected: n2 has reached its memory limit'
+              description: 'Writes that add data are rejected (OOM), even if n2 is a follower; reads and DEL still work. Delete keys, or raise `store_bytes_max` and run `paxosctl up -n n2`.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosstorefull'
       - alertname: PaxosStoreNearlyFull
         eval_time: 7m
         exp_alerts: []
 
-  - name: 'PaxosStoreFull fires if large writes are refused below the limit, also at another node'
+  - name: 'PaxosStoreFull fires if large writes are rejected below the limit, even on another node'
     interval: 30s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1"}', values: '1x60'}
@@ -157,15 +157,15 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, rank: 4, cluster: demo, node: n2}
             exp_annotations:
-              summary: 'demo: writes are refused: n2 has no memory for more data'
-              description: 'Writes that add data are refused (OOM), even if n2 is a follower; reads and DEL still work. Delete keys, or raise `store_bytes_max` and run `paxosctl up -n n2`.'
+              summary: 'demo: writes are rejected: n2 has reached its memory limit'
+              description: 'Writes that add data are rejected (OOM), even if n2 is a follower; reads and DEL still work. Delete keys, or raise `store_bytes_max` and run `paxosctl up -n n2`.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosstorefull'
       - alertname: PaxosStoreNearlyFull
         eval_time: 7m
         exp_alerts: []
 
-  - name: 'one refusal by a limit fires PaxosRequestsRefused for ten minutes'
+  - name: 'a single rejection due to a limit fires PaxosRequestsRefused for ten minutes'
     interval: 30s
     input_series:
       - {series: 'paxos_limit_refusals_total{cluster="demo",node="n2",limit="steps"}', values: '0x3 1x30'}
@@ -176,15 +176,15 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: demo, limit: steps}
             exp_annotations:
-              summary: 'demo: requests exceed the limit `steps`'
-              description: 'These requests have changed nothing. Their programs may hide the error, and repeat them for ever. The runbook names the setting for each limit.'
+              summary: 'demo: requests exceeded the `steps` limit'
+              description: 'These requests were rejected and had no effect. Applications may swallow the error and retry them forever. The runbook lists the setting for each limit.'
               command: 'paxosctl call INFO commandstats'
               runbook_url: 'monitoring/RUNBOOK.md#paxosrequestsrefused'
       - alertname: PaxosRequestsRefused
         eval_time: 15m
         exp_alerts: []
 
-  - name: 'PaxosDiskDamaged fires at once, and stays after the repair'
+  - name: 'PaxosDiskDamaged fires immediately, and keeps firing after the repair'
     interval: 1m
     input_series:
       - {series: 'paxos_damaged_files{cluster="demo",node="n2"}', values: '0 0 1 0x5'}
@@ -198,8 +198,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: demo, node: n2}
             exp_annotations:
-              summary: 'demo: the disk of n2 has damaged data'
-              description: 'Clients notice nothing. A scrub has found damaged files. The node repairs them from its memory, but this disk may fail again. Do not stop the node before `paxosctl status` says that they are repaired.'
+              summary: 'demo: n2 has corrupt data on disk'
+              description: 'Clients are not affected. A scrub found corrupt files. The node repairs them from memory, but this disk may fail again. Do not stop the node until `paxosctl status` shows that they are repaired.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosdiskdamaged'
       - alertname: PaxosDiskDamaged
@@ -207,12 +207,12 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: demo, node: n2}
             exp_annotations:
-              summary: 'demo: the disk of n2 has damaged data'
-              description: 'Clients notice nothing. A scrub has found damaged files. The node repairs them from its memory, but this disk may fail again. Do not stop the node before `paxosctl status` says that they are repaired.'
+              summary: 'demo: n2 has corrupt data on disk'
+              description: 'Clients are not affected. A scrub found corrupt files. The node repairs them from memory, but this disk may fail again. Do not stop the node until `paxosctl status` shows that they are repaired.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosdiskdamaged'
 
-  - name: 'PaxosLastCopySaved fires at once, and ends with its cause'
+  - name: 'PaxosLastCopySaved fires immediately, and resolves when its cause is gone'
     interval: 1m
     input_series:
       - {series: 'paxos_last_copy_saved{cluster="demo",node="n2"}', values: '0 0 1 1 0'}
@@ -225,15 +225,15 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: demo, node: n2}
             exp_annotations:
-              summary: 'demo: n2 has saved a state that may hold writes which the cluster does not have'
-              description: 'Clients may miss acknowledged writes, or n2 was only lagging. The cluster may have continued from a stale disk while n2 was away, so n2 saved its state before it installed a snapshot. `paxosctl status` names the file. The alert ends when the file is deleted or moved.'
+              summary: 'demo: n2 saved a state that may hold writes missing from the cluster'
+              description: 'Acknowledged writes may be missing, or n2 may merely have been lagging. The cluster may have continued from a stale disk while n2 was offline, so n2 saved its state before installing a snapshot. `paxosctl status` shows the file. The alert resolves when the file is deleted or moved.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxoslastcopysaved'
       - alertname: PaxosLastCopySaved
         eval_time: 4m
         exp_alerts: []
 
-  - name: 'PaxosSnapshotInstallBlocked fires at once, and ends with its cause'
+  - name: 'PaxosSnapshotInstallBlocked fires immediately, and resolves when its cause is gone'
     interval: 1m
     input_series:
       - {series: 'paxos_snapshot_install_blocked{cluster="demo",node="n2"}', values: '0 0 1 1 0'}
@@ -246,8 +246,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: demo, node: n2}
             exp_annotations:
-              summary: 'demo: n2 does not catch up, because it cannot save its state'
-              description: 'Clients of the other nodes notice nothing while these form a quorum. The state of n2 may hold acknowledged writes that the cluster does not have, so n2 must save it before it installs a snapshot. `paxosctl status` says what prevents this.'
+              summary: 'demo: n2 cannot catch up because it cannot save its state'
+              description: 'Clients of the other nodes are not affected as long as those nodes form a quorum. n2 may hold acknowledged writes that are missing from the cluster, so it must save its state before installing a snapshot. `paxosctl status` shows what is preventing this.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxossnapshotinstallblocked'
       - alertname: PaxosSnapshotInstallBlocked
@@ -268,6 +268,6 @@ tests:
           - exp_labels: {severity: warning, cluster: demo, node: n2}
             exp_annotations:
               summary: 'demo: n2 has not checked its files for three days'
-              description: 'Clients notice nothing. Damage to its files would stay unnoticed until its next start. `paxosctl check` runs a scrub now.'
+              description: 'Clients are not affected, but corruption in its files would go undetected until the node restarts. `paxosctl check` runs a scrub now.'
               command: 'paxosctl check -n n2'
               runbook_url: 'monitoring/RUNBOOK.md#paxosscruboverdue'

@@ -14,7 +14,8 @@ fn settings() -> ProgramSettings {
     ProgramSettings { prometheus, grafana, scrape_interval: Duration::from_secs(1) }
 }
 
-/// Checks a server that gives this answer at `page`, and the answers of a healthy Grafana elsewhere.
+/// Runs the check against a server that returns this response for `page`, and responds like a
+/// healthy Grafana otherwise.
 async fn check_with(page: &str, code: u16, body: &str) -> Result<(), Failure> {
     let dashboard = |text| Answer::plain(200, format!(r#"{{"meta":{{}},"dashboard":{text}}}"#));
     let answer = |request: Request| {
@@ -23,7 +24,7 @@ async fn check_with(page: &str, code: u16, body: &str) -> Result<(), Failure> {
             OVERVIEW_PAGE => dashboard(OVERVIEW),
             DETAILS_PAGE => dashboard(DETAILS),
             HEALTH_PAGE => Answer::plain(200, r#"{"status":"OK"}"#),
-            path => panic!("Grafana has no page {path}"),
+            path => panic!("Grafana has no endpoint {path}"),
         })
     };
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -48,11 +49,11 @@ async fn check_names_the_part_that_fails() {
         (HEALTH_PAGE, 200, r#"{"status":"OK","message":"fine"}"#, Ok(())),
         (OVERVIEW_PAGE, 404, r#"{"message":"gone"}"#, dashboard(OVERVIEW_UID, "gone (HTTP 404)")),
         (DETAILS_PAGE, 403, r#"{"message":"denied"}"#, dashboard(DETAILS_UID, "denied (HTTP 403)")),
-        (DETAILS_PAGE, 200, "<html>", dashboard(DETAILS_UID, "unexpected answer (HTTP 200)")),
+        (DETAILS_PAGE, 200, "<html>", dashboard(DETAILS_UID, "unexpected response (HTTP 200)")),
         (HEALTH_PAGE, 404, r#"{"messageId":"plugin.notRegistered"}"#, Err(Failure::NoPlugin)),
         (HEALTH_PAGE, 404, r#"{"message":"no source"}"#, source("no source (HTTP 404)")),
         (HEALTH_PAGE, 400, r#"{"status":"ERROR","message":"down"}"#, source("down (HTTP 400)")),
-        (HEALTH_PAGE, 200, r#"{"status":"UNKNOWN"}"#, source("unexpected answer (HTTP 200)")),
+        (HEALTH_PAGE, 200, r#"{"status":"UNKNOWN"}"#, source("unexpected response (HTTP 200)")),
         (HEALTH_PAGE, 500, r#"{"message":"run\n`this`"}"#, source("run 'this' (HTTP 500)")),
         (HEALTH_PAGE, 500, &long, source(&format!("{} (HTTP 500)", "é".repeat(200)))),
     ];
@@ -75,13 +76,14 @@ fn folders_are_found_in_each_kind_of_installation() {
     const MOVED: &str = "var/lib/grafana/plugins-bundled";
     const ARCHIVE: &str = "opt/grafana";
     const UNPACKED: &str = "opt/grafana/data/plugins-bundled";
-    // The case, the folder with `bin/grafana`, the folders with the plugin, and the expected folders.
+    // Columns: the case, the directory that contains `bin/grafana`, the directories that contain
+    // the plugin, and the expected directories.
     let table = [
         ("package of 10 to 13.1", PACKAGE, vec![], [PACKAGE, SHIPPED]),
         ("package that moves the plugins", PACKAGE, vec![MOVED], [PACKAGE, MOVED]),
         ("package that copies them", PACKAGE, vec![SHIPPED, MOVED], [PACKAGE, SHIPPED]),
         ("package that leaves them", PACKAGE, vec![SHIPPED], [PACKAGE, SHIPPED]),
-        ("package of a distribution", "usr", vec![MOVED], [PACKAGE, MOVED]),
+        ("distribution package", "usr", vec![MOVED], [PACKAGE, MOVED]),
         ("archive of 13.2", ARCHIVE, vec![UNPACKED], [ARCHIVE, UNPACKED]),
         ("older archive after a removed package", ARCHIVE, vec![MOVED], [ARCHIVE, UNPACKED]),
     ];
@@ -105,7 +107,7 @@ fn folders_are_found_in_each_kind_of_installation() {
     }
 }
 
-/// The user's folders begin with `/srv/grafana` here, which is also the text that is replaced.
+/// The user's directories start with `/srv/grafana` here, which is also the string being replaced.
 #[test]
 fn settings_reach_the_files() {
     let folders = Folders { home: "/srv/grafana".into(), bundled_plugins: "/srv/grafana/b".into() };
