@@ -1,6 +1,6 @@
-# `cargo xtask test-long` runs these jobs too. The simulators, the nemesis and the property
-# tests take their seeds from the clock, so each night tests new cases. A failure prints the command that
-# repeats it.
+# `cargo xtask test-long` runs the same jobs locally. The simulators, the nemesis and the property
+# tests derive their seeds from the clock, so every night covers new cases. A failure prints the command that
+# reproduces it.
 name: Long tests
 
 on:

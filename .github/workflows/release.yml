@@ -1,4 +1,4 @@
-# For a tag such as v0.1.0: runs the tests, packs the programs for both processors, and drafts a release.
+# For a tag such as v0.1.0: runs the tests, builds packages for both architectures, and drafts a release.
 name: Release
 
 on:
@@ -14,7 +14,7 @@ jobs:
     timeout-minutes: 5
     steps:
       - uses: actions/checkout@v4
-      - name: The tag is the version
+      - name: Check that the tag matches the version
         run: |
           version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
           if [ "$GITHUB_REF_NAME" != "v$version" ]; then
@@ -46,7 +46,7 @@ jobs:
       - uses: ./.github/actions/as-root
         with:
           command: export PAXOS_REQUIRE=all; make dist && cargo xtask test-dist && cargo xtask test-fresh package
-      - name: Add the sources that the licence of glibc asks for
+      - name: Add the sources that the glibc license requires
         shell: bash
         run: |
           sudo apt-get install -y --no-install-recommends ubuntu-dev-tools

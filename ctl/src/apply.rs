@@ -1,5 +1,6 @@
-//! The driver of all commands that change hosts. [`apply`] has the stages, and [`Driver::run_stage`] the
-//! procedure of one stage. Nodes, gateways and the monitor pass the same procedure.
+//! The driver shared by all commands that change hosts. [`apply`] runs the stages (nodes first,
+//! then services), and [`Driver::run_stage`] plans, confirms and executes one stage. Nodes,
+//! gateways and the monitor all go through the same steps.
 
 mod applied;
 mod dialog;
@@ -30,27 +31,29 @@ use crate::cluster::created;
 use crate::error::{self, Error, Kind, Result};
 use crate::job::{self, Context};
 
-/// What a command adds to its [`Operation`].
+/// Hooks through which a command customizes its [`Operation`].
 pub trait Change {
-    /// Drafts the plan for the nodes. `_unasked` has one error for each host that could not be read.
+    /// Drafts the plan for the nodes. `_unasked` has one error per host whose state could not be
+    /// read.
     fn draft(&self, request: &Request<'_>, facts: &AllFacts, _unasked: &[Error]) -> Result<Plan> {
         request.draft(Group::Nodes, facts)
     }
 
-    /// Asks the user before the plan for the nodes is executed.
+    /// Prompts for confirmation before the plan for the nodes is executed.
     fn confirm(&self, context: &Context, plan: &Plan, facts: &AllFacts) -> Result<()>;
 
-    /// The risks about which the command has already asked the user.
+    /// The risks that the user has already accepted at one of the command's own prompts.
     fn accepted_risks(&self) -> &[Risk] {
         &[]
     }
 
-    /// True if an option of the command has answered the question about the services.
+    /// True if a command-line option already confirms the changes to services, so no prompt is
+    /// needed.
     fn confirms_services(&self) -> bool {
         false
     }
 
-    /// The time that a started process gets to become healthy.
+    /// How long a process has to become healthy after it starts.
     fn healthy_within(&self) -> Duration {
         HEALTHY_WITHIN
     }
@@ -60,11 +63,12 @@ pub trait Change {
         run.execute().await
     }
 
-    /// Writes down on this machine that the nodes are done. The user may end the command at any service.
+    /// Records locally that the nodes are done. Called before the services stage, which the user
+    /// may interrupt at any point.
     fn record_nodes(&self, _context: &Context) {}
 }
 
-/// Describes `operation` on the `selected` hosts for the planner, with the user's global options.
+/// Builds the planner request for `operation` on the `selected` hosts, applying the global options.
 pub fn request<'a>(
     context: &'a Context,
     operation: Operation<'a>,
@@ -83,8 +87,8 @@ pub fn request<'a>(
     }
 }
 
-/// Connects to all nodes, because the quorum also depends on those that are not selected. An operation on
-/// services alone needs the nodes only to learn the members.
+/// Connects to all nodes, because unselected nodes count toward the quorum too. An operation that
+/// only affects services connects to the nodes only if it needs the member list.
 pub async fn connect_nodes(context: &Context, request: &Request<'_>) -> Fleet {
     if request.selected_nodes().is_empty() && !request.operation.sends_members() {
         return Fleet::default();
@@ -92,7 +96,8 @@ pub async fn connect_nodes(context: &Context, request: &Request<'_>) -> Fleet {
     cluster::connect_to_change(context, request.desired.inventory).await
 }
 
-/// Changes the nodes, and then the services. `command` is the command as the user types it.
+/// Applies the change to the nodes, then to the services. `command` is the command as the user
+/// would type it.
 pub async fn apply<'a>(
     context: &Context,
     request: &Request<'a>,
@@ -117,8 +122,8 @@ pub async fn apply<'a>(
     Ok(applied)
 }
 
-/// Returns the inventory from which services are configured. It lacks the hosts that the nodes do not
-/// name as members. If they name none of its hosts, all hosts stay.
+/// Returns the inventory used to configure services. It omits hosts that the nodes do not report as
+/// members, unless that would omit every host.
 async fn inventory_for_services(request: &Request<'_>, nodes: &Fleet) -> Inventory {
     let mut inventory = request.desired.inventory.clone();
     if request.operation.sends_members()
@@ -128,7 +133,7 @@ async fn inventory_for_services(request: &Request<'_>, nodes: &Fleet) -> Invento
     {
         inventory.hosts.retain(|host| members.member(host.id).is_some());
     }
-    // A dry run has not created the first CA.
+    // In a dry run, the initial CA may not have been created yet.
     inventory.tls.take_if(|tls| {
         request.is_dry_run && tls.certificates.authority().is_some_and(|(ca, _)| !ca.exists())
     });
@@ -144,7 +149,7 @@ struct Driver<'a, C> {
     change: &'a C,
 }
 
-/// The plan of a group, and what it is based on.
+/// A group's plan and the facts it is based on.
 struct Planned<'a> {
     group: Group<'a>,
     plan: Plan,
@@ -162,12 +167,12 @@ impl Planned<'_> {
     }
 }
 
-/// The id of the entry in the audit log, and the executed plan.
+/// The audit log entry ID and the executed plan.
 type Executed<'a> = Result<(String, Planned<'a>)>;
 
 impl<'a, C: Change> Driver<'a, C> {
-    /// Plans, shows, asks and executes. With `--lock-wait`, repeats this for the groups that another
-    /// operator has changed meanwhile.
+    /// Plans, displays, confirms and executes one stage. With `--lock-wait`, replans any group that
+    /// another operator changed in the meantime.
     async fn run_stage(&self, stage: Stage, applied: &mut Applied<'_>) -> Result<()> {
         let mut groups = self.request.groups(stage);
         while !groups.is_empty() {
@@ -195,7 +200,7 @@ impl<'a, C: Change> Driver<'a, C> {
                         if error.kind == Kind::Outdated
                             && self.lock_wait.may_wait(self.context) =>
                     {
-                        self.context.ui.say("the hosts have changed; making a new plan");
+                        self.context.ui.say("the hosts have changed; replanning");
                         groups.push(group);
                     }
                     Err(error) => applied.fail(group, error)?,
@@ -205,7 +210,7 @@ impl<'a, C: Change> Driver<'a, C> {
         Ok(())
     }
 
-    /// Returns the plans of `groups`. Notes each plan and each failure in `applied`.
+    /// Plans each of `groups`, recording every plan and failure in `applied`.
     async fn plan_all(
         &self,
         groups: Vec<Group<'a>>,
@@ -225,14 +230,14 @@ impl<'a, C: Change> Driver<'a, C> {
         Ok(plans)
     }
 
-    /// Makes the plan that the user will see. With `--lock-wait`, first waits for the command that
-    /// holds the operator lock, because its changes would make the plan outdated.
+    /// Builds the plan that is shown to the user. With `--lock-wait`, first waits for the command
+    /// that holds the operator lock, whose changes would make the plan outdated.
     async fn plan_without_lock(&self, group: Group<'a>) -> Result<Planned<'a>> {
         let Driver { context, lock_wait, .. } = self;
         let fleet = self.connect(group).await?;
         let has_waited = lock_wait.until_free(context, &fleet).await;
         if has_waited && lock_wait.may_wait(context) {
-            context.ui.say("the operator lock is free; making the plan");
+            context.ui.say("the operator lock is free; planning");
         }
         lock::await_last_requests(&fleet, &self.progress(group)).await;
         let planned = match self.plan(group, &fleet).await {
@@ -243,19 +248,20 @@ impl<'a, C: Change> Driver<'a, C> {
             && let Some(Holder { who, what, .. }) = lock::live(&fleet).await
         {
             context.ui.warn(format!(
-                "{who} is changing the hosts with {what:?}, so this plan may be outdated in a moment"
+                "{who} is changing the hosts with {what:?}, so this plan may soon be outdated"
             ));
         }
         Ok(planned)
     }
 
-    /// Reads the facts of the hosts, drafts the plan of `group`, and checks that it may run.
+    /// Gathers facts from the hosts, drafts the plan for `group`, and checks that it is allowed to
+    /// run.
     async fn plan(&self, group: Group<'a>, fleet: &Fleet) -> Result<Planned<'a>> {
         let (facts, unasked) = facts::survey(fleet).await;
         let draft = match group {
             Group::Nodes => self.change.draft(&self.request, &facts, &unasked),
             Group::Service(_) => {
-                // A service has only one host, so fail if this host has not answered.
+                // A service has only one host, so fail if that host did not respond.
                 Error::merge(unasked.clone())?;
                 self.request.draft(group, &facts)
             }
@@ -264,7 +270,7 @@ impl<'a, C: Change> Driver<'a, C> {
             .and_then(|draft| self.request.review(group, draft, &facts))
             .map_err(|error| cluster_state::explain(error, &facts::by_node(&facts), &unasked))?;
         if facts.is_empty() {
-            // Without any answer, an empty plan does not mean that nothing is left to do.
+            // If no host responded, an empty plan does not mean that there is nothing to do.
             Error::merge(unasked.clone())?;
         }
         if let Some(member) = fleet.service() {
@@ -273,8 +279,9 @@ impl<'a, C: Change> Driver<'a, C> {
         Ok(Planned { group, plan, facts, unasked, is_postponed: false })
     }
 
-    /// Returns the plans to execute, given the user's answer to the risks of each. Without consent, a
-    /// plan loses its start or restart, or is dropped. Notes refusals and postponements in `applied`.
+    /// Returns the plans to execute, given the user's decision on the risks of each. A plan without
+    /// consent is either dropped or stripped of its start or restart. Records declined and
+    /// postponed plans in `applied`.
     fn plans_to_execute(
         &self,
         answers: Vec<(Planned<'a>, Consent)>,
@@ -286,7 +293,7 @@ impl<'a, C: Change> Driver<'a, C> {
                 Consent::Given => {}
                 Consent::Refused(refusal) => {
                     applied.fail(planned.group, refusal)?;
-                    // Keep a refused plan only if it may still reload the running process.
+                    // Keep a declined plan only if it can still reload the running process.
                     if !planned.plan.may_reload_despite_risks() {
                         continue;
                     }
@@ -309,7 +316,8 @@ impl<'a, C: Change> Driver<'a, C> {
         Ok(runnable)
     }
 
-    /// Asks the user whether to execute `plans`: either the one for the nodes, or those of services.
+    /// Prompts for confirmation of `plans`, which is either the single plan for the nodes or the
+    /// plans for services.
     fn confirm(&self, plans: &[Planned<'_>]) -> Result<()> {
         match plans {
             [] => Ok(()),
@@ -321,9 +329,9 @@ impl<'a, C: Change> Driver<'a, C> {
         }
     }
 
-    /// Executes the plans of different machines in parallel, except restarts. These follow one by
-    /// one, so that a bad release hits only one machine. The plans of one machine run in order,
-    /// because its accounts and crontabs allow one change at a time.
+    /// Executes plans for different machines in parallel. Restarts run afterwards, one at a time,
+    /// so that a bad release affects only one machine. Plans for the same machine run sequentially,
+    /// because its accounts and crontabs allow only one change at a time.
     async fn execute_all(&self, plans: &[Planned<'a>]) -> Vec<(Group<'a>, Executed<'a>)> {
         let mut queue_of_machine: BTreeMap<&str, Vec<&Planned<'a>>> = BTreeMap::new();
         let mut one_by_one = Vec::new();
@@ -345,7 +353,8 @@ impl<'a, C: Change> Driver<'a, C> {
         results
     }
 
-    /// Executes the plans one by one. After a failed restart, each further plan only gets an error.
+    /// Executes the plans sequentially. After a restart fails, the remaining plans are skipped with
+    /// an error.
     async fn execute_in_order(&self, plans: Vec<&Planned<'a>>) -> Vec<(Group<'a>, Executed<'a>)> {
         let mut results = Vec::new();
         let mut failed_host = None;
@@ -354,7 +363,7 @@ impl<'a, C: Change> Driver<'a, C> {
                 None => self.execute(planned).await,
                 Some(name) => Err(Error::new(
                     Kind::Guard,
-                    format!("not changed, because the restart of {name} has failed"),
+                    format!("not changed, because the restart of {name} failed"),
                 )),
             };
             if planned.plan.restarts() > 0
@@ -367,8 +376,8 @@ impl<'a, C: Change> Driver<'a, C> {
         results
     }
 
-    /// Takes the lock, plans again, and executes the fresh plan. Fails if this plan does more than
-    /// the `shown` one, because the hosts have changed while the user answered.
+    /// Takes the lock, replans, and executes the new plan. Fails if it would do more than the
+    /// `shown` plan, which means that the hosts changed while the user was at the prompt.
     async fn execute(&self, shown: &Planned<'a>) -> Executed<'a> {
         let (group, inventory) = (shown.group, self.request.desired.inventory);
         let progress = self.progress(group);
@@ -398,18 +407,18 @@ impl<'a, C: Change> Driver<'a, C> {
         self.lock_wait.hold(self.context, inventory, &fleet, self.command, &progress, work).await
     }
 
-    /// Returns the open connections to the nodes, or a new connection to a service. No connection to a
-    /// service stays open while the user answers, because there can be hundreds.
+    /// Returns the existing connections to the nodes, or a new connection to a service. Service
+    /// connections are not kept open during prompts, because there can be hundreds of them.
     async fn connect(&self, group: Group<'_>) -> Result<Fleet> {
         let Group::Service(host) = group else { return Ok(self.nodes.clone()) };
         if self.context.interrupt.is_requested() {
-            return Err(Error::new(Kind::Stopped, "stopped before this host"));
+            return Err(Error::new(Kind::Stopped, "stopped before reaching this host"));
         }
         role::report::connect(self.request.desired.inventory, host).await
     }
 
-    /// Returns the progress display of `group`. A service gets only one line, because many work at
-    /// once.
+    /// Returns the progress display for `group`. Each service gets a single line, because many are
+    /// deployed at once.
     fn progress(&self, group: Group<'_>) -> Progress {
         if let Group::Nodes = group {
             return job::progress(self.context);

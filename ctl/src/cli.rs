@@ -1,4 +1,4 @@
-//! The options that all commands share. Their doc comments are the help text.
+//! Global command-line options. Their doc comments are the `--help` text.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -14,14 +14,14 @@ use deploy::reach::ssh::quote_path;
 
 use crate::error::{self, Kind};
 
-/// The inventory of the cluster of `make ssh_up`. Commands use it if the user names no other.
+/// The inventory of the `make ssh_up` cluster, used when no other inventory is specified.
 pub const DEFAULT_INVENTORY: &str = ".run/ssh/inventory.toml";
 
-/// The options that every command has.
+/// The options shared by all commands.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Global options")]
 pub struct Global {
-    /// File that describes the hosts of the cluster (TOML or JSON). `-` reads it from stdin.
+    /// Inventory file that describes the cluster's hosts (TOML or JSON). Use `-` for stdin.
     #[arg(short, long, global = true, env = "PAXOS_INVENTORY", value_name = "FILE")]
     #[arg(default_value = DEFAULT_INVENTORY)]
     pub inventory: PathBuf,
@@ -30,34 +30,32 @@ pub struct Global {
     /// Select only the nodes with these names.
     #[arg(short, long, global = true, value_name = "NAME,…", value_delimiter = ',')]
     pub node: Vec<String>,
-    /// Select only the nodes with this label. If the option is repeated, a node needs all labels.
+    /// Select only the nodes with this label. If repeated, a node must have all the labels.
     #[arg(short, long, global = true, value_name = "KEY=VALUE", value_parser = key_value)]
     pub label: Vec<(String, String)>,
-    /// Maximum number of hosts to work on at the same time [default: max_parallel of the
-    /// inventory].
+    /// Maximum number of hosts to work on in parallel [default: the inventory's max_parallel].
     #[arg(short = 'j', long, global = true, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u16).range(1..))]
     pub parallel: Option<u16>,
-    /// Answer yes to all questions, except before data is removed, or a plan takes a risk.
+    /// Answer yes to all prompts, except those about deleting data or accepting a plan's risks.
     #[arg(short, long, global = true)]
     pub yes: bool,
-    /// Take these risks without a question. A plan names its risks, also with --dry-run.
+    /// Accept these risks without prompting. Every plan lists its risks, including with --dry-run.
     #[arg(long, global = true, value_name = "RISK,…", value_delimiter = ',', value_parser = parse_risk)]
     pub allow: Vec<RiskKind>,
-    /// Show what the command would do, but change nothing.
+    /// Show what the command would do without changing anything.
     #[arg(long, global = true)]
     pub dry_run: bool,
-    /// Time limit for the whole command, such as `30s` or `2m` [default: none].
+    /// Timeout for the whole command, such as `30s` or `2m` [default: none].
     #[arg(long, global = true, value_name = "TIME", value_parser = duration)]
     pub timeout: Option<Duration>,
-    /// Format of the output on stdout. With `wide` or `wide-json`, `status` also shows the members
-    /// and the hosts.
+    /// Output format for stdout. With `wide` or `wide-json`, `status` also shows members and hosts.
     #[arg(short, long, global = true, value_enum, default_value_t = Format::Table)]
     pub output: Format,
-    /// Show each step of the command on stderr. `-vv` shows more details.
+    /// Log each step to stderr. Use `-vv` for more detail.
     #[arg(short, long, global = true, action = clap::ArgAction::Count)]
     pub verbose: u8,
-    /// When to use colours. The environment variable NO_COLOR also switches them off.
+    /// When to use color. Setting the NO_COLOR environment variable also disables it.
     #[arg(long, global = true, value_enum, default_value_t = ColorChoice::Auto)]
     pub color: ColorChoice,
 }
@@ -67,17 +65,17 @@ fn parse_risk(text: &str) -> Result<RiskKind, String> {
         return Ok(*kind);
     }
     let words = Vec::from_iter(RiskKind::WORDS.iter().map(|(word, _)| *word));
-    Err(format!("the risks are {}", words.join(", ")))
+    Err(format!("valid risks are {}", words.join(", ")))
 }
 
-/// The origin of [`Global::inventory`]. An earlier variant has priority over a later one.
+/// Where [`Global::inventory`] came from, in order of precedence.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Source {
     #[default]
     Option,
     Variable,
-    /// A running `paxosctl run`. Only some commands look for it, and only while the cluster of
-    /// `make ssh_up` is stopped.
+    /// A running `paxosctl run`. Only some commands look for one, and only if the `make ssh_up`
+    /// cluster is not running.
     Run,
     Default,
 }
@@ -94,8 +92,8 @@ impl fmt::Display for Source {
 }
 
 impl Global {
-    /// Returns the beginning of a `paxosctl` command for hints. It contains the option `-i` unless
-    /// the inventory is the default one.
+    /// Returns the `paxosctl` command prefix to use in hints. It includes `-i` unless the inventory
+    /// is the default.
     pub fn paxosctl(&self) -> String {
         let default = std::env::var_os("PAXOS_INVENTORY");
         let default = default.map_or_else(|| DEFAULT_INVENTORY.into(), PathBuf::from);
@@ -114,7 +112,7 @@ pub enum Format {
     WideJson,
 }
 
-/// Returns the text of `--version`. It also names the node program that this `paxosctl` contains.
+/// Returns the `--version` text, which also identifies the node binary embedded in this `paxosctl`.
 pub fn version() -> &'static str {
     static VERSION: LazyLock<String> = LazyLock::new(|| {
         let version = env!("CARGO_PKG_VERSION");
@@ -129,7 +127,7 @@ pub fn version() -> &'static str {
     &VERSION
 }
 
-/// Prints help and version to stdout, and errors of the command line to stderr.
+/// Prints help and version to stdout, and usage errors to stderr.
 #[expect(clippy::print_stderr, reason = "`Ui` needs the parsed options")]
 pub fn show_parse_error(problem: &clap::Error) -> ExitCode {
     if !problem.use_stderr() {
@@ -138,7 +136,7 @@ pub fn show_parse_error(problem: &clap::Error) -> ExitCode {
             Err(_) => error::exit_code(Kind::Internal),
         };
     }
-    // If the user gave no arguments, `text` is the help and does not begin with `error: `.
+    // With no arguments, `text` is the help text and does not start with `error: `.
     let text = problem.to_string();
     match text.strip_prefix("error: ") {
         Some(text) => eprint!("error[USAGE]: {text}"),
@@ -150,6 +148,6 @@ pub fn show_parse_error(problem: &clap::Error) -> ExitCode {
 fn key_value(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
-        _ => Err("write a label as KEY=VALUE, such as `zone=a`".to_owned()),
+        _ => Err("expected KEY=VALUE, such as `zone=a`".to_owned()),
     }
 }

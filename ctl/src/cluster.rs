@@ -1,5 +1,4 @@
-//! The cluster that a command works on: which one it is, which of its hosts are selected, and how
-//! to connect to them.
+//! The cluster that a command operates on: finding it, selecting its hosts, and connecting to them.
 
 mod connection;
 pub mod created;
@@ -19,7 +18,7 @@ pub use selection::{refuse_selection, select, select_all, select_by_kind, select
 
 use crate::error::{Result, internal};
 
-/// Returns a new identifier or secret: this number of random bytes, as hex digits.
+/// Returns `bytes` random bytes in hex, for use as an identifier or secret.
 pub fn random(bytes: usize) -> Result<String> {
     deploy::digest::random(bytes).map_err(internal("read random bytes from the system"))
 }

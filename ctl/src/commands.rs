@@ -1,6 +1,6 @@
-//! The commands of `paxosctl`, in the groups that `--help` shows. Each command has a file of its
-//! name. There, the doc comments of `Args` are the help text, and say what the command does. To add
-//! a command, add its file and a line in one of the groups. The compiler then asks for a line in
+//! The `paxosctl` subcommands, in the groups that `--help` shows. Each command lives in a file of
+//! the same name, where the doc comments of its `Args` are the help text. To add a command, create
+//! its file and add a variant to one of the groups. The compiler then requires a match arm in
 //! `Verb::job`.
 
 pub mod backup;
@@ -40,7 +40,7 @@ use crate::cli::{self, Global};
 use crate::job::Context;
 use crate::job::{CtrlC, DryRun, Job};
 
-/// Install, run and monitor a Paxos cluster that speaks the Redis protocol.
+/// Deploy, operate and monitor a Paxos cluster that speaks the Redis protocol.
 #[derive(Debug, Parser)]
 #[command(name = "paxosctl", version = cli::version(), max_term_width = 100, arg_required_else_help = true)]
 pub struct Cli {
@@ -97,21 +97,20 @@ pub enum Run {
     Gateway(gateway::Args),
     /// Start nodes that are down.
     ///
-    /// The nodes start with the installed release and settings. `start` never installs a new
-    /// release. Use `up` for this. It also starts a dead node of `paxosctl run` again.
+    /// Nodes start with the release and settings that are already installed. To install a new
+    /// release, use `up`. This command also restarts a dead node in a `paxosctl run` cluster.
     Start(start::Options),
     Stop(stop::Args),
-    /// Restart nodes one after the other, the leader last.
+    /// Restart nodes one at a time, leader last.
     ///
-    /// Each node keeps its release and settings, and the cluster keeps its quorum. Selected
-    /// nodes that are down are started. The command asks first; scripts need --yes.
+    /// Each node keeps its release and settings, and the cluster keeps its quorum. Selected nodes
+    /// that are down are started. Asks for confirmation; pass --yes in scripts.
     Restart(start::Restart),
-    /// Return to the former release and settings.
+    /// Roll back to the previous release and settings.
     ///
-    /// The command restarts the nodes one after the other, the leader last. If only some nodes have
-    /// the new release, only these return to the former one. Selected nodes that are down are
-    /// started. The users, `clients` and `scrape_from` do not change. The command asks first;
-    /// scripts need --yes.
+    /// Restarts the nodes one at a time, leader last. If only some nodes have the new release, only
+    /// those are rolled back. Selected nodes that are down are started. Users, `clients` and
+    /// `scrape_from` are not changed. Asks for confirmation; pass --yes in scripts.
     Rollback(start::Options),
     Exec(exec::Args),
     Destroy(destroy::Args),
@@ -135,8 +134,8 @@ pub enum Save {
 }
 
 impl Verb {
-    /// Returns true for the commands that look for a cluster of `paxosctl run` before they use the
-    /// default inventory. `start` is one of them, because the hints of `status` name it.
+    /// Returns true for commands that look for a `paxosctl run` cluster before falling back to the
+    /// default inventory. `start` is included because `status` suggests it in hints.
     pub fn works_with_run(&self) -> bool {
         matches!(
             self,

@@ -1,4 +1,4 @@
-//! Exit codes, and conversions into the error type of `deploy`.
+//! Exit codes, and conversions into the `deploy` error type.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 pub use deploy::{Error, Kind, Result};
 
-/// Returns the exit code and the word for a kind of error. Scripts rely on both, so they must never
+/// Returns the exit code and name of an error kind. Scripts rely on both, so they must never
 /// change.
 pub(crate) fn code_and_word(kind: Kind) -> (u8, &'static str) {
     match kind {
@@ -29,7 +29,7 @@ pub fn exit_code(kind: Kind) -> ExitCode {
     code_and_word(kind).0.into()
 }
 
-/// Returns the name of a kind of error in JSON output, such as `usage`.
+/// Returns an error kind's name in JSON output, such as `usage`.
 pub fn word(kind: Kind) -> String {
     code_and_word(kind).1.to_lowercase()
 }
@@ -38,13 +38,13 @@ pub fn exit(kind: Kind) -> ! {
     std::process::exit(code_and_word(kind).0.into())
 }
 
-/// Converts any error into an internal error, because the user's input has not caused it.
+/// Returns a converter to an internal error, for failures not caused by the user's input.
 pub fn internal<Cause: Display>(doing: &str) -> impl Fn(Cause) -> Error + '_ {
     move |cause| Error::new(Kind::Internal, format!("cannot {doing}")).because(cause)
 }
 
-/// Converts an error about a file into an error that the user can correct, for example a missing
-/// permission.
+/// Returns a converter from a file error, such as a missing permission, to a usage error that the
+/// user can fix.
 pub fn file_error<Cause: Display>(doing: &str, path: &Path) -> impl Fn(Cause) -> Error {
     move |cause| Error::usage(format!("cannot {doing} {}", path.display())).because(cause)
 }

@@ -12,9 +12,9 @@ use deploy::reach::ssh::quote_path;
 
 use crate::error::{Error, Result, file_error};
 
-/// Checks an inventory or a local cluster that `paxosctl` has found by itself. It must belong to the
-/// user or to root, in a folder that is not world-writable. Otherwise another account could choose
-/// the programs that `paxosctl` runs.
+/// Checks that an automatically discovered inventory or local cluster can be trusted. It must be
+/// owned by the user or by root, and its parent directory must not be world-writable. Otherwise
+/// another account could control which binaries `paxosctl` runs.
 pub fn check_owner(path: &Path) -> Result<()> {
     const ROOT: u32 = 0;
     const WORLD_WRITABLE: u32 = 0o002;
@@ -28,28 +28,29 @@ pub fn check_owner(path: &Path) -> Result<()> {
     let why = if !is_trusted_owner {
         format!("it belongs to another account (uid {owner})")
     } else if folder_mode & WORLD_WRITABLE != 0 {
-        format!("every account can write to {}", folder.display())
+        format!("{} is world-writable", folder.display())
     } else {
         return Ok(());
     };
     let path = quote_path(path);
     Err(Error::usage(format!("cannot use {path} without `-i`"))
         .because(why)
-        .hint(format!("if you trust it, name it with `-i {path}` or PAXOS_INVENTORY")))
+        .hint(format!("if you trust it, select it with `-i {path}` or PAXOS_INVENTORY")))
 }
 
-/// Returns an error if the full path is not UTF-8. The settings of ssh, Prometheus and the nodes
-/// cannot contain such a path.
+/// Returns an error if the absolute path is not valid UTF-8. The ssh, Prometheus and node
+/// configuration files cannot contain such a path.
 pub(crate) fn check_utf8(path: &Path) -> Result<()> {
     let path = std::path::absolute(path).map_err(file_error("find", path))?;
     match path.to_str() {
         Some(_) => Ok(()),
         None => Err(file_error("use", &path)("this path is not valid UTF-8")
-            .hint("rename it, or work in another folder")),
+            .hint("rename it, or use another directory")),
     }
 }
 
-/// Creates a folder for the files of a command, unless it exists. Checks that this account can write to it.
+/// Creates a command's working directory if needed, and checks that the current account can write
+/// to it.
 pub fn create_folder(dir: &Path) -> Result<()> {
     check_utf8(dir)?;
     fs::create_dir_all(dir).map_err(folder_error(dir))?;
@@ -57,13 +58,15 @@ pub fn create_folder(dir: &Path) -> Result<()> {
     access.map_err(io::Error::from).map_err(folder_error(dir))
 }
 
-/// Converts the error of a write below the folder of a command. The usual cause is an earlier `sudo`.
+/// Returns a converter for write errors under a command's working directory. The usual cause is an
+/// earlier run with `sudo`.
 pub fn folder_error(dir: &Path) -> impl Fn(io::Error) -> Error {
     move |cause| {
         let is_denied = cause.kind() == io::ErrorKind::PermissionDenied;
-        let error = file_error("write to the folder", dir)(cause);
-        let error = error.hint("choose another folder with `--dir`");
-        // Suggest `chown` only for our own folders, and never for the files of a colleague.
+        let error = file_error("write to the directory", dir)(cause);
+        let error = error.hint("choose another directory with `--dir`");
+        // Suggest `chown` only for directories that `paxosctl` creates, and never for another
+        // user's files.
         let is_ours =
             |folder: &&Path| [".run", ".monitor"].iter().any(|name| folder.ends_with(name));
         let Some(our_folder) = dir.ancestors().find(is_ours) else { return error };
@@ -72,8 +75,8 @@ pub fn folder_error(dir: &Path) -> impl Fn(io::Error) -> Error {
         }
         let (user, our_folder) = (rustix::process::geteuid().as_raw(), quote_path(our_folder));
         error.and_hint(format!(
-            "if root has worked in this folder, `sudo chown -R --from=root {user} {our_folder}` gives its \
-             files to you"
+            "if root created files in this directory, take ownership with \
+             `sudo chown -R --from=root {user} {our_folder}`"
         ))
     }
 }

@@ -1,4 +1,4 @@
-//! Runs one command of a program, with `--dry-run`, `--timeout` and Ctrl-C.
+//! Runs one invocation of a command, and handles `--dry-run`, `--timeout` and Ctrl-C for it.
 
 mod context;
 
@@ -11,40 +11,41 @@ use crate::cli::Global;
 use crate::error::{self, Error, Kind, Result};
 use crate::ui::{self, Interrupt};
 
-/// After the end of `--timeout`, the current step may continue for this long.
+/// Grace period for the current step after `--timeout` expires.
 const LAST_STEP_WITHIN: Duration = Duration::from_secs(5);
-/// Enough for the deepest TOML text that the parser accepts from a host: 80 tables, each with a key of 80
-/// parts. Unused stack takes no memory.
+/// Stack size per thread. It is enough for the most deeply nested TOML that the parser accepts from
+/// a host: 80 tables, each with an 80-part key. Unused stack consumes no memory.
 pub const STACK_BYTES: usize = 64 << 20;
 
-/// A command that is ready to run. It does nothing until `work` is awaited.
+/// One invocation of a command, ready to run. Nothing happens until `work` is awaited.
 pub struct Job<'a> {
     pub dry_run: DryRun,
     pub ctrl_c: CtrlC,
     pub work: Pin<Box<dyn Future<Output = Result<ExitCode>> + 'a>>,
 }
 
-/// What the option `--dry-run` means for a command.
+/// Whether a command supports `--dry-run`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DryRun {
-    /// The command follows the option, or it never changes anything.
+    /// The command honors the option, or never changes anything.
     Accepted,
-    /// The command would ignore the option and make changes, so it does not run.
+    /// The command would ignore the option and make changes, so it refuses to run.
     Refused,
 }
 
-/// How a command ends after Ctrl-C, or at the end of `--timeout`.
+/// How a command stops on Ctrl-C or when `--timeout` expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CtrlC {
     AtOnce,
-    /// The command watches `context.interrupt`, and ends soon.
+    /// The command checks `context.interrupt` and exits promptly.
     ByItself,
     /// The command finishes its current step, which can take a while.
     AfterStep,
 }
 
 impl<'a> Job<'a> {
-    /// Boxes the future of a command, because one large future of all commands would compile slowly.
+    /// Boxes a command's future, because a single future covering all commands would be slow to
+    /// compile.
     pub fn new<T: Termination>(
         dry_run: DryRun,
         ctrl_c: CtrlC,
@@ -54,7 +55,7 @@ impl<'a> Job<'a> {
     }
 }
 
-/// Runs the job of the command `name`, and shows its error. Returns the exit code of the program.
+/// Runs the command `name` and prints its error, if any. Returns the process exit code.
 pub fn execute(name: &str, global: Global, job: impl FnOnce(&Context) -> Job<'_>) -> ExitCode {
     if global.verbose > 0 {
         ui::start_tracing(global.verbose);
@@ -73,7 +74,8 @@ pub fn execute(name: &str, global: Global, job: impl FnOnce(&Context) -> Job<'_>
         began: Instant::now(),
     };
     let outcome = runtime.block_on(supervise(job(&context), name, &context));
-    // Dropped tasks close their ssh connections. Do not wait long, because a thread may still read stdin.
+    // Dropping the tasks closes their ssh connections. Wait only briefly, because a thread may be
+    // blocked reading stdin.
     runtime.shutdown_timeout(Duration::from_millis(200));
     context.ui.finish_progress();
     outcome.unwrap_or_else(|error| {
@@ -82,7 +84,7 @@ pub fn execute(name: &str, global: Global, job: impl FnOnce(&Context) -> Job<'_>
     })
 }
 
-/// Runs the job until it ends, or until Ctrl-C or `--timeout` stops it.
+/// Runs the command until it completes, or until Ctrl-C or `--timeout` stops it.
 async fn supervise(job: Job<'_>, name: &str, context: &Context) -> Result<ExitCode, Error> {
     let Context { global, ui, interrupt, .. } = context;
     let Job { dry_run, ctrl_c, mut work } = job;
@@ -91,7 +93,7 @@ async fn supervise(job: Job<'_>, name: &str, context: &Context) -> Result<ExitCo
             .hint("nothing was done; run the command without --dry-run"));
     }
     let timeout = global.timeout.unwrap_or(Duration::MAX);
-    // A dry run has no step that it must finish.
+    // A dry run has no steps that need to finish.
     let changes_in_steps = ctrl_c == CtrlC::AfterStep && !global.dry_run;
     let stops_by_itself = changes_in_steps || ctrl_c == CtrlC::ByItself;
     ui::watch_ctrl_c(interrupt.clone(), ui.clone(), changes_in_steps);
@@ -102,13 +104,15 @@ async fn supervise(job: Job<'_>, name: &str, context: &Context) -> Result<ExitCo
         }
         () = tokio::time::sleep(timeout) => {}
     }
-    // The time is up. Let the current step finish, so that the command releases its locks and reports.
+    // The timeout expired. Let the current step finish, so that the command can release its locks
+    // and report its result.
     interrupt.request();
     if stops_by_itself && let Ok(outcome) = tokio::time::timeout(LAST_STEP_WITHIN, work).await {
         return outcome;
     }
-    Err(Error::new(Kind::Unknown, format!("the command did not end within --timeout {timeout:?}"))
-        .hint(
-            "the outcome is unknown; check the cluster with `paxosctl status` before you try again",
-        ))
+    Err(Error::new(
+        Kind::Unknown,
+        format!("the command did not finish within --timeout {timeout:?}"),
+    )
+    .hint("the outcome is unknown; check the cluster with `paxosctl status` before retrying"))
 }

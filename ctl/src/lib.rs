@@ -1,14 +1,14 @@
-//! The parts of `paxosctl` that its commands share, and that `cargo xtask` and the end-to-end tests
-//! use too. The commands themselves are in `main.rs` and its modules.
+//! The library behind `paxosctl`: code shared by its commands, and also used by `cargo xtask` and
+//! the end-to-end tests. The commands themselves are in `main.rs` and its modules.
 //!
-//! Each module imports only modules that are listed after it:
+//! Each module imports only modules listed after it:
 //!
-//! - [`verification`]: load, faults and consistency checks.
+//! - [`verification`]: load generation, fault injection and consistency checks.
 //! - [`migration`]: `import` and `export`.
-//! - [`cluster`]: the inventory, the selected hosts, and the connections to them.
+//! - [`cluster`]: the inventory, host selection, and connections to the hosts.
 //! - [`local`]: clusters on this machine.
-//! - [`job`]: runs a command, and holds its [`job::Context`].
-//! - [`ui`]: all output and all questions.
+//! - [`job`]: runs one invocation of a command, and holds its [`job::Context`].
+//! - [`ui`]: all output and prompts.
 //! - [`files`], [`cli`], [`error`]: local files, global options, exit codes.
 
 pub mod cli;

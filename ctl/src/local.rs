@@ -1,5 +1,5 @@
-//! A cluster of real node processes on this machine, for `paxosctl` and for tests. The folders
-//! `n1`, `n2`, … hold the settings, the data and the log of each node.
+//! A cluster of real node processes on this machine, for `paxosctl` and for tests. The directories
+//! `n1`, `n2`, … hold each node's configuration, data and log file.
 
 mod child_process;
 mod gateway;
@@ -33,7 +33,7 @@ pub use child_process::{ChildProcess, spawn as spawn_child};
 use deploy::{Error, Kind, Result};
 pub use node::{LocalNode, last_lines, metric, status};
 
-/// Maximum number of nodes. It is also the maximum number of voters in an inventory.
+/// Maximum number of nodes, which is also the maximum number of voters in an inventory.
 pub const SERVERS_MAX: u32 = 9;
 const PORTS_APART: u16 = 10;
 const PORTS_OF_A_NODE: u16 = 3;
@@ -42,31 +42,32 @@ const PORTS_OF_A_NODE: u16 = 3;
 pub struct Spec {
     pub servers: u32,
     pub address: IpAddr,
-    /// Client port of the first node. The other ports of this node are the next higher numbers.
+    /// Client port of the first node. Its other ports follow consecutively.
     pub base_port: u16,
     pub dir: PathBuf,
     pub binary: PathBuf,
     pub behaviour: Behaviour,
-    /// Whether the nodes use TLS between each other. Without TLS, `address` must be on loopback.
+    /// Whether peer connections use TLS. Without TLS, `address` must be a loopback address.
     pub peers: PeerSecurity,
     pub clients: ClientSecurity,
-    /// Log filter of the nodes, for example `info`.
+    /// The nodes' log filter, for example `info`.
     pub trace: String,
-    /// A rule of the protocol that the nodes break on purpose, to test the checks. The node program
-    /// must be a debug build.
+    /// A protocol rule that the nodes deliberately violate, to test that the checks detect it.
+    /// Requires a debug build of the node binary.
     pub broken_rule: Option<String>,
-    /// A backup with the first data of a new cluster.
+    /// A backup that provides the initial data of a new cluster.
     pub backup: Option<PathBuf>,
 }
 
 impl Spec {
-    /// Describes a cluster at the default ports, to which every user of this machine may connect.
+    /// Returns a spec for a cluster on the default ports that accepts connections from any local
+    /// user.
     pub fn new(servers: u32, dir: &Path, binary: PathBuf) -> Spec {
-        let dir = std::path::absolute(dir).expect("the path of the folder is not empty");
+        let dir = std::path::absolute(dir).expect("the directory path is not empty");
         Spec {
             servers,
             address: Ipv4Addr::LOCALHOST.into(),
-            // Not 6379, because a Redis may run on this machine.
+            // Not 6379, because Redis may be running on this machine.
             base_port: 7379,
             dir,
             binary,
@@ -79,7 +80,7 @@ impl Spec {
         }
     }
 
-    /// Returns the addresses of the node `id`. The ids begin at 1.
+    /// Returns the addresses of node `id`. IDs start at 1.
     pub fn listen(&self, id: u32) -> Listen {
         let first = self.base_port + PORTS_APART * (id as u16 - 1);
         let at = |offset: u16| (self.address, first + offset).into();
@@ -87,7 +88,7 @@ impl Spec {
         Listen::new(client, peer, http)
     }
 
-    /// Returns the place for the gateway of `paxosctl run`: the port after those of the first node.
+    /// Returns the address of the `paxosctl run` gateway, on the port after the first node's ports.
     pub fn gateway_address(&self) -> SocketAddr {
         (self.address, self.base_port + PORTS_OF_A_NODE).into()
     }
@@ -99,7 +100,7 @@ impl Spec {
     }
 }
 
-/// Gives a new node its own copy, because it removes the file after it has loaded it.
+/// Gives a new node its own copy of the backup, because a node deletes the file after loading it.
 fn copy_backup(spec: &Spec, node: &LocalNode) -> Result<()> {
     let Some(backup) = &spec.backup else { return Ok(()) };
     let copy = node.data_dir().join(format!("{}copy", deploy::layout::BACKUP_PREFIX));
@@ -107,32 +108,31 @@ fn copy_backup(spec: &Spec, node: &LocalNode) -> Result<()> {
     fs::copy(backup, copy).map(drop).map_err(|error| Error::usage(doing).because(error))
 }
 
-/// Returns the highest possible `base_port`. With a higher one, the last node or the gateway would
-/// need a port above 65535.
+/// Returns the highest `base_port` for which the ports of all nodes and the gateway are at most 65535.
 pub fn highest_base_port(servers: u32) -> u16 {
     let last_offset = PORTS_APART * (servers as u16 - 1) + (PORTS_OF_A_NODE - 1);
     u16::MAX - last_offset.max(PORTS_OF_A_NODE)
 }
 
-/// A running cluster. Its node processes are killed when this value is dropped.
+/// A running cluster. Dropping it kills the node processes.
 #[derive(Debug)]
 pub struct LocalCluster {
     pub spec: Spec,
     pub nodes: Vec<LocalNode>,
 }
 
-/// The state of the cluster at one moment of a wait.
+/// The cluster's state at one poll during a wait.
 struct Observation<'a> {
     nodes: &'a [LocalNode],
     leader: u32,
-    /// The status of each node, or `None` if it has not answered.
+    /// Each node's status, or `None` if it did not respond.
     statuses: &'a [Option<NodeStatus>],
-    /// The time from the beginning of the wait until the nodes were read.
+    /// Time from the start of the wait until the nodes were polled.
     waited: Duration,
 }
 
 impl LocalCluster {
-    /// Starts all nodes. An earlier cluster in `spec.dir` continues with its old data.
+    /// Starts all nodes. An existing cluster in `spec.dir` resumes with its data.
     pub fn start(spec: Spec) -> Result<LocalCluster> {
         assert!((1..=SERVERS_MAX).contains(&spec.servers), "{} servers", spec.servers);
         let mut cluster = LocalCluster::prepare(spec)?;
@@ -142,13 +142,14 @@ impl LocalCluster {
         Ok(cluster)
     }
 
-    /// Writes the files of all nodes, but starts none. Formats the nodes only if the cluster is new.
+    /// Writes the files for all nodes without starting them. Formats the nodes only if the cluster
+    /// is new.
     pub fn prepare(spec: Spec) -> Result<LocalCluster> {
         let members_path = spec.dir.join("members.toml");
         let nodes: Vec<LocalNode> =
             (1..=spec.servers).map(|id| LocalNode::new(&spec, id)).collect();
         let peers: Vec<String> = nodes.iter().map(|node| node.listen.peer.to_string()).collect();
-        let hint = "to start a new cluster, leave out `--keep` (with `make`: do not set KEEP)";
+        let hint = "to start a new cluster, omit `--keep` (with `make`: do not set KEEP)";
         let former = former_members(&members_path, &peers, hint)?;
         let uuid = former.as_ref().map_or_else(random_uuid, |former| former.cluster_uuid.clone());
         let mut members = Members { cluster_uuid: uuid.clone(), ..Members::default() };
@@ -164,13 +165,14 @@ impl LocalCluster {
         for node in &nodes {
             write(&node.dir.join("members.toml"), &members)?;
         }
-        // Write this file last: if it exists, all other files of the cluster exist too.
+        // Write this file last, so that its existence implies that all the cluster's other files
+        // exist.
         write(&members_path, &members)?;
         Ok(LocalCluster { spec, nodes })
     }
 
-    /// Creates the files of one more node. The caller must start this node, and add the returned
-    /// member to the cluster.
+    /// Creates the files for an additional node. The caller must start the node and add the
+    /// returned member to the cluster.
     pub fn prepare_another(&mut self) -> Result<MemberConfig> {
         let members = read_members(&self.spec.dir.join("members.toml"))?;
         let node = LocalNode::new(&self.spec, self.nodes.len() as u32 + 1);
@@ -195,13 +197,13 @@ impl LocalCluster {
         Target::open(self.client_addresses())
     }
 
-    /// Returns the current status of every node, or `None` for a node that does not answer.
+    /// Returns the current status of every node, or `None` for a node that does not respond.
     pub async fn statuses(&self) -> Vec<Option<NodeStatus>> {
         let requests: Vec<_> =
             self.nodes.iter().map(|node| tokio::spawn(node::status(node.listen.http))).collect();
         let mut statuses = Vec::new();
         for status in requests {
-            statuses.push(status.await.expect("no request panics"));
+            statuses.push(status.await.expect("status requests do not panic"));
         }
         statuses
     }
@@ -216,23 +218,23 @@ impl LocalCluster {
     }
 
     /// Waits until there is a leader and every running node has applied all chosen log entries.
-    /// Returns the id of the leader.
+    /// Returns the leader's ID.
     pub async fn wait_until_caught_up(&mut self, within: Duration) -> Result<u32> {
         self.wait_until_close(within, 0).await
     }
 
-    /// Waits until every running node lags at most `slots_max` slots. Use a number above 0 while
-    /// clients write: the nodes are read at different times, so they report different slots.
-    /// Returns the id of the leader.
+    /// Waits until every running node lags by at most `slots_max` slots, and returns the leader's
+    /// ID. Pass a nonzero value while clients are writing: the nodes are polled at different times,
+    /// so they report different slots.
     pub async fn wait_until_close(&mut self, within: Duration, slots_max: u64) -> Result<u32> {
-        self.wait(within, "not all nodes have caught up", |seen| {
+        self.wait(within, "not all nodes caught up", |seen| {
             let Observation { nodes, leader, statuses, waited } = seen;
             let chosen_slot = statuses.iter().flatten().map(|s| s.chosen_slot).max().unwrap_or(0);
             let has_caught_up = |status: &NodeStatus| {
                 status.leader == Some(leader)
                     && status.applied_slot.saturating_add(slots_max) >= chosen_slot
-                    // Ignore a status that is older than this call, because it may lack writes that
-                    // were acknowledged before the call. Add 1 ms, because the age is rounded down.
+                    // Ignore a status older than this call, because it may be missing writes that
+                    // were acknowledged before the call. Add 1 ms because the age is rounded down.
                     && Duration::from_millis(status.age_ms + 1) <= waited
             };
             let mut started = nodes.iter().zip(statuses).filter(|(node, _)| node.is_started());
@@ -242,17 +244,17 @@ impl LocalCluster {
     }
 
     /// Raises the store version to the newest one, as `up --finish` does, and waits until all nodes
-    /// have it on disk. Returns this version, or `None` if nothing was to do.
+    /// have persisted it. Returns that version, or `None` if there was nothing to do.
     pub async fn finish_update(&mut self, within: Duration) -> Result<Option<u32>> {
         let is_finished = |it: &NodeStatus| it.store_version_on_disk >= it.store_version_newest;
         let unfinished = self.statuses().await.into_iter().flatten().find(|it| !is_finished(it));
         let Some(version) = unfinished.map(|it| it.store_version_newest) else { return Ok(None) };
         let settings = Settings { store_version: Some(version), ..Settings::default() };
         let raise_version = Request::ChangeMembers(MemberChange::Settings(settings));
-        self.wait(within, "the update was not finished", |seen| {
+        self.wait(within, "the upgrade did not finish", |seen| {
             let Observation { nodes, leader, statuses, .. } = seen;
             if statuses.iter().flatten().all(|it| it.configuration.store_version < version) {
-                // The leader refuses this request until all members have connected.
+                // The leader rejects this request until all members have connected.
                 let _ = nodes[leader as usize - 1].admin(&raise_version);
             }
             statuses.iter().all(|status| status.as_ref().is_some_and(is_finished))
@@ -261,7 +263,7 @@ impl LocalCluster {
         Ok(Some(version))
     }
 
-    /// Waits until there is a leader and `is_reached` returns true. Returns the id of the leader.
+    /// Waits until there is a leader and `is_reached` returns true. Returns the leader's ID.
     async fn wait(
         &mut self,
         within: Duration,
@@ -292,13 +294,12 @@ impl LocalCluster {
         }
     }
 
-    /// Returns an error if a node has exited by itself.
+    /// Returns an error if any node has exited unexpectedly.
     pub fn nobody_died(&mut self) -> Result<()> {
         self.nodes.iter_mut().try_for_each(LocalNode::still_runs)
     }
 
-    /// Stops all nodes. Returns the names of the nodes that were killed, because they had not ended
-    /// after the time `patience`.
+    /// Stops all nodes. Kills those that do not exit within `patience`, and returns their names.
     pub async fn stop(&mut self, patience: Duration) -> Vec<String> {
         self.nodes.iter_mut().for_each(LocalNode::terminate);
         let poll = Poll::within(patience, Duration::from_millis(5));
@@ -313,10 +314,10 @@ impl LocalCluster {
         killed
     }
 
-    /// Returns one line for each node with its role and progress, for an error message.
+    /// Returns one line per node with its role and progress, for use in an error message.
     fn describe(&self, statuses: &[Option<NodeStatus>]) -> String {
         let lines = self.nodes.iter().zip(statuses).map(|(node, status)| match status {
-            None => format!("  {}: no answer at {}", node.name, node.listen.http),
+            None => format!("  {}: not responding at {}", node.name, node.listen.http),
             Some(s) => format!(
                 "  {}: {}, leader {:?}, ballot {}, chosen {}, applied {}",
                 node.name, s.role, s.leader, s.ballot, s.chosen_slot, s.applied_slot
@@ -327,7 +328,7 @@ impl LocalCluster {
 }
 
 pub fn random_uuid() -> String {
-    deploy::digest::random(16).expect("the system has random bytes")
+    deploy::digest::random(16).expect("the system provides random bytes")
 }
 
 fn write_node_toml(spec: &Spec, node: &LocalNode, uuid: &str) -> Result<()> {
@@ -337,9 +338,10 @@ fn write_node_toml(spec: &Spec, node: &LocalNode, uuid: &str) -> Result<()> {
         trace: Trace { filter: spec.trace.clone(), stderr: true, ..Trace::default() },
         ..NodeConfig::new(uuid, node.id, node.data_dir(), node.listen.clone())
     };
-    // An older program, such as the baseline of a benchmark, would refuse the settings that it does not know.
-    // So leave out the settings that have their default value.
-    let mut file: toml::Table = config.to_toml().parse().expect("this is TOML");
+    // Omit settings that have their default value, because an older binary, such as a benchmark
+    // baseline, rejects settings that it does not know.
+    let mut file: toml::Table =
+        config.to_toml().parse().expect("the generated configuration is valid TOML");
     let defaults = toml::Table::try_from(Behaviour::default()).expect("the settings are a table");
     if let Some(toml::Value::Table(behaviour)) = file.get_mut("behaviour") {
         behaviour.retain(|key, value| defaults.get(key) != Some(value));
@@ -347,18 +349,17 @@ fn write_node_toml(spec: &Spec, node: &LocalNode, uuid: &str) -> Result<()> {
     write(&node.config_path(), &file.to_string())
 }
 
-/// Asks the node program for the incarnation and the public key of the node with this `config`.
+/// Queries the node binary for the incarnation and public key of the node configured by `config`.
 pub fn identity(program: &Path, config: &Path) -> Result<Identity> {
     let output = run_node_program(program, "identity", config)?;
     serde_json::from_str(&output).map_err(|cause| {
-        let doing = format!(
-            "`paxos-node identity` printed {output:?}, which is not the identity of a node"
-        );
+        let doing =
+            format!("`paxos-node identity` printed {output:?}, which is not a valid node identity");
         Error::new(Kind::Internal, doing).because(cause)
     })
 }
 
-/// Returns the entry of `node` for `members.toml`, as a voter.
+/// Returns the `members.toml` entry for `node`, as a voter.
 fn member_of(node: &LocalNode) -> Result<MemberConfig> {
     let identity = identity(&node.binary, &node.config_path())?;
     Ok(MemberConfig {
@@ -373,8 +374,8 @@ fn member_of(node: &LocalNode) -> Result<MemberConfig> {
     })
 }
 
-/// Reads the members of an earlier cluster. Returns `None` if there is no earlier cluster. If its
-/// nodes have other addresses than `wanted`, returns an error with this `hint`.
+/// Reads the members of an existing cluster, or returns `None` if there is none. Fails with `hint`
+/// if its peer addresses differ from `wanted`.
 pub fn former_members(path: &Path, wanted: &[String], hint: &str) -> Result<Option<Members>> {
     if !path.exists() {
         return Ok(None);
@@ -387,7 +388,7 @@ pub fn former_members(path: &Path, wanted: &[String], hint: &str) -> Result<Opti
     let [found, wanted] = [found.as_slice(), wanted]
         .map(|peers| format!("a cluster of {} nodes at {}", peers.len(), peers.join(", ")));
     let dir = path.parent().unwrap_or(path).display();
-    let doing = format!("the folder {dir} contains {found}, but this command needs {wanted}");
+    let doing = format!("the directory {dir} contains {found}, but this command needs {wanted}");
     Err(Error::usage(doing).hint(hint))
 }
 
@@ -398,7 +399,7 @@ fn read_members(path: &Path) -> Result<Members> {
 }
 
 fn write(path: &Path, text: &str) -> Result<()> {
-    let folder = path.parent().expect("each file has a folder");
+    let folder = path.parent().expect("every file has a parent directory");
     fs::create_dir_all(folder).and_then(|()| fs::write(path, text)).map_err(cannot("write", path))
 }
 
@@ -407,11 +408,11 @@ fn cannot(doing: &str, path: &Path) -> impl Fn(io::Error) -> Error {
     move |cause| Error::new(Kind::Internal, &*doing).because(cause)
 }
 
-/// Runs `paxos-node --config <config> <words>`, and returns its output.
+/// Runs `paxos-node --config <config> <words>` and returns its stdout.
 pub fn run_node_program(program: &Path, words: &str, config: &Path) -> Result<String> {
     let mut command = Command::new(program);
     command.arg("--config").arg(config).args(words.split(' ')).stdin(Stdio::null());
-    // In its own process group, the program does not get the Ctrl-C of the terminal, and can finish.
+    // Use a separate process group, so that Ctrl-C in the terminal does not interrupt the process.
     let output = command.process_group(0).output().map_err(cannot("start", program))?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());

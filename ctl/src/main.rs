@@ -1,7 +1,7 @@
-//! The program `paxosctl`. Only this crate prints, asks questions and sets exit codes.
-//! `commands.rs` lists the commands, and `apply.rs` runs those that change the cluster.
+//! The `paxosctl` binary. Only this crate prints output, prompts the user and sets exit codes.
+//! `commands.rs` lists the commands, and `apply.rs` drives those that change the cluster.
 
-#![expect(unreachable_pub, reason = "`pub` marks the functions of a module that others may call")]
+#![expect(unreachable_pub, reason = "`pub` marks the functions that other modules may call")]
 
 mod apply;
 mod commands;

@@ -1,16 +1,19 @@
-//! Copies all keys from a *source* to a *target* while programs write to the source, and compares both sides.
-//! `paxosctl import` and `export` run it with the ends swapped.
+//! Live migration: copies all keys from a *source* to a *target* while applications keep writing to
+//! the source, and verifies that both sides match. `paxosctl import` and `export` run it in
+//! opposite directions.
 //!
-//! It uses only the commands of ordinary clients, so it works between different versions:
+//! It uses only ordinary client commands, so it works across versions:
 //!
 //! 1. The source reports the name of each key that changes (`changes.rs`).
-//! 2. A *round* copies or compares each key that has a task (`ledger.rs`, `worker.rs`). A reported key is
-//!    copied again. A copied key is compared in the next round. It is done when both sides are equal.
-//! 3. The operator stops the programs. The last rounds handle the rest, and all streams.
+//! 2. A *round* copies or compares each key that has a pending task (`ledger.rs`, `worker.rs`). A
+//!    key reported as changed is recopied. A copied key is compared in the next round, and is done
+//!    once both sides match.
+//! 3. At cutover, the operator stops the applications. The final rounds handle the remaining keys
+//!    and all streams.
 //!
-//! `procedure.rs` has these steps. The target is consistent only after the last step. The target
-//! reports its changes too, so the move notices a program that uses it too early. `conditions.rs`
-//! checks the assumptions of a move, and `omissions.rs` lists what it does not copy.
+//! `procedure.rs` implements these steps. The target is consistent only after the last one. It
+//! reports its changes too, so the migration detects an application that starts using it too early.
+//! `conditions.rs` checks the migration's assumptions, and `omissions.rs` lists what is not copied.
 
 #![forbid(unsafe_code)]
 

@@ -1,5 +1,5 @@
-//! Input and output for the user. Data goes to stdout, and messages go to stderr. Only this module
-//! writes to the terminal, and it escapes control characters in every text (see `escape`).
+//! Terminal input and output. Data goes to stdout and messages go to stderr. Only this module
+//! writes to the terminal, and it escapes control characters in all output (see `escape`).
 
 #![expect(clippy::disallowed_methods, reason = "this module escapes control characters")]
 
@@ -30,28 +30,28 @@ pub use live::Unit;
 use view::Space;
 pub use view::View;
 
-/// The step of one host must not push the other hosts off the terminal.
+/// Row limit for one host's step, so that it cannot push the other hosts off the screen.
 const STEP_ROWS_MAX: usize = 5;
 
-/// Writes to the terminal and asks the user questions. Messages appear above the live output. The
-/// program must call [`Ui::finish_progress`] before it ends.
+/// Writes to the terminal and prompts the user. Messages appear above the live output. Call
+/// [`Ui::finish_progress`] before the process exits.
 #[derive(Clone, Debug)]
 pub struct Ui {
     stdout_color: bool,
     stderr_color: bool,
     pub stdout_is_terminal: bool,
-    /// Whether the stream is a terminal on which text can change in place.
+    /// Whether the stream is a terminal that supports redrawing in place.
     pub stdout_is_live: bool,
     pub stderr_is_live: bool,
     can_ask: bool,
     yes: bool,
-    /// The beginning of a command line for hints (see [`Global::paxosctl`]).
+    /// The command prefix to use in hints (see [`Global::paxosctl`]).
     pub paxosctl: String,
     is_asking: Arc<AtomicBool>,
     hosts: Arc<OnceLock<Vec<Host>>>,
 }
 
-/// The colour of a text. Colours only repeat information that the text already contains.
+/// A text color. Color only reinforces information that is already in the text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Style {
     Plain,
@@ -102,7 +102,8 @@ impl Ui {
         }
     }
 
-    /// From now on, equal messages about several of these hosts appear once.
+    /// Registers the inventory's hosts, so that identical messages about several of them are merged
+    /// from now on.
     pub fn set_hosts(&self, inventory: &hosts::Inventory) {
         self.hosts.get_or_init(|| inventory.all_hosts().cloned().collect());
     }
@@ -111,7 +112,7 @@ impl Ui {
         self.hosts.get().map_or(&[], Vec::as_slice)
     }
 
-    /// Merges the messages that say the same about several hosts.
+    /// Merges messages that are identical apart from their host.
     pub fn merged(&self, texts: impl IntoIterator<Item = impl Into<Message>>) -> Vec<Message> {
         repeats::sentences(self.hosts(), &Vec::from_iter(texts.into_iter().map(Into::into)))
     }
@@ -121,13 +122,13 @@ impl Ui {
         self.write(&wrapped(text.as_ref(), &Term::stdout()));
     }
 
-    /// Prints a text of one or more lines.
+    /// Prints one or more lines to stdout.
     pub fn data(&self, text: impl AsRef<str>) {
         self.write(&escape::lines(text.as_ref()));
     }
 
-    /// Prints a value that belongs to the user. A file or a pipe gets it unchanged. On a terminal, a
-    /// value of several lines is quoted, so that none of them can pass for a message.
+    /// Prints user data. A file or pipe receives it unchanged. On a terminal, a multi-line value is
+    /// quoted, so that none of its lines can be mistaken for a message.
     pub fn value(&self, text: &str) {
         if !self.stdout_is_terminal {
             return self.write(text);
@@ -140,7 +141,7 @@ impl Ui {
         self.write_with(|out| escape::write_json(&mut *out, value).and_then(|()| writeln!(out)));
     }
 
-    /// Lays out a view for [`Ui::data`]. On a terminal, it fits the width.
+    /// Lays out a view for [`Ui::data`], fitting it to the terminal's width if there is one.
     pub fn fit(&self, view: &View) -> String {
         let mut space = Space::UNLIMITED;
         if let Some((_, columns)) = Term::stdout().size_checked() {
@@ -149,7 +150,7 @@ impl Ui {
         view.lay_out(space, self.stdout_color).join("\n") + "\n"
     }
 
-    /// Shows a view in the place of the previous one. It needs [`Ui::stdout_is_live`].
+    /// Displays a view in place of the previous one. Requires [`Ui::stdout_is_live`].
     pub fn show_live(&self, view: View) {
         let no_host = "";
         let rows_max = usize::MAX;
@@ -161,12 +162,13 @@ impl Ui {
         self.write_with(|out| write!(out, "{text}{end}"));
     }
 
-    /// Lets `write` write to stdout, above the live output. Ends the program if this fails.
+    /// Calls `write` to write to stdout, above the live output. Exits the process if that fails.
     fn write_with(&self, write: impl FnOnce(&mut dyn Write) -> io::Result<()>) {
         live::suspend(|| {
             let mut stdout = io::BufWriter::new(io::stdout().lock());
             if let Err(error) = write(&mut stdout).and_then(|()| stdout.flush()) {
-                // A closed pipe is not an error: its reader, such as `head`, needs no more data.
+                // A closed pipe is not an error: its reader, such as `head`, does not want any more
+                // data.
                 match error.kind() {
                     io::ErrorKind::BrokenPipe => std::process::exit(0),
                     _ => error::exit(Kind::Internal),
@@ -175,7 +177,7 @@ impl Ui {
         });
     }
 
-    /// Prints a message of one line. Line breaks in it are escaped.
+    /// Prints a single-line message to stderr. Line breaks in it are escaped.
     pub fn say(&self, text: impl AsRef<str>) {
         self.say_lines(text.as_ref().trim_end().replace('\n', "\\n"));
     }
@@ -194,7 +196,7 @@ impl Ui {
         self.say_wrapped(format!("{} {text}", self.on_stderr("warning:", Style::Warn)));
     }
 
-    /// Shows warnings about several hosts, and equal ones only once.
+    /// Prints warnings about several hosts, merging identical ones.
     pub fn warn_all(&self, texts: impl IntoIterator<Item = Message>) {
         for text in self.merged(texts) {
             self.warn(text.to_string());
@@ -206,10 +208,10 @@ impl Ui {
         self.say_wrapped(format!("{} {text}", self.on_stderr("hint:", Style::Bold)));
     }
 
-    /// Adds the option `-i` to the commands in a hint, if they need this option and do not have it.
+    /// Adds `-i` to those commands in a hint that need it and do not already have it.
     pub fn complete(&self, hint: &str) -> String {
         let mut hint = hint.replace("`paxosctl ", &format!("`{} ", self.paxosctl));
-        // Undo this for commands that name an inventory already, or that need none.
+        // Undo this for commands that already specify an inventory or do not need one.
         for word in ["-i", "init", "gateway"] {
             hint =
                 hint.replace(&format!("`{} {word} ", self.paxosctl), &format!("`paxosctl {word} "));
@@ -223,11 +225,11 @@ impl Ui {
 
     pub fn show_error(&self, error: &Error) {
         let text = self.describe(error);
-        let (head, rest) = text.split_once(':').expect("the text of an error contains a colon");
+        let (head, rest) = text.split_once(':').expect("an error message contains a colon");
         self.say_wrapped(format!("{}:{rest}", self.on_stderr(head, Style::Bad)));
     }
 
-    /// Leaves the live output on the terminal. Later messages follow below it.
+    /// Finalizes the live output, leaving it on the terminal. Later messages appear below it.
     pub fn finish_progress(&self) {
         live::finish();
     }
@@ -252,14 +254,16 @@ impl Ui {
         }
     }
 
-    /// Asks whether the user wants something optional. Without a terminal, or with `--yes`, the answer is no.
+    /// Offers the user an optional action. Without a terminal, or with `--yes`, the answer is no.
     pub fn offer(&self, question: &str) -> bool {
         self.can_ask && !self.yes && self.confirm(question).is_ok()
     }
 
-    /// Returns a channel that gets a message for the next line of stdin. At the end of stdin, it only closes.
+    /// Returns a channel that receives a message when the next line is read from stdin. At EOF, it
+    /// closes without a message.
     pub fn next_line(&self) -> mpsc::Receiver<()> {
-        // A key that the user has pressed before the question is no answer. This fails without a terminal.
+        // Discard keys pressed before the prompt, so that they do not count as an answer. This
+        // fails without a terminal.
         let _ = rustix::termios::tcflush(io::stdin(), rustix::termios::QueueSelector::IFlush);
         let (sender, receiver) = mpsc::channel();
         std::thread::spawn(move || {
@@ -290,8 +294,9 @@ impl Ui {
         self.is_asking.store(true, Ordering::Relaxed);
         let read_result = io::stdin().read_line(&mut line);
         self.is_asking.store(false, Ordering::Relaxed);
-        read_result
-            .map_err(|error| Error::new(Kind::Internal, "cannot read the answer").because(error))?;
+        read_result.map_err(|error| {
+            Error::new(Kind::Internal, "cannot read the answer from stdin").because(error)
+        })?;
         Ok(line.trim().to_owned())
     }
 
@@ -310,7 +315,7 @@ impl Ui {
         paint(text, style, self.stderr_color)
     }
 
-    /// Shows the current step on the host `name`. On a terminal, it replaces the previous step.
+    /// Displays the current step for host `name`. On a terminal, it replaces the previous step.
     pub fn step(&self, name: &str, text: &str) {
         match self.stderr_is_live {
             true => self.tick(name, text),
@@ -318,7 +323,7 @@ impl Ui {
         }
     }
 
-    /// Shows a value that changes many times a second, but only on a terminal.
+    /// Displays a rapidly changing value, but only on a terminal.
     pub fn tick(&self, name: &str, text: &str) {
         if self.stderr_is_live {
             let mut view = View::default();
@@ -327,7 +332,7 @@ impl Ui {
         }
     }
 
-    /// Shows a bar in the place of the step on the host `name`, but only on a terminal.
+    /// Displays a progress bar in place of the step for host `name`, but only on a terminal.
     pub fn bar(&self, name: &str, doing: &str, done: u64, total: u64, unit: Unit) {
         if self.stderr_is_live {
             live::bar(name, &format!("{name:12} {doing}"), done, total, unit);
@@ -335,18 +340,18 @@ impl Ui {
     }
 }
 
-/// Escapes a text. If `stream` is a terminal, also wraps the text for its width.
+/// Escapes `text`. If `stream` is a terminal, also wraps it to the terminal's width.
 fn wrapped(text: &str, stream: &Term) -> String {
     let columns = stream.size_checked().map_or(usize::MAX, |(_, columns)| columns.into());
     Vec::from_iter(escape::lines(text).split('\n').map(|line| view::wrap(line, columns))).join("\n")
 }
 
 fn write_message(escaped: &str) {
-    // Ignore the error. If stderr cannot be written, the program has no other way to tell the user.
+    // Ignore errors: if stderr is not writable, there is nowhere to report them.
     live::suspend(|| drop(writeln!(io::stderr().lock(), "{escaped}")));
 }
 
-/// A request to stop the command, by Ctrl-C or `--timeout`. All clones share it.
+/// A request to stop the command, triggered by Ctrl-C or `--timeout`. Shared by all clones.
 #[derive(Clone, Debug, Default)]
 pub struct Interrupt(watch::Sender<bool>);
 
@@ -366,8 +371,8 @@ impl Interrupt {
     }
 }
 
-/// The first Ctrl-C or SIGTERM asks the command to stop, and the second one ends the program. While
-/// the program waits for an answer of the user, the first one already ends it.
+/// The first Ctrl-C or SIGTERM asks the command to stop, and the second exits the process. At a
+/// prompt, the first one exits immediately.
 pub fn watch_ctrl_c(interrupt: Interrupt, ui: Ui, finishes_step: bool) {
     tokio::spawn(async move {
         wait_for_signal().await;
@@ -387,16 +392,16 @@ pub fn watch_ctrl_c(interrupt: Interrupt, ui: Ui, finishes_step: bool) {
 
 async fn wait_for_signal() {
     use tokio::signal::unix::{SignalKind, signal};
-    let mut interrupt = signal(SignalKind::interrupt()).expect("SIGINT can be watched");
-    let mut terminate = signal(SignalKind::terminate()).expect("SIGTERM can be watched");
+    let mut interrupt = signal(SignalKind::interrupt()).expect("a SIGINT handler can be installed");
+    let mut terminate =
+        signal(SignalKind::terminate()).expect("a SIGTERM handler can be installed");
     tokio::select! {
         _ = interrupt.recv() => {}
         _ = terminate.recv() => {}
     }
 }
 
-/// Starts the log output of `-v` and `-vv`. The log never contains the data that a command
-/// transfers.
+/// Enables logging for `-v` and `-vv`. The log never contains the data that a command transfers.
 pub fn start_tracing(verbose: u8) {
     let filter = match verbose {
         1 => "warn,ctl=info,paxosctl=info,deploy=info,hosts=info,gateway=info",
@@ -406,8 +411,9 @@ pub fn start_tracing(verbose: u8) {
     let _ = monitoring::logging::start(filter, || EscapedStderr);
 }
 
-/// Starts the log of a command that serves clients. If nobody reads stderr, lines are lost, and the clients
-/// do not wait. Dropping the result writes the last lines.
+/// Enables logging for a command that serves clients. If stderr is not being read, lines are
+/// dropped rather than blocking the clients. Dropping the returned guard flushes the remaining
+/// lines.
 pub fn start_service_tracing() -> WorkerGuard {
     let queue = NonBlockingBuilder::default().buffered_lines_limit(1_024);
     let (queue, guard) = queue.thread_name("trace").finish(EscapedStderr);
@@ -416,7 +422,7 @@ pub fn start_service_tracing() -> WorkerGuard {
     guard
 }
 
-/// Writes the lines of the log, which may contain texts from hosts.
+/// Escapes log lines, which may contain text from hosts, and writes them to stderr.
 struct EscapedStderr;
 
 impl Write for EscapedStderr {
@@ -430,7 +436,7 @@ impl Write for EscapedStderr {
     }
 }
 
-/// Asks for a password without showing it. Returns `None` without a terminal.
+/// Prompts for a password without echoing it. Returns `None` without a terminal.
 pub fn ask_sudo_password(question: &str) -> Option<String> {
     use rustix::termios::{self, LocalModes, OptionalActions, SpecialCodeIndex};
     const CTRL_C: u8 = 3;
@@ -438,7 +444,8 @@ pub fn ask_sudo_password(question: &str) -> Option<String> {
         return None;
     }
     live::finish();
-    // Ctrl-C ends the line instead of the program, so that the terminal is restored first.
+    // Make Ctrl-C end the line instead of killing the process, so that the terminal mode can be
+    // restored first.
     let normal_mode = termios::tcgetattr(io::stdin()).ok()?;
     let mut hidden_mode = normal_mode.clone();
     hidden_mode.local_modes.remove(LocalModes::ECHO | LocalModes::ISIG);
@@ -458,11 +465,11 @@ pub fn ask_sudo_password(question: &str) -> Option<String> {
 }
 
 fn cannot_ask(question: &str, flag: &str) -> Error {
-    Error::usage(format!("cannot ask this question without a terminal: {question}"))
-        .hint(format!("use `{flag}` to answer yes"))
+    Error::usage(format!("cannot prompt without a terminal: {question}"))
+        .hint(format!("use `{flag}` to confirm"))
 }
 
-/// Escapes `text`, which is a part of a line, and adds the codes for its colour.
+/// Escapes `text`, a fragment of a line, and adds the escape codes for its color.
 fn paint(text: &str, style: Style, color: bool) -> String {
     let text = escape::line(text);
     let style = match style {

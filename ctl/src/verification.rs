@@ -1,4 +1,4 @@
-//! Checks a cluster under load and faults, for `paxosctl run` and for the end-to-end tests.
+//! Verifies a cluster under load and injected faults, for `paxosctl run` and the end-to-end tests.
 
 pub mod agreement;
 pub mod faults;

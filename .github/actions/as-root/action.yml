@@ -3,7 +3,7 @@ description: Installs Rust and nextest, and runs a command as root. The test hos
 
 inputs:
   command:
-    description: A command for bash
+    description: The bash command to run
     required: true
 
 runs:

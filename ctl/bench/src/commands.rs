@@ -1,6 +1,7 @@
-//! Measures how long a server executes each command on large collections. `commands.txt` has the cases.
+//! Measures a server's execution time for each command on large collections. The cases are in
+//! `commands.txt`.
 //!
-//! The times come from `INFO commandstats`. So they include neither the network nor the log.
+//! Times are read from `INFO commandstats`, so they exclude network and replication latency.
 
 use bytes::BytesMut;
 use proof::speed::{Result, Server, block_on};
@@ -10,19 +11,19 @@ use redis_client::resp::{self, Reply};
 use crate::greedy::{Client, command, complete};
 
 const CASES: &str = include_str!("commands.txt");
-/// The fastest round counts, because other work on the machine only adds time.
+/// Only the fastest round is reported, because other load on the machine can only add time.
 const ROUNDS: usize = 3;
-/// A prime. Its multiples scatter the numbers, and repeat none.
+/// A prime, so that its multiples modulo the collection size are scattered and do not repeat.
 const STRIDE: usize = 1_061_807;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Measured {
     pub line: &'static str,
-    /// The mean time of one call.
+    /// Mean execution time of one call.
     pub took_us: f64,
 }
 
-/// `size` is the number of elements in each collection. Removes all data of the server.
+/// Runs all cases with `size` elements in each collection. Deletes all data on the server.
 pub fn measure(server: &Server, size: usize) -> Result<Vec<Measured>> {
     block_on(async {
         let mut fastest = round(server, size).await?;
@@ -51,7 +52,7 @@ async fn round(server: &Server, size: usize) -> Result<Vec<Measured>> {
             "many" => (scattered(size.div_ceil(50)), true),
             "few" => (scattered(10), true),
             "once" => (scattered(1), true),
-            _ => return Err(format!("the case `{case}` has an unknown first word").into()),
+            _ => return Err(format!("case `{case}` starts with an unknown keyword").into()),
         };
         let requests = if line.starts_with("RESTORE ") {
             vec![restore_request(&mut observer, line).await?]
@@ -62,7 +63,7 @@ async fn round(server: &Server, size: usize) -> Result<Vec<Measured>> {
         client.ask(&complete(requests.concat())).await?;
         let after = totals(&mut observer, line).await?;
         if after.calls - before.calls != numbers.len() || after.failed > before.failed {
-            return Err(format!("the server has refused `{line}`").into());
+            return Err(format!("the server rejected `{line}`").into());
         }
         if is_measured {
             let took_us = (after.took_us - before.took_us) as f64 / numbers.len() as f64;
@@ -85,12 +86,13 @@ fn request(line: &str, number: usize) -> Vec<u8> {
     command(&Vec::from_iter(text.split(' ')))
 }
 
-/// Puts the `DUMP` of a key in the place of its name, which is the last word of `line`.
+/// Builds a `RESTORE` request by replacing the key name at the end of `line` with that key's `DUMP`
+/// payload.
 async fn restore_request(connection: &mut Connection, line: &str) -> Result<Vec<u8>> {
     let mut words = Vec::from_iter(line.split(' ').map(str::as_bytes));
     let key = words.pop().unwrap_or_default();
     let Reply::Bulk(payload) = connection.call(&[b"DUMP", key]).await? else {
-        return Err(format!("the server has no `DUMP` for `{line}`").into());
+        return Err(format!("the server returned no `DUMP` payload for `{line}`").into());
     };
     words.push(&payload);
     let mut request = BytesMut::new();
@@ -105,10 +107,10 @@ struct Totals {
     took_us: usize,
 }
 
-/// Returns the numbers of the command in `line`, with all its subcommands.
+/// Returns the statistics for the command in `line`, summed over its subcommands.
 async fn totals(connection: &mut Connection, line: &str) -> Result<Totals> {
     let Reply::Bulk(info) = connection.call(&[b"INFO", b"commandstats"]).await? else {
-        return Err("the server has refused `INFO commandstats`".into());
+        return Err("the server rejected `INFO commandstats`".into());
     };
     let name = format!("cmdstat_{}", line.split(' ').next().unwrap_or(line).to_lowercase());
     let rows = str::from_utf8(&info)?.lines();

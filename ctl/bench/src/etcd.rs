@@ -1,7 +1,7 @@
-//! Measures etcd through its own protocol, gRPC, which sends protobuf messages over HTTP/2.
+//! Benchmarks etcd over its native protocol, gRPC (protobuf messages over HTTP/2).
 //!
-//! Each unanswered request is one HTTP/2 stream. Several clients share one connection, because etcd
-//! would be slower with one connection for each client. etcd's own benchmark tool can do the same.
+//! Each in-flight request is one HTTP/2 stream. Several clients share a connection, because etcd is
+//! slower with one connection per client. etcd's own benchmark tool supports the same setup.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -16,7 +16,8 @@ use tokio::net::TcpStream;
 const STREAMS_PER_CONNECTION: usize = 16;
 const PAGE_WITHIN: Duration = Duration::from_secs(10);
 
-/// A pipeline becomes as many single clients. Blocks this thread, which must not belong to a runtime.
+/// Runs the workload against etcd. A pipeline of depth n is run as n unpipelined clients. Blocks
+/// the calling thread, which must not belong to an async runtime.
 pub fn measure(address: &str, workload: Workload, length: Length) -> Result<Measured> {
     let workload =
         Workload { clients: workload.clients * workload.pipeline, pipeline: 1, ..workload };
@@ -32,8 +33,8 @@ pub fn measure(address: &str, workload: Workload, length: Length) -> Result<Meas
     })
 }
 
-/// Asks one member after the other whether it is the leader, and returns the index of the leader.
-/// Fails if one of the members that it asks does not answer.
+/// Queries the members in order and returns the index of the leader. Fails if a queried member does
+/// not respond.
 pub async fn leader(members: &[String]) -> Result<usize> {
     for (index, member) in members.iter().enumerate() {
         let page = monitoring::http::get(member, "/metrics", PAGE_WITHIN).await;
@@ -49,7 +50,7 @@ async fn connect(address: &str) -> Result<SendRequest<Bytes>> {
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
     let (sender, connection) = h2::client::handshake(stream).await?;
-    // An error of the connection also ends the requests, so the clients report it.
+    // A connection error also fails the requests, so the clients will report it.
     tokio::spawn(connection);
     Ok(sender)
 }
@@ -66,8 +67,8 @@ async fn client(
     let mut rng = SmallRng::seed_from_u64(seed);
     let value = vec![b'v'; workload.value_bytes];
     while let Some(due) = stopwatch.next_due().await {
-        // A PutRequest has the fields 1 (key) and 2 (value), a RangeRequest has the field 1 (key).
-        // A RangeRequest is linearizable by default.
+        // `PutRequest` has fields 1 (key) and 2 (value); `RangeRequest` has field 1 (key). A
+        // `RangeRequest` is linearizable by default.
         let mut message = BytesMut::new();
         let key = format!("key:{:012}", rng.random_range(0..workload.keys));
         put_bytes(&mut message, 1, key.as_bytes());
@@ -84,7 +85,7 @@ async fn client(
     Ok(())
 }
 
-/// Calls a gRPC method, and drops its answer. Fails if etcd reports an error.
+/// Calls a gRPC method and discards the response. Fails if etcd reports an error.
 async fn call(sender: &mut SendRequest<Bytes>, method: &http::Uri, message: &[u8]) -> Result<()> {
     let request = http::Request::post(method)
         .header("content-type", "application/grpc")
@@ -96,16 +97,16 @@ async fn call(sender: &mut SendRequest<Bytes>, method: &http::Uri, message: &[u8
     while let Some(data) = body.data().await {
         body.flow_control().release_capacity(data?.len())?;
     }
-    // An answer without data has its status in the headers.
+    // A response without a body carries its status in the headers instead of the trailers.
     let status = body.trailers().await?.unwrap_or(head.headers);
     if status.get("grpc-status").is_some_and(|code| code == "0") {
         return Ok(());
     }
     let reason = status.get("grpc-message").and_then(|reason| reason.to_str().ok());
-    Err(format!("etcd refused a request: {}", reason.unwrap_or("it gave no reason")).into())
+    Err(format!("etcd rejected a request: {}", reason.unwrap_or("no reason given")).into())
 }
 
-/// Adds the prefix of gRPC: one byte (0: not compressed), and the length in four bytes.
+/// Adds the gRPC message prefix: a one-byte compression flag (0) and a four-byte length.
 fn framed(message: &[u8]) -> BytesMut {
     let mut framed = BytesMut::with_capacity(5 + message.len());
     framed.put_u8(0);
@@ -114,7 +115,7 @@ fn framed(message: &[u8]) -> BytesMut {
     framed
 }
 
-/// Appends a field with text to a protobuf message.
+/// Appends a length-delimited field to a protobuf message.
 fn put_bytes(message: &mut BytesMut, number: u64, bytes: &[u8]) {
     put_varint(message, number << 3 | 2);
     put_varint(message, bytes.len() as u64);

@@ -1,5 +1,5 @@
-//! Measures one disk sync and one round trip on loopback: lower limits for the latency of any
-//! server. Both change from hour to hour, so each benchmark measures them again.
+//! Measures fsync latency and loopback round-trip time, which are lower bounds on the latency of
+//! any server. Both vary from hour to hour, so every benchmark run measures them.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -10,28 +10,28 @@ use std::time::{Duration, Instant};
 
 use proof::latencies::Latencies;
 
-/// The data that is written before each sync. It is about as long as one command in a journal.
+/// The data written before each fsync. It is about the size of one command in the journal.
 const RECORD: [u8; 200] = [7; 200];
 const REQUEST_BYTES: usize = 100;
 const SYNCS: usize = 200;
 const ROUND_TRIPS: usize = 2_000;
 
-/// The median times of a disk sync and of a round trip on loopback.
+/// Median latencies of an fsync and of a loopback round trip.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Floor {
     pub sync: Duration,
     pub round_trip: Duration,
 }
 
-/// Measures one sync on the disk that holds `dir`, and one round trip on loopback. Overwrites no
-/// file, because `dir` may contain files of the user.
+/// Measures fsync latency on the disk that holds `dir`, and the loopback round-trip time. Never
+/// overwrites a file, because `dir` may contain user data.
 pub fn measure(dir: &Path) -> io::Result<Floor> {
     let file = dir.join(format!("floor-{}", std::process::id()));
     Ok(Floor { sync: sync(&file)?, round_trip: round_trip()? })
 }
 
-/// Returns the median time of a disk sync. Like a journal, this function writes small records into
-/// a file with preallocated space, and syncs each record.
+/// Returns the median fsync latency. Like the journal, it writes small records to a preallocated
+/// file and fsyncs after each one.
 fn sync(path: &Path) -> io::Result<Duration> {
     let mut file = File::create_new(path)?;
     file.write_all(&vec![0; 2 * SYNCS * RECORD.len()])?;
@@ -60,7 +60,7 @@ fn round_trip() -> io::Result<Duration> {
         client.read_exact(&mut answer)
     });
     drop(client);
-    answering.join().expect("the answering thread does not panic");
+    answering.join().expect("the responder thread does not panic");
     median
 }
 
@@ -80,12 +80,12 @@ mod tests {
 
     #[test]
     fn measurement_takes_time_and_keeps_existing_files() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let file = dir.path().join("floor");
-        std::fs::write(&file, "data of the user").expect("write");
-        let floor = measure(dir.path()).expect("a disk and loopback");
+        std::fs::write(&file, "user data").expect("write");
+        let floor = measure(dir.path()).expect("the disk and loopback are usable");
         assert!(floor.sync > Duration::ZERO && floor.round_trip > Duration::ZERO, "{floor:?}");
-        assert_eq!(std::fs::read_to_string(file).expect("it is there"), "data of the user");
-        assert_eq!(std::fs::read_dir(dir.path()).expect("it is there").count(), 1);
+        assert_eq!(std::fs::read_to_string(file).expect("the file still exists"), "user data");
+        assert_eq!(std::fs::read_dir(dir.path()).expect("the directory still exists").count(), 1);
     }
 }

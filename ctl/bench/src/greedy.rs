@@ -18,23 +18,23 @@ use redis_client::resp;
 pub struct Greedy {
     pub name: &'static str,
     connections: usize,
-    /// The memory of each node in MiB. `None` for that of this machine.
+    /// Memory limit of each node in MiB. `None` means all the memory of this machine.
     pub node_mib: Option<u64>,
     manner: Manner,
-    /// If true, the client connects to a follower. If false, it connects to the leader.
+    /// Whether the greedy clients connect to a follower instead of the leader.
     pub at_follower: bool,
-    /// The number of keys that expire together when the measurement begins.
+    /// Number of keys that expire simultaneously at the start of the measurement.
     expiring: usize,
 }
 
-/// What the connections do. The functions build their requests.
+/// How each greedy connection behaves. The function builds the requests to send.
 #[derive(Clone, Copy, Debug)]
 enum Manner {
-    /// Each one reads all replies, and then repeats the request.
+    /// Sends the request in a loop, reading all replies each time.
     Reads(fn() -> Vec<u8>),
-    /// Each one sends the request once, and reads nothing.
+    /// Sends the request once and never reads.
     ReadsNothing(fn() -> Vec<u8>),
-    /// Each one sends one of the requests, reads nothing, and is soon replaced by a new connection.
+    /// Sends one of the requests, never reads, and reconnects after a short time.
     Reconnects(fn() -> Vec<Vec<u8>>),
 }
 
@@ -178,7 +178,7 @@ fn transaction(count: usize, queued: impl Fn(usize) -> Vec<u8>) -> Vec<u8> {
     [command(&["MULTI"]), pipeline(count, queued), command(&["EXEC"])].concat()
 }
 
-/// Builds one command with `count` keys. If there is a `value`, it follows each key.
+/// Builds a single command with `count` keys, each followed by `value` if one is given.
 fn one(name: &str, count: usize, value: Option<&str>) -> Vec<u8> {
     let keys: Vec<String> = (0..count).map(key).collect();
     let arguments = keys.iter().flat_map(|key| std::iter::once(&**key).chain(value));
@@ -189,22 +189,22 @@ fn one(name: &str, count: usize, value: Option<&str>) -> Vec<u8> {
 pub struct Measurement {
     /// Latencies of the normal client's `GET`s.
     pub latencies: Latencies,
-    /// The longest time that a `SET` of a second normal client took.
+    /// Highest `SET` latency seen by a second normal client.
     pub slowest_write: Duration,
-    /// Number of requests of the greedy clients that were answered completely.
+    /// Number of greedy requests that received all their replies.
     pub requests: u64,
 }
 
-/// Pause between two requests of the normal client.
+/// Delay between requests of the normal client.
 const PAUSE: Duration = Duration::from_millis(1);
-/// A client that reconnects keeps each connection this long.
+/// How long a reconnecting client keeps each connection open.
 const STAYS: Duration = Duration::from_secs(2);
 const REPLY_WITHIN: Duration = Duration::from_secs(60);
-/// The last reply to each request. It comes from the `ECHO` that [`complete`] appends.
+/// The final reply to every request, produced by the `ECHO` that [`complete`] appends.
 const END: &str = "end-of-greed\r\n";
 
-/// Runs greedy clients, and measures a normal client at the leader. `leader` and `follower` are
-/// the client addresses of these nodes.
+/// Runs the greedy clients while measuring a normal client that is connected to the leader.
+/// `leader` and `follower` are client addresses.
 pub fn measure(
     greedy: Greedy,
     leader: &str,
@@ -212,8 +212,8 @@ pub fn measure(
     lasts: Duration,
 ) -> Result<Measurement> {
     let address = if greedy.at_follower { follower } else { leader };
-    // All greedy clients share one other thread. With a thread each, the normal client would measure how
-    // long it waits for a processor.
+    // All greedy clients share one background thread. With one thread each, the normal client would
+    // be measuring CPU contention.
     let greedy_thread = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let this_thread = Builder::new_current_thread().enable_all().build()?;
     let mut normal = this_thread.block_on(Client::connect(leader))?;
@@ -225,7 +225,7 @@ pub fn measure(
     let connect = |_| greedy_thread.block_on(Client::connect(address));
     let clients = (0..greedy.connections).map(connect).collect::<Result<Vec<_>>>()?;
     for (client, request) in clients.into_iter().zip(sent.into_iter().cycle()) {
-        // A node may close the connection of a greedy client. The measurement then continues.
+        // The node may disconnect a greedy client. That does not abort the measurement.
         greedy_thread.spawn(client.be_greedy(request, greedy.manner, Arc::clone(&requests)));
     }
     let (latencies, writes) = this_thread.block_on(async {
@@ -241,12 +241,12 @@ pub fn measure(
     })
 }
 
-/// Writes `count` keys with the same deadline, and waits for this deadline.
+/// Writes `count` keys with the same expiration time, and waits until that time.
 async fn let_keys_expire(client: &mut Client, count: usize) -> Result<()> {
     let for_all = |name: &str, last: &str| {
         complete(pipeline(count, |n| command(&[name, &format!("expiring:{n}"), last])))
     };
-    // The first pass shows how much time the second one needs.
+    // Time the first pass to estimate how long the second will take.
     let began = Instant::now();
     client.ask(&for_all("SET", "v")).await?;
     let deadline = SystemTime::now() + 3 * began.elapsed();
@@ -256,7 +256,7 @@ async fn let_keys_expire(client: &mut Client, count: usize) -> Result<()> {
     Ok(())
 }
 
-/// Returns the request that writes the keys that the clients read.
+/// Returns the request that populates the keys the clients read.
 fn preparation() -> Vec<u8> {
     let text = |step: usize| -> String {
         (0..4_000).map(|n| char::from(b'a' + (n * step % 7) as u8)).collect()
@@ -270,13 +270,12 @@ fn preparation() -> Vec<u8> {
     complete(requests.concat())
 }
 
-/// Appends an `ECHO` to a request. When the reply to the `ECHO` arrives, all earlier replies have
-/// arrived too.
+/// Appends an `ECHO` to a request. Its reply marks the end of the request's replies.
 pub(crate) fn complete(request: Vec<u8>) -> Vec<u8> {
     [request, command(&["ECHO", END.trim_end()])].concat()
 }
 
-/// A connection that skips its replies.
+/// A connection that discards its replies.
 pub(crate) struct Client {
     stream: TcpStream,
     input: Vec<u8>,
@@ -289,7 +288,8 @@ impl Client {
         Ok(Client { stream, input: vec![0; 64 << 10] })
     }
 
-    /// Counts the answered requests in `answered`. Ends only if the connection fails.
+    /// Runs a greedy client, counting completed requests in `answered`. Returns only if the
+    /// connection fails.
     async fn be_greedy(
         mut self,
         request: Bytes,
@@ -317,7 +317,7 @@ impl Client {
         }
     }
 
-    /// Measures the command of a normal client.
+    /// Sends the command repeatedly, as a normal client, and records the latencies.
     async fn repeat(&mut self, words: &[&str], lasts: Duration) -> Result<Latencies> {
         let request = complete(command(words));
         let (mut latencies, began) = (Latencies::default(), Instant::now());
@@ -346,7 +346,8 @@ impl Client {
             }
             Ok(())
         };
-        // The server may stop reading a long request until this client reads replies.
+        // Read and write concurrently: the server may stop reading a long request until the client
+        // consumes some replies.
         tokio::try_join!(writer.write_all(request), read_replies)?;
         Ok(())
     }

@@ -1,5 +1,4 @@
-//! Control groups that limit the memory of single processes. Both versions of cgroups are
-//! supported.
+//! Control groups that limit the memory of individual processes. Supports cgroup v1 and v2.
 
 use std::fs;
 use std::io;
@@ -7,8 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// A control group that is removed when this value is dropped. Its processes must have ended by
-/// then.
+/// A control group that is removed on drop. Its processes must have exited by then.
 pub struct Group {
     folder: PathBuf,
     version: Version,
@@ -20,8 +18,8 @@ enum Version {
     Two,
 }
 
-/// A shell script that moves itself into the control group of its node and then starts
-/// `paxos-node`. It finds the group by the path of `node.toml`.
+/// A wrapper script that joins its node's control group and then executes `paxos-node`. It locates
+/// the group from the path of `node.toml`.
 const IN_ITS_GROUP: &str = r#"#!/bin/sh
 for word in "$@"; do
     case "$word" in */node.toml) group="${word%/node.toml}/group" ;; esac
@@ -29,15 +27,16 @@ done
 [ -e "$group" ] && echo $$ > "$(cat "$group")"
 exec "#;
 
-/// Gives each node of the local cluster in `dir` a group with `mib` MiB. Replaces `binary` by a program
-/// that starts a node in its group. Returns the reason if this machine does not allow it.
+/// Creates a group with a limit of `mib` MiB for each node of the local cluster in `dir`, and
+/// points `binary` at a wrapper that starts each node in its group. Fails with the reason if this
+/// machine does not support that.
 pub fn confine(
     dir: &Path,
     binary: &mut PathBuf,
     servers: u32,
     mib: u64,
 ) -> Result<Vec<Group>, String> {
-    let failed = |error: io::Error| format!("cannot write into {}: {error}", dir.display());
+    let failed = |error: io::Error| format!("cannot write to {}: {error}", dir.display());
     let mut groups = Vec::new();
     for id in 1..=servers {
         let group = Group::new(&format!("{mib}-n{id}"), mib << 20)?;
@@ -54,8 +53,8 @@ pub fn confine(
 }
 
 impl Group {
-    /// Creates a group next to or below the group of this process, so that limits of its parent
-    /// groups still apply. Returns an error with the reason if this machine does not allow it.
+    /// Creates a group as a sibling or child of this process's group, so that the limits of its
+    /// ancestors still apply. Fails with the reason if this machine does not support that.
     pub fn new(name: &str, limit_bytes: u64) -> Result<Group, String> {
         let (parent, version) = parent()?;
         let folder = parent.join(format!("paxos-test-{}-{name}", std::process::id()));
@@ -69,15 +68,15 @@ impl Group {
             Version::Two => ("memory.max", "memory.swap.max"),
         };
         fs::write(group.folder.join(limit), limit_bytes.to_string()).map_err(failed)?;
-        // Limit the swap space too. The file for this limit exists only if the kernel counts the
-        // use of swap. Without the file, there is usually no swap space, so ignore the error.
+        // Limit swap too. The control file exists only if the kernel has swap accounting. If it is
+        // missing there is usually no swap either, so ignore the error.
         let swap_bytes = if version == Version::One { limit_bytes } else { 0 };
         let _ = fs::write(group.folder.join(swap), swap_bytes.to_string());
         Ok(group)
     }
 
-    /// The file that assigns processes to the group. A process joins the group by writing its id to
-    /// this file.
+    /// Returns the path of `cgroup.procs`. A process joins the group by writing its pid to this
+    /// file.
     pub fn processes(&self) -> PathBuf {
         self.folder.join("cgroup.procs")
     }
@@ -88,15 +87,15 @@ impl Group {
             Version::One => "memory.oom_control",
             Version::Two => "memory.events",
         };
-        let text = fs::read_to_string(self.folder.join(name)).expect("the group is there");
+        let text = fs::read_to_string(self.folder.join(name)).expect("the group exists");
         let count = text.lines().find_map(|line| line.strip_prefix("oom_kill "));
-        count.and_then(|count| count.parse().ok()).expect("the kernel counts what it kills")
+        count.and_then(|count| count.parse().ok()).expect("the kernel counts OOM kills")
     }
 }
 
 impl Drop for Group {
     fn drop(&mut self) {
-        // The kernel needs a moment to release a process that has ended.
+        // The kernel needs a moment to release a process that has exited.
         for _ in 0..100 {
             if fs::remove_dir(&self.folder).is_ok() {
                 return;
@@ -106,8 +105,8 @@ impl Drop for Group {
     }
 }
 
-/// Returns the folder in which this process can create groups with a memory limit, and the version
-/// of cgroups.
+/// Returns the directory in which this process can create memory-limited groups, and the cgroup
+/// version.
 fn parent() -> Result<(PathBuf, Version), String> {
     let groups = fs::read_to_string("/proc/self/cgroup").map_err(|error| error.to_string())?;
     let path_of = |controllers: &str| {
@@ -120,8 +119,8 @@ fn parent() -> Result<(PathBuf, Version), String> {
     if let Some(path) = path_of("memory") {
         return Ok((below("/sys/fs/cgroup/memory", path), Version::One));
     }
-    // In version 2, a group that contains processes cannot limit the groups below it, except for
-    // the root group. So create the new groups beside the group of this process, not below it.
+    // In cgroup v2, a non-root group that contains processes cannot limit its children, so create
+    // the new groups as siblings of this process's group.
     let own = below("/sys/fs/cgroup", path_of("").ok_or("no memory control groups here")?);
     let parent = own.parent().filter(|parent| parent.starts_with("/sys/fs/cgroup")).unwrap_or(&own);
     let controllers = fs::read_to_string(parent.join("cgroup.subtree_control")).unwrap_or_default();

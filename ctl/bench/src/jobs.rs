@@ -1,4 +1,4 @@
-//! The loads of job queues. A client adds a job before it takes one, so an empty queue is an error.
+//! Job queue workloads. Each client adds a job before it takes one, so an empty queue is an error.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -16,7 +16,7 @@ const TRANSACTIONS: usize = 50;
 const PREFIX: &str = "bull:jobs:";
 const ADD_KEYS: &[&str] =
     &["wait", "paused", "meta", "id", "completed", "delayed", "active", "events", "marker"];
-/// Both scripts of a worker begin with these keys.
+/// The leading keys of both worker scripts.
 const WORKER_KEYS: &[&str] = &[
     "wait",
     "active",
@@ -29,11 +29,11 @@ const WORKER_KEYS: &[&str] = &[
     "meta",
     "pc",
 ];
-/// The bytes before and after the time of a new job.
+/// The bytes before and after the timestamp of a new job.
 const ADD_FIELDS: [&[u8]; 2] = [b"\x99\xaabull:jobs:\xa0\xa3job\xcf", b"\xc0\xc0\xc0\xc0\xc0"];
 const ADD_OPTIONS: &[u8] =
     b"\x84\xa8attempts\x00\xa5delay\x00\xb0removeOnComplete\xc3\xa7backoff\xc0";
-/// The bytes before and after the worker's token, which has 34 bytes.
+/// The bytes before and after the worker's 34-byte token.
 const TAKE_OPTIONS: [&[u8]; 2] =
     [b"\x83\xa5token\xd9\x22", b"\xaclockDuration\xcd\x75\x30\xa7limiter\xc0"];
 const FINISH_OPTIONS: [&[u8]; 2] = [
@@ -48,11 +48,12 @@ pub enum Kind {
     Bullmq,
     /// 64 clients push a job in a transaction, and take one with `BRPOP`. Counts jobs.
     Sidekiq,
-    /// One client sends 50 transactions at once, each with two writes. Counts transactions.
+    /// One client pipelines 50 transactions with two writes each. Counts transactions.
     Transactions,
 }
 
-/// Runs all clients on this thread. For BullMQ, `owner` first loads the scripts from the folder `scripts`.
+/// Runs all clients on this thread. For BullMQ, `owner` first loads the scripts from the `scripts`
+/// directory.
 pub fn measure(
     kind: Kind,
     server: &Server,
@@ -113,7 +114,8 @@ fn append_transaction(out: &mut BytesMut, first: &[&str], second: &[&str]) {
 
 enum Requests {
     Bullmq(Bullmq),
-    /// The encoded commands of each round trip, and their number. Each last reply has two elements.
+    /// The encoded commands and the command count for each round trip. The last reply of every
+    /// round trip is a two-element array.
     Fixed(Vec<(BytesMut, usize)>),
 }
 
@@ -121,12 +123,12 @@ struct Client {
     connection: Connection,
     wait: Option<Wait>,
     out: BytesMut,
-    /// Names this client in the locks of BullMQ.
+    /// Identifies this client in BullMQ's job locks.
     token: String,
 }
 
 impl Client {
-    /// One pass through `requests` counts as this many `operations`.
+    /// Sends `requests` in a loop. Each pass counts as `operations` operations.
     async fn run(
         mut self,
         requests: Rc<Requests>,
@@ -164,7 +166,7 @@ impl Client {
     }
 }
 
-/// The first words of the call of each script, and the data of a job.
+/// The leading arguments of each script call, and the job payload.
 struct Bullmq {
     add: Vec<Bytes>,
     take: Vec<Bytes>,
@@ -222,7 +224,8 @@ impl Bullmq {
     }
 }
 
-/// Returns the words of a call of the script, up to the end of `first_keys`.
+/// Loads the script and returns the start of its `EVALSHA` command, up to and including
+/// `first_keys`.
 async fn load_script(
     owner: &Server,
     folder: &Path,
@@ -254,5 +257,5 @@ fn job_id(taken: &Reply) -> Option<&[u8]> {
 }
 
 fn unexpected<T>(command: &str, reply: &Reply) -> Result<T> {
-    Err(format!("the server has answered {command} with {reply:?}").into())
+    Err(format!("the server replied to {command} with {reply:?}").into())
 }

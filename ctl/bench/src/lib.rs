@@ -1,10 +1,10 @@
-//! The clients of `xtask` that measure speed. Those for the Redis protocol are in [`proof::speed`],
-//! because `paxosctl bench` needs them too.
+//! Benchmark clients for `xtask`. The general Redis protocol load generator is in [`proof::speed`],
+//! because `paxosctl bench` uses it too.
 //!
-//! [`etcd`] uses etcd's gRPC protocol, which is faster than its JSON gateway. [`greedy`] measures how much
-//! one client can slow down the others. [`queues`] measures blocked clients and subscribers. [`relay`] adds
-//! distance between nodes. [`commands`] measures single commands on large collections. [`jobs`] sends
-//! the commands of job queues.
+//! [`etcd`] uses etcd's gRPC protocol, which is faster than its JSON gateway. [`greedy`] measures
+//! how much one client can slow down the others. [`queues`] measures blocked clients and
+//! subscribers. [`relay`] adds network latency between nodes. [`commands`] measures individual
+//! commands on large collections. [`jobs`] replays the commands of job queue libraries.
 
 pub mod commands;
 pub mod etcd;

@@ -1,4 +1,4 @@
-//! Measures blocked clients and subscribers.
+//! Benchmarks blocking pops and Pub/Sub delivery.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -12,49 +12,53 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 const PATIENCE: Duration = Duration::from_secs(10);
-/// The number of idle workers, and of subscribers.
+/// Number of clients in the idle-worker and Pub/Sub scenarios.
 const CROWD: usize = 1_000;
 const WORKERS_PER_NODE: usize = 4;
-/// A measurement continues after its time until it has this many values.
+/// A measurement runs past its duration until it has this many samples.
 const SAMPLES_MIN: u64 = 10;
-/// In this time, a worker that has just got a job waits again.
+/// Long enough for a worker that just received a job to block again.
 const PAUSE: Duration = Duration::from_millis(2);
 const PAYLOAD: &[u8] = &[b'v'; 100];
 
-/// The addresses of the leader and of two followers. For a single server, they are equal.
+/// The addresses of the leader and two followers. For a single server, all three are the same.
 pub type Nodes = [String; 3];
-/// The index in [`Nodes`] at which jobs are pushed and messages are published.
+/// Index in [`Nodes`] of the node that receives pushes and `PUBLISH` commands.
 const SENDER: usize = 1;
-/// The index in [`Nodes`] whose latency is measured. The way between two followers is the longest.
+/// Index in [`Nodes`] of the node where latency is measured. Follower to follower is the longest
+/// route.
 const RECEIVER: usize = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scenario {
-    /// Single jobs for a worker at a follower. With rivals, each other node has a worker too.
+    /// One job at a time for a worker on a follower. With `has_rivals`, each other node has a
+    /// competing worker.
     WakeUp { has_rivals: bool },
-    /// Equal workers at all nodes. This many jobs are pushed and not received at any time.
+    /// Identical workers on all nodes, with `open_jobs` jobs pushed but not yet received at any
+    /// time.
     Shares { open_jobs: usize },
-    /// Workers at all nodes that get no job. Each of them asks again after a timeout of one second.
+    /// Workers on all nodes that never get a job. Each one retries after a one-second timeout.
     IdleWorkers,
-    /// Single messages for subscribers at all nodes.
+    /// One message at a time for subscribers on all nodes.
     Message,
 }
 
-/// The results of a scenario. Each scenario has only some of them.
+/// The results of a scenario. Each scenario fills in only some fields.
 #[derive(Clone, Debug, Default)]
 pub struct Measured {
-    /// From a push to the reply of the worker, or from a `PUBLISH` until the last subscriber has it.
+    /// Time from a push to the worker's reply, or from a `PUBLISH` until the last subscriber
+    /// receives the message.
     pub latencies: Option<Latencies>,
-    /// The latencies of `SET` at the node of the worker.
+    /// `SET` latencies on the worker's node.
     pub set_latencies: Option<Latencies>,
     pub jobs_per_second: Option<f64>,
-    /// The share of the jobs that each of the [`Nodes`] has got, from 0 to 1.
+    /// The fraction of the jobs that each of the [`Nodes`] received, from 0 to 1.
     pub shares: Option<[f64; 3]>,
-    /// The growth of the log: in the whole time for idle workers, and the median for one message.
+    /// Log growth in entries: the total for idle workers, or the median per message.
     pub log_entries: Option<u64>,
 }
 
-/// Clients that tell the measurement about each job or message that they get.
+/// Workers or subscribers that report each job or message they receive.
 struct Receivers {
     tasks: JoinSet<Result<()>>,
     sender: mpsc::UnboundedSender<Receipt>,
@@ -69,7 +73,7 @@ struct Receipt {
 
 /// Runs all clients on this thread.
 pub fn measure(nodes: &Nodes, scenario: Scenario, lasts: Duration) -> Result<Measured> {
-    // With a new key, the workers and jobs of earlier measurements have no effect.
+    // Use a fresh key, so that workers and jobs from earlier measurements do not interfere.
     let key = &format!("queue:{}", SystemTime::UNIX_EPOCH.elapsed()?.as_nanos());
     block_on(async {
         match scenario {
@@ -81,7 +85,7 @@ pub fn measure(nodes: &Nodes, scenario: Scenario, lasts: Duration) -> Result<Mea
     })
 }
 
-/// Measures a `SET` and a job in turn, so that both meet the same load of the machine.
+/// Alternates between timing a `SET` and a job, so that both see the same machine load.
 async fn wake_up(nodes: &Nodes, key: &str, has_rivals: bool, lasts: Duration) -> Result<Measured> {
     let mut workers = Receivers::new();
     for node in (0..nodes.len()).filter(|node| has_rivals || *node == RECEIVER) {
@@ -93,7 +97,7 @@ async fn wake_up(nodes: &Nodes, key: &str, has_rivals: bool, lasts: Duration) ->
     let began = Instant::now();
     while began.elapsed() < lasts || latencies.count() < SAMPLES_MIN {
         if set_latencies.count() > 100 * (latencies.count() + 1) {
-            return Err("the worker at the follower gets almost no jobs".into());
+            return Err("the worker on the follower receives almost no jobs".into());
         }
         sleep(PAUSE).await;
         let sent = Instant::now();
@@ -145,7 +149,7 @@ async fn shares(nodes: &Nodes, key: &str, open_jobs: usize, lasts: Duration) -> 
 
 async fn idle_workers(nodes: &Nodes, key: &str, lasts: Duration) -> Result<Measured> {
     let mut leader = Connection::open(&nodes[0], PATIENCE).await?;
-    // The last pops of an earlier measurement may still be on their way.
+    // The last pops of an earlier measurement may still be in flight.
     sleep(Duration::from_millis(500)).await;
     let before = log_length(&mut leader).await?;
     let mut workers = Receivers::new();
@@ -180,13 +184,14 @@ async fn message(nodes: &Nodes, channel: &str, lasts: Duration) -> Result<Measur
         latencies.record(last - sent, 1);
         entry_counts.push(log_length(&mut leader).await? - before);
     }
-    // The median leaves out the entries with which the nodes renew their numbers of subscribers.
+    // The median excludes the entries that nodes write to refresh their subscriber counts.
     entry_counts.sort_unstable();
     let log_entries = Some(entry_counts[entry_counts.len() / 2]);
     Ok(Measured { latencies: Some(latencies), log_entries, ..Measured::default() })
 }
 
-/// Returns the number of slots that a node has applied. It is the second item of the reply to `ROLE`.
+/// Returns the number of slots that a node has applied, which is the second element of the `ROLE`
+/// reply.
 async fn log_length(leader: &mut Connection) -> Result<u64> {
     let reply = leader.call(&[b"ROLE"]).await?;
     if let Reply::Array(items) = &reply
@@ -194,7 +199,7 @@ async fn log_length(leader: &mut Connection) -> Result<u64> {
     {
         return Ok(u64::try_from(*offset)?);
     }
-    Err(format!("the leader has answered ROLE with {reply:?}").into())
+    Err(format!("the leader replied to ROLE with {reply:?}").into())
 }
 
 impl Receivers {
@@ -235,9 +240,9 @@ impl Receivers {
     async fn next(&mut self) -> Result<Receipt> {
         tokio::select! {
             receipt = timeout(PATIENCE, self.receipts.recv()) => {
-                receipt.ok().flatten().ok_or_else(|| "a job or a message has not arrived".into())
+                receipt.ok().flatten().ok_or_else(|| "timed out waiting for a job or message".into())
             }
-            Some(ended) = self.tasks.join_next() => Err(ended?.expect_err("a client ends only with an error")),
+            Some(ended) = self.tasks.join_next() => Err(ended?.expect_err("a client exits only on error")),
         }
     }
 }

@@ -1,6 +1,8 @@
-//! Adds distance between nodes on one machine, without root. A relay forwards TCP connections to a node, and
-//! delays the bytes for this node. Nodes send only on connections that they have opened. So the round trip
-//! between two nodes is the sum of the delays of their relays.
+//! Simulates network latency between nodes on one machine, without root privileges.
+//!
+//! A relay forwards TCP connections to a node and delays the bytes sent to that node. Nodes send
+//! only on connections that they opened, so the round-trip time between two nodes is the sum of
+//! their relays' delays.
 
 use std::io;
 use std::net::SocketAddr;
@@ -15,7 +17,7 @@ use tokio::time::{Instant, sleep_until};
 
 const READ_BYTES: usize = 64 << 10;
 
-/// The relay and its connections end when this value is dropped.
+/// A running relay. Dropping it closes the listener and all its connections.
 pub struct Relay {
     pub address: SocketAddr,
     delay: watch::Sender<Duration>,
@@ -23,7 +25,7 @@ pub struct Relay {
 }
 
 impl Relay {
-    /// Listens on a free port. The delay is 0 at first.
+    /// Starts a relay to `to` on a free port, with an initial delay of 0.
     pub async fn start(to: SocketAddr) -> io::Result<Relay> {
         let listener = TcpListener::bind((to.ip(), 0)).await?;
         let (address, (delay, current)) = (listener.local_addr()?, watch::channel(Duration::ZERO));
@@ -37,7 +39,7 @@ impl Relay {
         Ok(Relay { address, delay, _task: task })
     }
 
-    /// The timers of the runtime add up to a millisecond.
+    /// Sets the delay. The runtime's timer granularity can add as much as 1 ms.
     pub fn set_delay(&self, delay: Duration) {
         self.delay.send_replace(delay);
     }
@@ -52,7 +54,7 @@ async fn forward(
     node.set_nodelay(true)?;
     let ((mut from_sender, mut to_sender), (mut from_node, mut to_node)) =
         (sender.split(), node.split());
-    // The window of the protocol limits the bytes in this queue.
+    // The peer protocol's flow-control window bounds this queue.
     let (queue, mut queued) = mpsc::unbounded_channel::<(Instant, Bytes)>();
     let receive = async {
         let mut buffer = BytesMut::with_capacity(READ_BYTES);

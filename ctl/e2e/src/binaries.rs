@@ -7,11 +7,13 @@ use std::sync::LazyLock;
 use config::{Marker, StoreVersions};
 use test_support::cargo;
 
-/// Names a directory of static release binaries. `cargo xtask test` builds them before it starts the
-/// tests, because a compiler would take the CPU time that tests need for their deadlines.
+/// Environment variable that points to a directory of static release binaries. `cargo xtask test`
+/// builds them up front, because compiling during the tests would starve them of CPU and make them
+/// time out.
 const PREBUILT: &str = "PAXOS_PROGRAMS";
 
-/// Returns the directory of the binaries under test: prebuilt ones, or else a debug build.
+/// Returns the directory of the binaries under test: the prebuilt ones if set, otherwise a debug
+/// build.
 pub fn programs() -> PathBuf {
     env::var_os(PREBUILT).map_or_else(debug_programs, PathBuf::from)
 }
@@ -59,7 +61,7 @@ pub fn node_that_can_break_rules() -> PathBuf {
     debug_programs().join("paxos-node")
 }
 
-/// Returns the store versions that the node program in this file applies.
+/// Returns the store versions that the node binary at this path supports.
 pub fn store_versions_of(program: &Path) -> StoreVersions {
     StoreVersions::of_program(&std::fs::read(program).unwrap()).expect("each node has a marker")
 }
@@ -70,8 +72,8 @@ pub fn store_version() -> u32 {
     *NEWEST
 }
 
-/// Writes a node program that poses as the release `count` store versions after this one. Only its marker
-/// differs. Returns its newest store version.
+/// Writes a node binary that poses as a release `count` store versions newer than this one. Only
+/// its version marker differs. Returns its newest store version.
 pub fn write_later_release(path: &Path, count: u32) -> u32 {
     let newest = store_version() + count;
     let mut program = std::fs::read(node_binary()).unwrap();

@@ -8,13 +8,13 @@ pub mod local_cluster;
 pub mod sshd;
 
 /// Reports that a test cannot run on this machine. `.ci/skips` collects these lines.
-#[expect(clippy::print_stderr, reason = "a skipped test says why")]
+#[expect(clippy::print_stderr, reason = "a skipped test prints the reason")]
 pub fn skipped(why: &str) {
     eprintln!("skipped: {why}");
 }
 
 /// Prints a measurement or the progress of a test.
-#[expect(clippy::print_stderr, reason = "tests show their measurements")]
+#[expect(clippy::print_stderr, reason = "tests print their measurements")]
 pub fn show(text: &str) {
     eprintln!("{text}");
 }

@@ -1,4 +1,4 @@
-//! Helpers for tests with real node processes. They start each cluster at its own address.
+//! Helpers for tests that run real node processes. Each cluster gets its own loopback address.
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
@@ -20,18 +20,17 @@ use serde_json::Value;
 use tempfile::TempDir;
 use test_support::wait::until;
 
-/// The timeout for conditions that a test waits for. It is long, because the tests share two cores
-/// with other programs.
+/// Timeout for any condition that a test waits for. It is generous because the tests share two
+/// cores with other processes.
 pub const SOON: Duration = Duration::from_secs(120);
-/// The path of the settings with long timeouts.
+/// Path of the node preset with long timeouts.
 pub const PATIENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/patient.toml");
 
-/// A cluster on this machine. Its processes end and its folder is removed when this value is
-/// dropped.
+/// A cluster on this machine. Dropping it kills its processes and removes its directory.
 pub struct TestCluster {
     pub cluster: LocalCluster,
-    /// The folder with the files of all nodes. It is declared after `cluster`, so that the
-    /// processes end before their files are removed.
+    /// Holds the files of all nodes. Declared after `cluster` so that the processes are killed
+    /// before their files are removed.
     pub dir: TempDir,
 }
 
@@ -60,13 +59,13 @@ impl TestCluster {
 }
 
 impl Drop for TestCluster {
-    /// If the test has failed, prints the last lines of each node's log, because the log files
-    /// are removed together with the cluster.
+    /// If the test failed, prints the tail of each node's log, because the log files are removed
+    /// with the cluster.
     fn drop(&mut self) {
         if std::thread::panicking() {
             for node in &self.cluster.nodes {
                 let end = last_lines(&node.log_path(), 15);
-                show(&format!("{}, the end of its log:\n{end}", node.name));
+                show(&format!("{}, last lines of its log:\n{end}", node.name));
             }
         }
     }
@@ -78,8 +77,7 @@ pub fn spec(servers: u32, dir: &TempDir) -> Spec {
     let mut spec = Spec::new(servers, dir.path(), node_binary().to_owned());
     spec.address = own_address();
     spec.behaviour = config::preset(PATIENT).unwrap();
-    // A node fills each new segment of its journal with zeros. Small segments make the start of a
-    // node fast.
+    // A node zero-fills each new journal segment, so small segments speed up startup.
     spec.behaviour.command_bytes_max = 1 << 20;
     spec.behaviour.segment_bytes = 4 << 20;
     spec
@@ -99,8 +97,8 @@ pub fn within(what: &str, measured: Duration, promised: Duration) {
     );
 }
 
-/// Restores the default timeouts of the nodes, for tests that measure how fast another node becomes
-/// the leader.
+/// Restores the default node timeouts, for tests that measure how quickly another node takes over
+/// as leader.
 pub fn as_by_default(spec: &mut Spec) {
     let Behaviour { silence_ms, stalled_ms, lease_ms, phase1_ms, .. } = Behaviour::default();
     spec.behaviour =
@@ -108,7 +106,7 @@ pub fn as_by_default(spec: &mut Spec) {
 }
 
 /// Starts `servers` nodes and waits until all of them follow a leader. `change` can modify the
-/// settings before the start.
+/// settings first.
 pub async fn start(servers: u32, change: impl FnOnce(&mut Spec)) -> TestCluster {
     let dir = TempDir::with_prefix("paxos-test-").unwrap();
     let mut spec = spec(servers, &dir);
@@ -128,7 +126,7 @@ pub struct User {
     pub rules: &'static str,
 }
 
-/// Starts a cluster whose clients must log in.
+/// Starts a cluster that requires clients to authenticate.
 pub async fn start_with_users(servers: u32, users: &[User]) -> TestCluster {
     let mut cluster = start(servers, |spec| spec.clients = ClientSecurity::Auth).await;
     let config_path = cluster.node(1).config_path();
@@ -137,8 +135,8 @@ pub async fn start_with_users(servers: u32, users: &[User]) -> TestCluster {
         node.arg("--config").arg(&config_path).args(["admin", "user"]);
         node.args(words).output().unwrap()
     };
-    // A node knows its leader a moment before it serves requests.
-    test_support::wait::blocking::eventually("n1 serves", || {
+    // A node learns who the leader is shortly before it can serve requests.
+    test_support::wait::blocking::eventually("n1 is serving", || {
         ask(&["list"]).status.success().then_some(())
     });
     for (revision, User { name, password, rules }) in users.iter().enumerate() {
@@ -151,8 +149,8 @@ pub async fn start_with_users(servers: u32, users: &[User]) -> TestCluster {
 }
 
 /// Starts three nodes with long timeouts. On a busy machine a leadership transfer may take a second
-/// instead of some milliseconds, and default timeouts would cancel it. With `STRICT`, the nodes use
-/// the default timeouts.
+/// instead of a few milliseconds, and the default timeouts would cancel it. With `STRICT`, the
+/// nodes use the default timeouts.
 pub async fn start_patient() -> TestCluster {
     if is_strict() {
         return start(3, as_by_default).await;
@@ -170,9 +168,8 @@ pub fn own_address() -> IpAddr {
     static COUNT: AtomicU32 = AtomicU32::new(0);
     loop {
         let count = COUNT.fetch_add(1, Ordering::SeqCst);
-        // Concurrent tests often have neighbouring process ids. The multiplication spreads them
-        // over all addresses. Addresses 127.0.x.x are left out, because other programs may use
-        // them.
+        // Concurrent tests often have adjacent process ids, so multiply to spread them over the
+        // address range. Avoid 127.0.x.x, which other processes may be using.
         let mixed = std::process::id().wrapping_add(count * 100_003).wrapping_mul(0x9E37_79B1);
         let [_, b, c, d] = mixed.to_be_bytes();
         let address = Ipv4Addr::new(127, b.clamp(1, 254), c, d.clamp(1, 254));
@@ -182,8 +179,8 @@ pub fn own_address() -> IpAddr {
     }
 }
 
-/// Sends one command, and repeats it until it is answered. The command may be executed twice, so
-/// use this function only where that does no harm.
+/// Sends a command, retrying until it gets a reply. The command may be executed twice, so use this
+/// only where that is safe.
 pub async fn call(client: &mut Client, words: &[&[u8]]) -> Reply {
     let deadline = tokio::time::Instant::now() + SOON;
     loop {
@@ -195,20 +192,19 @@ pub async fn call(client: &mut Client, words: &[&[u8]]) -> Reply {
         let name = words[0].escape_ascii();
         assert!(
             tokio::time::Instant::now() < deadline,
-            "no answer to {name} within {SOON:?}: {why}"
+            "no reply to {name} within {SOON:?}: {why}"
         );
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
-/// Returns the id of the leader, or `None` if no node reports that it leads.
+/// Returns the id of the leader, or `None` if no node claims to be the leader.
 pub async fn current_leader(cluster: &LocalCluster) -> Option<u32> {
     let statuses = cluster.statuses().await;
     api::status::leader(statuses.iter().flatten()).map(|leader| leader.id)
 }
 
-/// Returns the status of a running node. Repeats the request, because a busy machine may delay the
-/// answer.
+/// Returns the status of a running node. Retries, because a busy machine may delay the response.
 pub async fn status_of(cluster: &LocalCluster, id: u32) -> NodeStatus {
     let mut status = None;
     until(&format!("the status of n{id}"), async || {
@@ -216,11 +212,11 @@ pub async fn status_of(cluster: &LocalCluster, id: u32) -> NodeStatus {
         status.is_some()
     })
     .await;
-    status.expect("just seen")
+    status.expect("the wait ended with a status")
 }
 
-/// Returns the total size of all files below `directory`. Ignores files that are deleted during the
-/// count.
+/// Returns the total size in bytes of all files under `directory`, ignoring files that are deleted
+/// during the walk.
 pub fn bytes_below(directory: &Path) -> u64 {
     let mut sum = 0;
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
@@ -241,7 +237,7 @@ pub fn memory_bytes(pid: u32, name: &str) -> u64 {
     line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() * 1024
 }
 
-/// Returns the size of a node's memory, of its journal and of its snapshots, in bytes.
+/// Returns a node's resident memory, journal size and snapshot size, in bytes.
 pub fn held_by(node: &LocalNode) -> [u64; 3] {
     let dir = node.data_dir();
     let below = |name| bytes_below(&dir.join(name));
@@ -266,14 +262,14 @@ pub fn description(verb: &str, new: &MemberConfig) -> Vec<String> {
     words.into_iter().chain(version).map(str::to_owned).collect()
 }
 
-/// Runs `paxos-node admin member …` at node `at`. Returns its output or its error message.
+/// Runs `paxos-node admin member …` on node `at`. Returns its output or its error message.
 pub fn member(cluster: &LocalCluster, at: u32, words: &[impl AsRef<str>]) -> Result<Value, String> {
     let words = ["admin", "member"].into_iter().chain(words.iter().map(AsRef::as_ref));
     let answer = ask_node(&cluster.nodes[at as usize - 1], words)?;
     Ok(serde_json::from_str(&answer).expect("JSON"))
 }
 
-/// Runs `paxos-node admin …` at node `at`. Returns its output or its error message.
+/// Runs `paxos-node admin …` on node `at`. Returns its output or its error message.
 pub fn admin(cluster: &LocalCluster, at: u32, words: &str) -> Result<String, String> {
     ask_node(&cluster.nodes[at as usize - 1], ["admin"].into_iter().chain(words.split(' ')))
 }
@@ -284,15 +280,16 @@ pub async fn request_snapshot(cluster: &TestCluster, at: u32) {
     admin(cluster, at, &format!("snapshot {}", slot + 1)).unwrap();
 }
 
-/// Returns the number of files that a node has repaired since its start.
+/// Returns the number of files that a node has repaired since it started.
 pub async fn repaired_count(cluster: &LocalCluster, id: u32) -> u64 {
     status_of(cluster, id).await.scrub.unwrap().repaired_count
 }
 
-/// Lets a node check all its files, and waits until they are whole. Returns its [`repaired_count`].
+/// Triggers a scrub on a node and waits until all its files are intact. Returns its
+/// [`repaired_count`].
 pub async fn scrub(cluster: &LocalCluster, id: u32) -> u64 {
     let answer: Value = serde_json::from_str(&admin(cluster, id, "scrub").unwrap()).unwrap();
-    until("the files are whole", async || {
+    until("the files are intact", async || {
         let now = status_of(cluster, id).await.scrub.unwrap();
         Some(now.finished_count) >= answer["finished_count"].as_u64() && now.damaged_count == 0
     })
@@ -300,7 +297,7 @@ pub async fn scrub(cluster: &LocalCluster, id: u32) -> u64 {
     repaired_count(cluster, id).await
 }
 
-/// Lets these nodes trim their logs up to the present slot. This takes two snapshots.
+/// Makes these nodes trim their logs up to the current slot. This takes two snapshots.
 pub async fn trim_logs(cluster: &TestCluster, nodes: &[u32]) {
     let mut client = Client::new(cluster.target(), 0);
     for &node in nodes {
@@ -340,7 +337,7 @@ pub async fn writes_per_second(load: &Load, during: Duration) -> f64 {
     (load.stats().total().writes_ok - writes) as f64 / began.elapsed().as_secs_f64()
 }
 
-/// Shows the median and the maximum of several measured times, and returns both.
+/// Prints and returns the median and the maximum of the measured times.
 pub fn show_times(what: &str, mut times: Vec<Duration>) -> (Duration, Duration) {
     times.sort();
     let (count, median, worst) = (times.len(), times[times.len() / 2], times[times.len() - 1]);
@@ -360,17 +357,17 @@ pub async fn counter(client: &mut Client, key: &str) -> i64 {
     match call(client, &[b"GET", key.as_bytes()]).await {
         Reply::Nil => 0,
         Reply::Bulk(digits) => String::from_utf8_lossy(&digits).parse().expect("a counter"),
-        other => panic!("{other:?} is no counter"),
+        other => panic!("{other:?} is not a counter"),
     }
 }
 
 /// Returns a number from an environment variable, or `None` if it is not set.
 pub fn number_from_env(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
-    Some(text.parse().unwrap_or_else(|_| panic!("{name}={text} is no number")))
+    Some(text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")))
 }
 
-/// Copies the files and subfolders of a folder, but not its sockets.
+/// Copies a directory recursively, skipping sockets.
 pub fn copy_dir(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {

@@ -1,4 +1,4 @@
-//! A real sshd on this machine, as the host of a test.
+//! A real sshd on this machine that acts as the remote host in a test.
 
 use std::fs;
 use std::net::TcpListener;
@@ -26,15 +26,15 @@ impl Sshd {
             crate::skipped("no /usr/sbin/sshd here");
             return None;
         }
-        // After a login as root, `paxos-host` refuses folders that a group can write.
+        // When logged in as root, `paxos-host` rejects group-writable directories.
         rustix::process::umask(0o022.into());
         let folder = tempfile::tempdir().unwrap();
         let path = |name: &str| folder.path().join(name);
         keygen(&path("host_key"));
         keygen(&path("user_key"));
         fs::copy(path("user_key.pub"), path("authorized_keys")).unwrap();
-        // sshd needs this empty folder. Ignore errors: if this user has no right to create the
-        // folder, the system has already created it.
+        // sshd needs this empty directory. Ignore errors: if this user may not create it, the
+        // system has already done so.
         let _ = fs::create_dir_all("/run/sshd");
         // No test may change the real crontab of this account.
         fs::create_dir(path("bin")).unwrap();
@@ -72,8 +72,9 @@ impl Sshd {
     }
 
     pub async fn await_no_clients(&self) {
-        let ended = until("the end of all connections", async || self.clients() == 0);
-        // A longer wait would prove nothing: sshd itself ends an unfinished login after two minutes.
+        let ended = until("all connections are closed", async || self.clients() == 0);
+        // Waiting longer would prove nothing, because sshd itself drops an incomplete login after
+        // two minutes.
         tokio::time::timeout(Duration::from_secs(60), ended).await.expect("ssh is still connected");
     }
 
@@ -98,15 +99,15 @@ impl Sshd {
         }
     }
 
-    /// Creates the folders of a node. Root gives them to another account, because it would otherwise
-    /// create an account for the node on this machine.
+    /// Creates a node's directories. Under root, it also hands them to another account, because
+    /// deploying would otherwise create a node account on this machine.
     pub fn give_folders_away(&self, name: &str) {
         let give = "mkdir -p $0 $0-data && chmod 755 . && chown -R daemon $0 $0-data";
         Command::new("sh").args(["-c", give, name]).current_dir(&self.folder).output().unwrap();
     }
 
     /// Returns an inventory and its connected hosts, named n1, n2 and so on. All of them are this
-    /// machine, but each has its own folder in the folder of this test.
+    /// machine, but each has its own subdirectory of the test directory.
     pub async fn hosts(&self, deploy_dirs: &[&str]) -> (hosts::Inventory, Fleet) {
         let Ssh { port, identity_file, known_hosts, .. } = self.trusted().ssh;
         let (port, identity_file) = (port.unwrap(), identity_file.unwrap());
@@ -161,8 +162,7 @@ pub fn keygen(path: &Path) {
     assert!(status.success());
 }
 
-/// Returns a free port below the range from which the system assigns ports, so that no other
-/// process takes it soon.
+/// Returns a free port below the ephemeral range, so that no other process is likely to take it.
 pub fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let first = std::process::id() as u16 % 1_000 * 10;

@@ -1,4 +1,4 @@
-//! The result of an operation, and its report.
+//! The outcome of an operation, and how it is reported.
 
 use std::collections::BTreeMap;
 
@@ -14,20 +14,21 @@ use crate::error::{Error, Result};
 use crate::job::{Context, merge};
 
 pub struct Applied<'a> {
-    /// The executed plan for the nodes. If nothing was changed, this is the plan that was shown.
+    /// The plan that was executed on the nodes or, if nothing changed, the plan that was shown.
     pub plan: Plan,
-    /// The entry in the audit logs of the nodes. `None` if no node was changed.
+    /// The ID of the entry in the nodes' audit logs. `None` if no node was changed.
     pub audit_id: Option<String>,
     selected_nodes: Vec<&'a Host>,
     /// One error for each selected node that could not be reached or read.
     skipped_nodes: Vec<Error>,
-    /// The plans of the services that differed, by name.
+    /// The non-empty service plans, by service name.
     service_plans: BTreeMap<String, Plan>,
-    /// True if the work on a service has begun.
+    /// True once execution has started for any service.
     pub(super) has_changed_services: bool,
-    /// One error for each service that is not done.
+    /// One error for each service that did not complete.
     pub(super) failed_services: Vec<Error>,
-    /// The services whose start or restart is still to do, by the risk that the user has not allowed.
+    /// The services whose start or restart was postponed, grouped by the risk that the user did not
+    /// allow.
     pub(super) postponed: BTreeMap<RiskKind, Vec<String>>,
 }
 
@@ -45,7 +46,7 @@ impl<'a> Applied<'a> {
         }
     }
 
-    /// Notes a plan before it is shown.
+    /// Records a plan before it is shown.
     pub(super) fn note_planned(&mut self, planned: &Planned<'_>) {
         match planned.group {
             Group::Nodes => self.note_plan_of_nodes(planned),
@@ -56,7 +57,8 @@ impl<'a> Applied<'a> {
         }
     }
 
-    /// Notes an executed plan of the nodes. For a service, the report keeps the plan that was shown.
+    /// Records the plan that was executed on the nodes. For a service, the report keeps the plan
+    /// that was shown.
     pub(super) fn note_executed(&mut self, planned: &Planned<'_>, audit_id: String) {
         if let Group::Nodes = planned.group {
             self.note_plan_of_nodes(planned);
@@ -69,7 +71,8 @@ impl<'a> Applied<'a> {
         self.skipped_nodes = cluster::of_selected(&self.selected_nodes, planned.unasked.clone());
     }
 
-    /// Applies the stage's rule for failures: only a failure of the nodes ends the operation.
+    /// Handles a failure of `group`. A node failure aborts the operation; a service failure is only
+    /// recorded.
     pub(super) fn fail(&mut self, group: Group<'_>, error: Error) -> Result<()> {
         let Group::Service(host) = group else { return Err(error) };
         self.failed_services.push(error.on(&*host.name));
@@ -80,19 +83,21 @@ impl<'a> Applied<'a> {
         self.plan.differs() || !self.service_plans.is_empty()
     }
 
-    /// For operations that succeed without some hosts. Turns the failures of services into warnings.
+    /// Downgrades service failures to warnings and ignores skipped nodes, for operations that can
+    /// succeed without some hosts.
     pub fn tolerate_failures(&mut self, context: &Context) {
         self.skipped_nodes.clear();
         if !self.failed_services.is_empty() {
             context.ui.warn_all(self.failed_services.drain(..).map(|error| error.message()));
             context.ui.hint(
-                "when these hosts work, `paxosctl up --no-restart` sends them the new members",
+                "once these hosts are working again, run `paxosctl up --no-restart` to send them \
+                 the new member list",
             );
         }
     }
 
-    /// Prints the result of the command. `extra_json` has further fields for the JSON output. Returns true if
-    /// the caller should print what to do next.
+    /// Prints the command's result. `extra_json` holds additional fields for the JSON output.
+    /// Returns true if the caller should suggest the next step.
     pub fn report(
         &self,
         context: &Context,
@@ -120,7 +125,7 @@ impl<'a> Applied<'a> {
         should_say_next
     }
 
-    /// Returns the fields for `-o json`. There, the services are called `companions`.
+    /// Returns the fields for `-o json`, where services are called `companions`.
     fn json(&self, context: &Context) -> Value {
         let mut json = json!({ "dry_run": context.global.dry_run });
         if !self.selected_nodes.is_empty() {
@@ -146,12 +151,12 @@ impl<'a> Applied<'a> {
         [&self.skipped_nodes[..], &self.failed_services].concat()
     }
 
-    /// Returns an error unless all selected hosts are done.
+    /// Returns an error unless the operation completed on all selected hosts.
     pub fn into_result(self) -> Result<()> {
         let is_partly_done =
             self.has_changed_services && self.service_plans.len() > self.failed_services.len();
         if self.selected_nodes.is_empty() && !is_partly_done {
-            // No host is done, so do not report the errors as a partial success.
+            // No host succeeded, so do not report a partial success.
             return Error::merge(self.errors());
         }
         cluster::except_on(self.errors())

@@ -1,4 +1,4 @@
-//! Shows plans, and asks the user about them.
+//! Displays plans and prompts the user to confirm them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,8 +11,8 @@ use crate::error::{Error, Kind, Result};
 use crate::job::Context;
 use crate::ui::{Style, Ui};
 
-/// Prints the plan of the nodes, or the plans of services, equal ones only once. `failed_count` is
-/// the number of services that could not be planned.
+/// Prints the plan for the nodes, or the plans for services with identical plans merged.
+/// `failed_count` is the number of services that could not be planned.
 pub(super) fn show(context: &Context, plans: &[Planned<'_>], failed_count: usize) {
     let print = |text: String| {
         if !context.json() {
@@ -53,7 +53,7 @@ fn plan_with_summary(context: &Context, plan: &Plan) -> String {
     text + gap + &plan.summary()
 }
 
-/// Gives each line of a plan the colour of its sign.
+/// Colors each line of a plan according to its sign.
 fn styled(context: &Context, lines: &[Line]) -> String {
     let mut text = String::new();
     for line in lines {
@@ -68,16 +68,17 @@ fn styled(context: &Context, lines: &[Line]) -> String {
     text
 }
 
-/// The user's answer to the risks of a plan.
+/// The user's decision on the risks of a plan.
 pub(super) enum Consent {
     Given,
-    /// The start of a service waits for a later command, because of this risk. That is no error.
+    /// Because of this risk, starting the service is left to a later command. This is not an error.
     Postponed(RiskKind),
     Refused(Error),
 }
 
-/// Returns each plan with the user's answer to its risks. Plans with equal risks share one question.
-/// The `accepted` risks get none. A service that the user has selected is never postponed.
+/// Returns each plan with the user's decision on its risks. Plans with the same risks share one
+/// prompt, and there is no prompt for the `accepted` risks. An explicitly selected service is never
+/// postponed.
 pub(super) fn ask_about_risks<'a>(
     context: &Context,
     plans: Vec<Planned<'a>>,
@@ -101,7 +102,7 @@ pub(super) fn ask_about_risks<'a>(
             .cloned()
             .partition(is_postponable);
         let consent = if let Err(refusal) = ask_once(unavoidable) {
-            // Scripts rely on the exit code of a guard for a service.
+            // Scripts rely on the `GUARD` exit code when a service's risks are declined.
             let kind = if is_service { Kind::Guard } else { refusal.kind };
             Consent::Refused(Error { kind, ..refusal })
         } else if let Some(&Risk { kind, .. }) = postponable.first()
@@ -116,7 +117,7 @@ pub(super) fn ask_about_risks<'a>(
     answers
 }
 
-/// Asks the user about the risks of a plan that `--allow` does not name. `--yes` is not sufficient.
+/// Prompts for those risks of a plan that `--allow` does not cover. `--yes` is not sufficient.
 pub fn confirm_risks(context: &Context, risks: &BTreeSet<Risk>) -> Result<()> {
     let not_allowed: Vec<&Risk> =
         risks.iter().filter(|risk| !context.global.allow.contains(&risk.kind)).collect();
@@ -129,34 +130,34 @@ pub fn confirm_risks(context: &Context, risks: &BTreeSet<Risk>) -> Result<()> {
         context.ui.hint(remedy);
     }
     let effects = Vec::from_iter(not_allowed.iter().map(|risk| risk.effect.as_str())).join(". It ");
-    let question = format!("This plan {effects}. Do you want that?");
+    let question = format!("This plan {effects}. Continue?");
     context.ui.confirm_phrase(&question, "allow", &format!("--allow {}", kinds.join(",")))
 }
 
-/// Asks the user before nodes are restarted. With one or two voters, the cluster does not serve
-/// requests during a restart, so scripts need `--yes`.
+/// Prompts before nodes are restarted. With one or two voters the cluster is unavailable during a
+/// restart, so scripts must pass `--yes`.
 pub fn confirm_restarts(ui: &Ui, plan: &Plan) -> Result<()> {
     let Some(question) = restart_question(plan) else { return Ok(()) };
     if plan.voters <= 2 { ui.confirm(&question) } else { ui.confirm_on_terminal(&question) }
 }
 
-/// Returns the question before the restarts of a plan, or `None` if it restarts no node.
+/// Returns the confirmation prompt for a plan's restarts, or `None` if it restarts no node.
 pub fn restart_question(plan: &Plan) -> Option<String> {
     let verb = if plan.hosts.iter().any(|host| host.reboots()) { "Reboot" } else { "Restart" };
     let restarted = plan.hosts.iter().filter(|host| host.restarts() || host.reboots());
     let names: Vec<&str> = restarted.map(|host| host.name.as_str()).collect();
     Some(match names.as_slice() {
         [] => return None,
-        // With one or two voters, the quorum needs all of them.
+        // With one or two voters, a quorum requires all of them.
         _ if plan.voters <= 2 => {
-            "The cluster does not serve requests while a node restarts. Continue?".to_owned()
+            "The cluster will be unavailable while a node restarts. Continue?".to_owned()
         }
         [name] => format!("{verb} {name}?"),
-        names => format!("{verb} {}, one after the other?", names.join(", ")),
+        names => format!("{verb} {}, one at a time?", names.join(", ")),
     })
 }
 
-/// Asks before an operation whose purpose is to stop services.
+/// Prompts before an operation that explicitly stops, restarts or removes services.
 pub(super) fn confirm_services(
     ui: &Ui,
     operation: Operation<'_>,
@@ -169,6 +170,6 @@ pub(super) fn confirm_services(
         _ => return Ok(()),
     };
     let has_gateway = plans.iter().any(|it| it.plan.role == Role::Gateway);
-    let effect = if has_gateway { "The clients of a gateway lose their connections. " } else { "" };
+    let effect = if has_gateway { "Gateway clients will be disconnected. " } else { "" };
     ui.confirm(&format!("{effect}{verb} {}?", some_host_names(plans)))
 }

@@ -13,11 +13,11 @@ use crate::job::Context;
 
 const RETRY_LOCK_AFTER: Duration = Duration::from_secs(2);
 
-/// The option `--lock-wait`, for commands that can wait for the operator lock.
+/// The `--lock-wait` option, for commands that can wait for the operator lock.
 #[derive(Debug, clap::Args)]
 pub struct LockWait {
     /// Maximum time to wait if another operator holds the lock, such as `5m` [default: do not
-    /// wait]. The command makes its plan after the wait.
+    /// wait]. The plan is computed after the wait.
     #[arg(long, value_name = "TIME", value_parser = crate::cli::duration)]
     lock_wait: Option<Duration>,
 }
@@ -28,7 +28,7 @@ impl LockWait {
             && !context.interrupt.is_requested()
     }
 
-    /// Waits while another command holds the operator lock, at most for the time of `--lock-wait`.
+    /// Waits until no other command holds the operator lock, or until `--lock-wait` expires.
     /// Returns true if it had to wait.
     pub(super) async fn until_free(&self, context: &Context, fleet: &Fleet) -> bool {
         let mut has_waited = false;
@@ -36,7 +36,7 @@ impl LockWait {
             && let Some(Holder { who, what, .. }) = lock::live(fleet).await
         {
             if !has_waited {
-                context.ui.say(format!("waiting for the operator lock: {who} runs {what:?}"));
+                context.ui.say(format!("waiting for the operator lock: {who} is running {what:?}"));
             }
             has_waited = true;
             tokio::time::sleep(RETRY_LOCK_AFTER).await;
@@ -44,8 +44,8 @@ impl LockWait {
         has_waited
     }
 
-    /// Runs `work` under the operator lock. Returns the id of the audit log entry, and the result
-    /// of `work`.
+    /// Runs `work` under the operator lock. Returns the audit log entry ID and the result of
+    /// `work`.
     pub async fn hold<T>(
         &self,
         context: &Context,
@@ -61,7 +61,7 @@ impl LockWait {
             let outcome = under_lock(inventory, fleet, command, progress, &work).await;
             context.ui.finish_progress();
             match outcome {
-                // Another command has taken the lock first. Wait for the lock again.
+                // Another command took the lock first. Go back to waiting.
                 Err(error) if error.kind == Kind::Lock && self.may_wait(context) => {}
                 outcome => return outcome,
             }

@@ -10,7 +10,7 @@ use super::selection::select;
 use crate::error::{self, Error, Kind, Result};
 use crate::job::Context;
 
-/// Returns the maximum number of hosts to work on at the same time.
+/// Returns the maximum number of hosts to work on in parallel.
 pub fn parallel(context: &Context, inventory: &Inventory) -> usize {
     context.global.parallel.map_or(inventory.max_parallel, usize::from)
 }
@@ -30,9 +30,9 @@ pub async fn connect_all(context: &Context, inventory: &Inventory) -> Fleet {
     connect(context, inventory, &inventory.hosts.iter().collect::<Vec<_>>()).await
 }
 
-/// Connects to all hosts for a command that changes some of them. A host counts as unreachable if
-/// `paxosctl` cannot write the operator lock there. Otherwise, one bad disk would block all
-/// changes. A dry run takes no lock, and must not write to any host.
+/// Connects to all hosts for a command that changes some of them. A host on which `paxosctl` cannot
+/// write the operator lock is treated as unreachable, so that one bad disk does not block all
+/// changes. A dry run skips this check, because it takes no lock and must not write to any host.
 pub async fn connect_to_change(context: &Context, inventory: &Inventory) -> Fleet {
     let mut fleet = connect_all(context, inventory).await;
     if context.global.dry_run {
@@ -40,7 +40,7 @@ pub async fn connect_to_change(context: &Context, inventory: &Inventory) -> Flee
     }
     let unwritable = lock::skip_unwritable(&mut fleet).await;
     if context.has_selection() {
-        // The callers report only the errors of selected hosts.
+        // Callers only report errors for selected hosts, so warn here.
         context.ui.warn_all(
             unwritable.iter().map(|it| it.message().and("; treating this host as unreachable")),
         );
@@ -55,13 +55,13 @@ pub fn of_selected(selected: &[&Host], errors: impl IntoIterator<Item = Error>) 
     errors.into_iter().filter(is_selected).collect()
 }
 
-/// Fails if one of `host_errors` is about a selected host, unless `may_skip` is true.
+/// Fails if any of `host_errors` concerns a selected host, unless `may_skip` is true.
 pub fn refuse_skipped(selected: &[&Host], host_errors: &[Error], may_skip: bool) -> Result<()> {
     if may_skip {
         return Ok(());
     }
     Error::merge(of_selected(selected, host_errors.to_vec())).map_err(|error| {
-        error.and_hint("`--skip-unreachable` skips this host and continues with the others")
+        error.and_hint("use `--skip-unreachable` to skip this host and continue with the others")
     })
 }
 
@@ -69,7 +69,7 @@ fn host_names(errors: &[Error]) -> Vec<&str> {
     errors.iter().filter_map(|error| error.host.as_deref()).collect()
 }
 
-/// Returns the JSON fields that name the skipped hosts, or null if there are none.
+/// Returns the JSON fields that list the skipped hosts, or null if there are none.
 pub fn skipped_json(skipped: &[Error]) -> Value {
     match host_names(skipped).as_slice() {
         [] => Value::Null,
@@ -77,9 +77,9 @@ pub fn skipped_json(skipped: &[Error]) -> Value {
     }
 }
 
-/// Returns an error if hosts were skipped. `errors` holds the reason for each of them.
+/// Returns a partial-success error if any hosts were skipped. `errors` holds the reason for each.
 pub fn except_on(errors: Vec<Error>) -> Result<()> {
     let doing = format!("done, except on {}", host_names(&errors).join(", "));
-    let hint = "solve the problems of these hosts, and run the command again";
+    let hint = "fix the problems on these hosts and run the command again";
     Error::merge(errors).map_err(|error| Error::new(Kind::Partly, doing).hint(hint).and(error))
 }

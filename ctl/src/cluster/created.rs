@@ -1,6 +1,7 @@
-//! The file `INVENTORY.created`, which says that the cluster of an inventory has data worth restoring.
-//! `restore` writes it, and so does `up` if the inventory has `[backup]`. If all hosts are replaced, nothing
-//! else shows the former cluster. `up` then asks before it creates an empty one.
+//! The `INVENTORY.created` marker file, which records that an inventory's cluster has data worth
+//! restoring. It is written by `restore`, and by `up` if the inventory has `[backup]`. If all hosts
+//! are replaced, it is the only evidence of the previous cluster, and makes `up` prompt before
+//! creating an empty one.
 
 use std::fs;
 use std::path::PathBuf;
@@ -10,13 +11,13 @@ use hosts::Inventory;
 use crate::files;
 use crate::job::Context;
 
-/// True if the file `INVENTORY.created` exists and names this cluster.
+/// True if `INVENTORY.created` exists and names this cluster.
 pub fn is_recorded(context: &Context, inventory: &Inventory) -> bool {
     let found = record_path(context).and_then(|path| fs::read_to_string(path).ok());
     found.is_some_and(|text| text.lines().next() == Some(&inventory.cluster.name))
 }
 
-/// Writes the file `INVENTORY.created`. An error is ignored, because its folder may be read-only.
+/// Writes `INVENTORY.created`. Errors are ignored, because the directory may be read-only.
 pub fn record(context: &Context, inventory: &Inventory) {
     if context.global.dry_run || is_recorded(context, inventory) {
         return;
@@ -31,7 +32,7 @@ pub fn record(context: &Context, inventory: &Inventory) {
     }
 }
 
-/// Removes the file `INVENTORY.created`, if this is possible.
+/// Removes `INVENTORY.created`, ignoring errors.
 pub fn forget(context: &Context) {
     if !context.global.dry_run
         && let Some(path) = record_path(context)
@@ -40,7 +41,7 @@ pub fn forget(context: &Context) {
     }
 }
 
-/// Returns `None` if the inventory is not a file, such as stdin.
+/// Returns `None` if the inventory is not a regular file, for example stdin.
 fn record_path(context: &Context) -> Option<PathBuf> {
     let inventory = context.global.inventory.canonicalize().ok().filter(|it| it.is_file())?;
     let mut path = inventory.into_os_string();

@@ -1,8 +1,8 @@
-//! Lets commands in another terminal find and use the cluster of `paxosctl run`.
+//! Lets commands in another terminal discover and use a `paxosctl run` cluster.
 //!
-//! Such a cluster has no inventory and no sshd, so `-i` names its folder. While it runs, `run` holds
-//! a mark in this folder (see [`marks`]), and other commands find the mark in `/proc`. So no list of
-//! clusters exists that a killed `run` could leave behind.
+//! Such a cluster has no inventory and no sshd, so `-i` takes its directory instead. `run` holds a
+//! locked marker file in that directory (see [`marks`]), which other commands find through `/proc`.
+//! This avoids a registry of clusters, in which a killed `run` would leave stale entries.
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
@@ -28,19 +28,19 @@ const MARK: &str = "open-in-paxosctl-run";
 /// The argument `run` as it appears in `/proc/PID/cmdline`.
 const RUN_ARGUMENT: &str = "\0run\0";
 
-/// The cluster of a `paxosctl run`, as another process sees it.
+/// A `paxosctl run` cluster, as seen from another process.
 pub struct RunCluster {
     spec: Spec,
 }
 
-/// Lets other commands find the cluster in `dir`, until the returned file is closed.
+/// Makes the cluster in `dir` discoverable until the returned file is closed.
 pub fn announce(dir: &Path) -> Result<File> {
     let path = dir.join(MARK);
     marks::hold(&path).map_err(file_error("write", &path))
 }
 
-/// If the user has named no inventory and a `paxosctl run` is running, selects its cluster. A running
-/// cluster of `make ssh_up` has priority, so that `status` and `stop` mean the same cluster.
+/// Selects the cluster of a running `paxosctl run` if the user specified no inventory. A running
+/// `make ssh_up` cluster takes precedence, so that `status` and `stop` refer to the same cluster.
 pub fn prefer(global: &mut Global, ui: &Ui) -> Result<()> {
     if global.source != Source::Default || loopback::state() == State::Running {
         return Ok(());
@@ -53,10 +53,10 @@ pub fn prefer(global: &mut Global, ui: &Ui) -> Result<()> {
             Err(error) if dir.starts_with(&here) => {
                 let (why, dir) = (Message::join(&error.causes, ": "), quote_path(&dir));
                 ui.warn(format!(
-                    "ignoring the cluster in {dir}, because {why}; `-i {dir}` selects it"
+                    "ignoring the cluster in {dir}, because {why}; use `-i {dir}` to select it"
                 ));
             }
-            // Root sees the clusters of all accounts, and a warning about each would only disturb.
+            // Root sees every account's clusters, and a warning for each would just be noise.
             Err(_) => {}
         }
     }
@@ -67,8 +67,8 @@ pub fn prefer(global: &mut Global, ui: &Ui) -> Result<()> {
     Ok(())
 }
 
-/// Chooses among the folders of clusters. Prefers those below the folder `here`, and returns their
-/// relative paths. Returns `None` without any folder, and an error if several remain.
+/// Picks one of the cluster directories. Those under `here` are preferred, and are returned as
+/// relative paths. Returns `None` if there are none, and an error if the choice is ambiguous.
 fn choose_folder<'a>(folders: &'a [PathBuf], here: &Path) -> Result<Option<&'a Path>> {
     let mut choices: Vec<&Path> = Vec::new();
     for dir in folders {
@@ -86,25 +86,28 @@ fn choose_folder<'a>(folders: &'a [PathBuf], here: &Path) -> Result<Option<&'a P
     }
     let options: Vec<String> =
         choices.iter().map(|dir| format!("`-i {}`", quote_path(dir))).collect();
-    Err(Error::usage(format!("{} clusters of `paxosctl run` run on this machine", options.len()))
-        .hint(format!("select one with {}", options.join(" or "))))
+    Err(Error::usage(format!(
+        "{} `paxosctl run` clusters are running on this machine",
+        options.len()
+    ))
+    .hint(format!("select one with {}", options.join(" or "))))
 }
 
-/// Says which cluster the command uses, and returns its inventory. `read` reads an inventory file.
-/// The second result is `None` unless the cluster belongs to a `paxosctl run`.
+/// Prints which cluster the command uses and returns its inventory. `read` loads an inventory file.
+/// The second value is `Some` only for a `paxosctl run` cluster.
 pub fn load(
     context: &Context,
     read: fn(&Context) -> Result<Inventory>,
 ) -> Result<(Inventory, Option<RunCluster>)> {
     let Global { inventory: path, source, .. } = &context.global;
     if !cluster::is_folder_of_run(&context.global) {
-        // `read` names the default file itself, for all commands.
+        // `read` already prints the default inventory's path, for every command.
         if *source != Source::Default {
             context.ui.say(format!("inventory: {} ({source})", path.display()));
         }
         return Ok((read(context)?, None));
     }
-    context.ui.say(format!("cluster of `paxosctl run`: {} ({source})", path.display()));
+    context.ui.say(format!("`paxosctl run` cluster: {} ({source})", path.display()));
     let cluster = RunCluster::read(path)?;
     Ok((cluster.inventory()?, Some(cluster)))
 }
@@ -121,20 +124,22 @@ impl RunCluster {
             .filter(|first_client| {
                 servers <= SERVERS_MAX && first_client.port() <= highest_base_port(servers)
             })
-            .ok_or_else(|| file_error("use", &path)("`paxosctl run` has not written this file"))?;
+            .ok_or_else(|| {
+                file_error("use", &path)("this file was not written by `paxosctl run`")
+            })?;
         let dir = fs::canonicalize(dir).map_err(file_error("find", dir))?;
-        // This process starts no node, so it needs no program.
+        // This process starts no nodes, so it needs no binary.
         let spec = Spec::new(servers, &dir, PathBuf::new());
         Ok(RunCluster { spec: Spec { base_port: first_client.port(), ..spec } })
     }
 
-    /// Makes up an inventory of the local nodes, so that commands can treat them like hosts.
+    /// Synthesizes an inventory for the local nodes, so that commands can treat them like hosts.
     fn inventory(&self) -> Result<Inventory> {
         let mut text = "schema = 1\ncluster.name = \"local\"\n\
                         security = { peers = \"plain\", clients = \"open\" }\n"
             .to_owned();
         for LocalNode { id, name, listen, .. } in (1..=self.spec.servers).map(|id| self.node(id)) {
-            // No command uses the two folders, but each node of a host must have its own.
+            // These two directories are never used, but must be distinct for each node on a host.
             text += &format!(
                 "[[host]]\nname = \"{name}\"\nid = {id}\naddress = \"{}\"\n\
                  deploy_dir = \"/unused/{name}/deploy\"\ndata_dir = \"/unused/{name}/data\"\n",
@@ -152,20 +157,20 @@ impl RunCluster {
         LocalNode::new(&self.spec, id)
     }
 
-    /// Returns an error if the `paxosctl run` of this cluster has ended, or if this account may not
-    /// change its folder.
+    /// Returns an error if this cluster's `paxosctl run` has exited, or if the current account
+    /// cannot write to its directory.
     pub fn check_running(&self) -> Result<()> {
         let Spec { dir, servers, base_port, .. } = &self.spec;
         if marks::open_held(&dir.join(MARK)).is_some() {
             return rustix::fs::access(dir, rustix::fs::Access::WRITE_OK).map_err(|cause| {
                 file_error("use the cluster in", dir)(cause)
-                    .hint("run the command under the account that runs this cluster")
+                    .hint("run the command as the account that runs this cluster")
             });
         }
         let parent = quote_path(dir.parent().unwrap_or(dir));
-        Err(Error::usage("the `paxosctl run` of this cluster has ended").hint(format!(
-            "to continue with its data, run: paxosctl run --keep --servers {servers} --base-port \
-             {base_port} --dir {parent}"
+        Err(Error::usage("this cluster's `paxosctl run` has exited").hint(format!(
+            "to restart it with the same data, run: paxosctl run --keep --servers {servers} \
+             --base-port {base_port} --dir {parent}"
         )))
     }
 }

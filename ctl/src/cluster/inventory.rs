@@ -1,4 +1,4 @@
-//! Loads the inventory that the command line selects.
+//! Loads the inventory selected on the command line.
 
 use std::path::Path;
 
@@ -16,7 +16,7 @@ use crate::ui::Style;
 const COMMANDS_FOR_RUN: &str =
     "`status`, `logs`, `call`, `bench`, `user`, `start`, `import` and `export`";
 
-/// Returns true if the selected cluster is the folder of a `paxosctl run`, and not an inventory.
+/// Returns true if the selected cluster is a `paxosctl run` directory rather than an inventory.
 pub fn is_folder_of_run(global: &Global) -> bool {
     // The default inventory is always a file, and `-` stands for stdin.
     let may_be_folder = global.source != Source::Default && global.inventory.as_os_str() != "-";
@@ -31,11 +31,11 @@ pub fn load_inventory(context: &Context) -> Result<Inventory> {
     Ok(inventory)
 }
 
-/// Reads the inventory without showing warnings, for commands that do not deploy it.
+/// Loads the inventory without printing its warnings, for commands that do not deploy it.
 pub fn load_inventory_quietly(context: &Context) -> Result<Inventory> {
     if is_folder_of_run(&context.global) {
-        return Err(Error::usage("this command cannot work with a cluster of `paxosctl run`")
-            .because("it needs hosts with sshd, and an inventory of them")
+        return Err(Error::usage("this command does not support `paxosctl run` clusters")
+            .because("it needs an inventory of hosts that run sshd")
             .hint(format!("only {COMMANDS_FOR_RUN} work with this cluster")));
     }
     let path = &context.global.inventory;
@@ -43,22 +43,27 @@ pub fn load_inventory_quietly(context: &Context) -> Result<Inventory> {
         return Err(Error::usage("no cluster is selected")
             .because(format!("the default inventory {} does not exist", path.display()))
             .hint(format!(
-                "name an inventory with -i or PAXOS_INVENTORY; `paxosctl init HOST… > mine.toml` \
-                 writes one. In the source, `make ssh_up` creates a cluster on this machine. Only \
-                 {COMMANDS_FOR_RUN} also find a running `paxosctl run`",
+                "specify an inventory with -i or PAXOS_INVENTORY; \
+                 `paxosctl init HOST… > mine.toml` generates one. In a source checkout, \
+                 `make ssh_up` creates a local cluster. Only {COMMANDS_FOR_RUN} also detect a \
+                 running `paxosctl run`",
             )));
     }
     // The path has the form `ssh://HOST`.
     if path.starts_with("ssh:") {
-        return Err(Error::usage("cannot use an inventory on a host")
-            .because("an attacker who controls this host would control all other hosts")
-            .hint("save it with `paxosctl init --from HOST HOST > mine.toml`, and read the file"));
+        return Err(Error::usage("cannot use an inventory stored on a remote host")
+            .because("an attacker who controls that host would gain control of all the others")
+            .hint(
+                "save a local copy with `paxosctl init --from HOST HOST > mine.toml`, and review \
+                 it",
+            ));
     }
-    // The printed commands name the default inventory with -i, while PAXOS_INVENTORY is set.
+    // Compare the path, not its source: while PAXOS_INVENTORY is set, suggested commands pass the
+    // default inventory with -i.
     if path == Path::new(DEFAULT_INVENTORY) && loopback::state() == State::Copied {
-        return Err(Error::usage("cannot use the cluster of this directory")
+        return Err(Error::usage("cannot use this directory's cluster")
             .because("its inventory was copied from another checkout, which owns that cluster")
-            .hint("`make ssh_up` creates a cluster for this checkout"));
+            .hint("run `make ssh_up` to create a cluster for this checkout"));
     }
     if context.global.source == Source::Default {
         check_default_inventory(context, path)?;
@@ -73,20 +78,23 @@ pub fn load_inventory_quietly(context: &Context) -> Result<Inventory> {
     Ok(inventory)
 }
 
-/// Checks that the cluster of `make ssh_up` can be used, and tells the user that it is selected.
+/// Checks that the `make ssh_up` cluster is usable, and reports that it is selected.
 fn check_default_inventory(context: &Context, path: &Path) -> Result<()> {
     let path = std::path::absolute(path).map_err(file_error("find", path))?;
     check_owner(&path)?;
     if loopback::state() == State::Stopped {
-        return Err(Error::new(Kind::Unavailable, "cannot use the cluster of this directory")
+        return Err(Error::new(Kind::Unavailable, "cannot use this directory's cluster")
             .because("its private sshd is stopped")
-            .hint("`make ssh_up` starts the sshd and the cluster; -i selects another cluster"));
+            .hint(
+                "run `make ssh_up` to start the sshd and the cluster, or select another cluster \
+                 with -i",
+            ));
     }
     context.ui.say(format!("inventory: {} ({})", quote_path(&path), Source::Default));
     Ok(())
 }
 
-/// Prints `INSECURE: …` for every protection that the inventory switches off.
+/// Prints `INSECURE: …` for every protection that the inventory disables.
 pub fn show_insecure(context: &Context, inventory: &Inventory) {
     for exception in inventory.insecure() {
         let word = context.ui.on_stderr("INSECURE:", Style::Warn);
@@ -96,8 +104,9 @@ pub fn show_insecure(context: &Context, inventory: &Inventory) {
 
 pub fn ssh_address(text: &str) -> Result<SshAddress<'_>> {
     SshAddress::parse(text).map_err(|why| {
-        Error::usage(format!("`{text}` is not the address of a host"))
-            .because(why)
-            .hint("write [USER@]HOST[:PORT]. If a port follows an IPv6 address, write the address in brackets")
+        Error::usage(format!("`{text}` is not a valid host address")).because(why).hint(
+            "use [USER@]HOST[:PORT]. Put an IPv6 address in brackets if it is followed by a \
+                 port",
+        )
     })
 }

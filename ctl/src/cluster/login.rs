@@ -1,4 +1,4 @@
-//! How a command logs in to a node as a Redis client.
+//! Connects and authenticates a command to the nodes as a Redis client.
 
 use std::time::Duration;
 
@@ -11,13 +11,13 @@ use redis_client::{Lost, Target, Tls};
 
 use crate::error::{Error, Kind, Result};
 
-/// The options for the user and the password of a Redis client.
+/// The user and password options for Redis authentication.
 #[derive(Debug, clap::Args)]
 pub struct Login {
-    /// Name of the user to log in as [default: no login].
+    /// User to authenticate as [default: no authentication].
     #[arg(long, value_name = "NAME", env = "PAXOS_USER")]
     user: Option<String>,
-    /// Name of the environment variable that contains the password.
+    /// Environment variable to read the password from.
     #[arg(long, value_name = "VARIABLE", default_value = "PAXOS_PASSWORD")]
     password_env: String,
     /// Read the password from the first line of stdin.
@@ -26,8 +26,8 @@ pub struct Login {
 }
 
 impl Login {
-    /// Returns how a client on this machine reaches the `selected` nodes. It follows redirects only to
-    /// hosts of the inventory.
+    /// Returns the settings with which a client on this machine connects to the `selected` nodes.
+    /// It follows redirects only to hosts in the inventory.
     pub async fn target(
         &self,
         inventory: &Inventory,
@@ -44,7 +44,7 @@ impl Login {
         })
     }
 
-    /// Returns the name and the password of the user, or `None` without a user.
+    /// Returns the user name and password, or `None` if no user was specified.
     pub fn credentials(&self) -> Result<Option<(String, String)>> {
         let password = if self.password_stdin {
             let mut text = String::new();
@@ -57,31 +57,33 @@ impl Login {
         };
         match (&self.user, password) {
             (Some(user), Some(password)) => Ok(Some((user.clone(), password))),
-            (Some(user), None) => {
-                Err(Error::usage(format!("the password of user {user} is missing")).hint(format!(
-                    "write the password into the environment variable {}, or use --password-stdin",
-                    self.password_env
-                )))
-            }
+            (Some(user), None) => Err(Error::usage(format!(
+                "no password was provided for user {user}"
+            ))
+            .hint(format!(
+                "set the environment variable {} to the password, or use --password-stdin",
+                self.password_env
+            ))),
             (None, _) => Ok(None),
         }
     }
 }
 
-/// Returns the TLS settings for the client ports, or `None` if the inventory has no TLS. A command never
-/// falls back to a plain connection, because an attacker could then get the password.
+/// Returns the TLS settings for the client ports, or `None` if the inventory does not enable TLS.
+/// Commands never fall back to plaintext, which could expose the password to an attacker.
 fn tls(inventory: &Inventory) -> Result<Option<Tls>> {
     let Some(tls) = &inventory.tls else { return Ok(None) };
     Ok(Some(Trust::of(tls.certificates.ca())?.client_config()))
 }
 
-/// Returns the hint that tells how programs connect to the cluster.
+/// Returns a hint on how applications connect to the cluster.
 pub fn gateway_hint(inventory: &Inventory) -> String {
     if let Some(gateway) = inventory.gateways().next() {
         let address = monitoring::monitor::local((gateway.listen, gateway.client_port).into());
         let socket = gateway.socket().map(|it| format!(" or {}", it.display())).unwrap_or_default();
         return format!(
-            "connect your programs to the gateway of their machine, such as {address}{socket} on {}",
+            "connect your applications to the gateway on their machine, such as {address}{socket} \
+             on {}",
             gateway.address
         );
     }
@@ -95,10 +97,10 @@ pub fn gateway_hint(inventory: &Inventory) -> String {
             command += &format!(" --ca {}", quote_path(ca));
         }
     }
-    format!("run `{command}` beside your programs, and connect them to 127.0.0.1:6379")
+    format!("run `{command}` alongside your applications, and connect them to 127.0.0.1:6379")
 }
 
-/// Says in plain words why a connection has failed.
+/// Returns a human-readable reason for a connection failure.
 pub fn explain(lost: &Lost) -> String {
     harmless_text(&match lost {
         Lost::Handshake(error) => format!("the TLS handshake failed: {}", explain_io(error)),
@@ -107,18 +109,18 @@ pub fn explain(lost: &Lost) -> String {
     })
 }
 
-/// Returns the error for a command that the node has answered with the error reply `reply`. Such a
-/// command was not executed.
+/// Converts the node's error reply `reply` into an error. Such a reply means that the command was
+/// not executed.
 pub fn refused(command: &str, reply: &str) -> Error {
     let doing = format!("cannot execute {}", command.to_uppercase());
     let error_code = reply.split(' ').next().unwrap_or_default();
     match error_code {
         "TRYAGAIN" => Error::new(Kind::Unavailable, doing)
             .because(reply)
-            .hint("the command was not executed; `paxosctl status` shows the state of the cluster"),
+            .hint("the command was not executed; check the cluster with `paxosctl status`"),
         "NOAUTH" | "WRONGPASS" => login_refused(&doing, reply),
         "NOPERM" => Error::new(Kind::Remote, doing).because(reply).hint(
-            "`paxosctl user list` shows the rules of the users; choose another one with `--user`",
+            "`paxosctl user list` shows each user's permissions; select another user with `--user`",
         ),
         _ => Error::new(Kind::Remote, doing).because(reply),
     }
@@ -126,7 +128,7 @@ pub fn refused(command: &str, reply: &str) -> Error {
 
 pub fn login_refused(doing: &str, cause: &str) -> Error {
     Error::new(Kind::Remote, doing).because(cause).hint(
-        "log in with `--user NAME`, and write the password into the environment variable \
-         PAXOS_PASSWORD",
+        "authenticate with `--user NAME`, and set the environment variable PAXOS_PASSWORD to the \
+         password",
     )
 }

@@ -1,4 +1,4 @@
-//! Selects hosts with the options `-n` and `-l`.
+//! Host selection with the `-n` and `-l` options.
 
 use hosts::{Host, Inventory, Selection};
 
@@ -23,7 +23,7 @@ pub fn select_all<'a>(context: &Context, inventory: &'a Inventory) -> Result<Vec
         .map_err(|error| Error::usage(error.message).hint(error.hint))
 }
 
-/// Returns the selected nodes, and apart from them the selected services. One list can be empty.
+/// Returns the selected nodes and the selected services separately. One of the lists may be empty.
 pub fn select_by_kind<'a>(
     context: &Context,
     inventory: &'a Inventory,
@@ -31,7 +31,8 @@ pub fn select_by_kind<'a>(
     Ok(select_all(context, inventory)?.into_iter().partition(|host| host.is_node()))
 }
 
-/// Returns the hosts of any kind that `-n` and `-l` select. Without these options, returns the nodes.
+/// Returns the hosts of any kind that `-n` and `-l` select, or all nodes if neither option is
+/// given.
 pub fn select_or_nodes<'a>(context: &Context, inventory: &'a Inventory) -> Result<Vec<&'a Host>> {
     if context.has_selection() {
         select_all(context, inventory)
@@ -40,7 +41,7 @@ pub fn select_or_nodes<'a>(context: &Context, inventory: &'a Inventory) -> Resul
     }
 }
 
-/// Returns the error `why` if the user has selected hosts with `-n` or `-l`.
+/// Fails with the message `why` if the user selected hosts with `-n` or `-l`.
 pub fn refuse_selection(context: &Context, why: &str) -> Result<()> {
     match context.has_selection() {
         false => Ok(()),

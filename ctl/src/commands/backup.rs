@@ -12,21 +12,22 @@ use crate::error::{file_error, internal};
 use crate::files::backup_file;
 use crate::job::{self, Context};
 
-/// Copy all data of the running cluster into a file.
+/// Back up the running cluster to a file.
 ///
-/// The backup contains every write that was acknowledged before the command began. The cluster
-/// serves requests during the backup. At the end, the command reads the file again, and compares
-/// its state hash with the state hash on the host. `paxosctl restore` starts a new cluster from the
-/// file.
+/// The backup contains every write that was acknowledged before the command started. The cluster
+/// keeps serving requests during the backup. Afterwards, the command reads the file back and
+/// compares its state hash with the one on the host. Use `paxosctl restore` to start a new cluster
+/// from the file.
 ///
-/// For regular backups, write `[backup]` into the inventory. Then the hosts send them by themselves.
+/// For scheduled backups, add `[backup]` to the inventory. The hosts then upload backups
+/// automatically.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// File for the backup, or a folder in which the command creates this file. `-` writes to
-    /// stdout [default: the current folder].
+    /// Backup file to write, or a directory to create it in. `-` writes to stdout [default: the
+    /// current directory].
     file: Option<PathBuf>,
-    /// After the backup, delete the oldest backups of this cluster in the folder until N are left.
-    /// Backups of other clusters stay, and so do those from before a `restore`.
+    /// After the backup, keep only the N newest backups of this cluster in the directory. Backups
+    /// of other clusters, and backups from before a `restore`, are never deleted.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     keep: Option<u16>,
 }
@@ -43,8 +44,8 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         ));
     }
     if args.keep.is_some() && !file_or_folder.is_dir() {
-        return Err(Error::usage(format!("{} is not a folder", file_or_folder.display()))
-            .hint("`--keep` needs a folder for the backups: create it first"));
+        return Err(Error::usage(format!("{} is not a directory", file_or_folder.display()))
+            .hint("`--keep` needs a backup directory: create it first"));
     }
     let fleet = cluster::connect_all(context, &inventory).await;
     let progress = job::progress(context);
@@ -63,17 +64,17 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let path = if file_or_folder.is_dir() { file_or_folder.join(name) } else { file_or_folder };
     if path.exists() {
         return Err(Error::usage(format!(
-            "cannot write the backup to {}, because this file exists already",
+            "cannot write the backup to {}: the file already exists",
             path.display()
         ))
-        .hint("give a folder instead of a file. Then each backup gets a new file name"));
+        .hint("pass a directory instead of a file, so that each backup gets a new file name"));
     }
     let (partial, mut file) =
         local_file::create_private(&path).map_err(file_error("write", &path))?;
     let copied = take(&inventory, &fleet, &mut file, &progress).await?;
     let (releases, why_unchecked) =
         match deploy::artifacts::release::find(&inventory.cluster.binary) {
-            Ok(releases) => (releases, "`binary` names no program for this machine".to_owned()),
+            Ok(releases) => (releases, "`binary` has no build for this machine".to_owned()),
             Err(error) => (Default::default(), error.to_string()),
         };
     let is_checked = backup_file::finish(partial, file, &path, &copied.facts, &releases).await?;
@@ -82,7 +83,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
             backup_file::prune(&path, &series, keep.into())?
         }
         Some(_) => {
-            context.ui.warn("no backup was deleted, because the nodes name different clusters");
+            context.ui.warn("no backups were deleted, because the nodes report different clusters");
             0
         }
         None => 0,

@@ -14,61 +14,64 @@ use crate::error::{Error, Kind, Result};
 use crate::job::Context;
 use crate::ui::Cell;
 
-/// Measure the speed of the cluster with test clients.
+/// Measure cluster throughput and latency.
 ///
-/// The command runs the five loads of `cargo xtask bench`, or one load that the options describe. It slows down
-/// other clients meanwhile, so it asks first; scripts need --yes. It writes only keys that begin with
-/// `paxosctl-bench:`, and removes them, also after Ctrl-C.
+/// Runs the five workloads of `cargo xtask bench`, or a single workload that the options describe.
+/// The load slows down other clients, so the command asks for confirmation; pass --yes in scripts.
+/// It writes only keys with the prefix `paxosctl-bench:`, and removes them afterwards, even after
+/// Ctrl-C.
 ///
-/// The clients run on this machine, so the results contain its distance from the cluster. They connect to
-/// the leader. With --node or --label, they are spread over the selected nodes.
+/// The clients run on this machine, so the results include its network latency to the cluster. They
+/// connect to the leader. With --node or --label, they are spread across the selected nodes.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
     login: Login,
-    /// Duration of each load.
+    /// Duration of each workload.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "5s")]
     duration: Duration,
-    /// Run only one load, with this many connections [default for one load: 64].
+    /// Run a single workload with this many connections [default for a single workload: 64].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=10_000))]
     clients: Option<u16>,
-    /// Run only one load, in which each client sends this many requests at once.
+    /// Run a single workload in which each client pipelines this many requests.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1_000))]
     pipeline: Option<u16>,
-    /// Run only one load, with this share of reads.
+    /// Run a single workload with this percentage of reads.
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(0..=100))]
     reads: Option<u32>,
-    /// Run only one load, in which this many requests per second arrive at random times. Their latency
+    /// Run a single workload with this many requests per second, arriving at random times. Latency
     /// includes the wait for a free connection.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     rate: Option<u32>,
-    /// Length of each value.
+    /// Size of each value, in bytes.
     #[arg(long, value_name = "N", default_value_t = 100)]
     #[arg(value_parser = clap::value_parser!(u32).range(0..=1 << 20))]
     value_bytes: u32,
-    /// Number of different keys [default: 100000, or as many as fit into 16 MiB].
+    /// Number of distinct keys [default: 100000, or as many as fit in 16 MiB].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000_000))]
     keys: Option<u32>,
-    /// Only remove the keys of an earlier run that was killed. Give --keys too if that run had it.
+    /// Only remove the keys left behind by a run that was killed. If that run used --keys, pass the
+    /// same value.
     #[arg(long, conflicts_with_all = ["clients", "pipeline", "reads", "rate"])]
     clean: bool,
 }
 
 const KEY_PREFIX: &str = "paxosctl-bench:";
-/// Approximate memory of a key without its value.
+/// Approximate memory usage of a key, excluding its value.
 const KEY_BYTES: u64 = 64;
 const DEFAULT_DATA_BYTES: u64 = 16 << 20;
-/// One `DEL` removes this many keys.
+/// Number of keys per `DEL` command.
 const KEYS_PER_REMOVAL: usize = 1_000;
-/// How often a `DEL` is tried for each node, because the next attempt goes to the next node.
+/// Number of `DEL` attempts per node. Each retry goes to the next node.
 const REMOVAL_ATTEMPTS: usize = 2;
-/// A client sends its whole pipeline before it reads. With more bytes, the node would wait for it to read.
+/// Size limit for one pipeline. A client sends its whole pipeline before it reads, so with a larger
+/// one the node would stall waiting for the client to read.
 const PIPELINE_BYTES_MAX: usize = 4 << 20;
-/// The limit for the pipelines of all clients, which are in the memory of this machine.
+/// Size limit for the pipelines of all clients combined, which are held in memory on this machine.
 const ALL_PIPELINES_BYTES_MAX: usize = 1 << 30;
 
 impl Args {
-    /// Approximate memory of one key with its value.
+    /// Approximate memory usage of one key and its value.
     fn key_bytes(&self) -> u64 {
         KEY_BYTES + u64::from(self.value_bytes)
     }
@@ -78,7 +81,7 @@ impl Args {
         self.keys.unwrap_or(Workload::ONE_CLIENT.keys.min(fitting))
     }
 
-    /// Returns the loads with their names: the one that the options describe, or the standard loads.
+    /// Returns the named workloads to run: the one that the options describe, or the standard set.
     fn workloads(&self) -> Vec<(String, Workload)> {
         let Args { clients, pipeline, reads, rate, .. } = *self;
         let (keys, value_bytes) = (self.key_count(), self.value_bytes as usize);
@@ -116,18 +119,18 @@ fn pipelines_fit(workload: &Workload) -> bool {
     bytes <= PIPELINE_BYTES_MAX && workload.clients * bytes <= ALL_PIPELINES_BYTES_MAX
 }
 
-/// Measures each load, and prints the results. Removes the test keys also after a failed load.
+/// Runs each workload and prints the results. Removes the test keys even if a workload fails.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let (workloads, keys) = (args.workloads(), args.key_count());
     if !workloads.iter().all(|(_, workload)| pipelines_fit(workload)) {
-        return Err(Error::usage("the pipelines of this load are too large")
-            .because("one client may send 4 MiB at once, and all clients together 1 GiB")
+        return Err(Error::usage("the pipelines of this workload are too large")
+            .because("a pipeline is limited to 4 MiB per client, and to 1 GiB across all clients")
             .hint("lower --pipeline, --value-bytes or --clients"));
     }
     let cluster = Cluster::load(&args.login, context).await?;
     let all_addresses: Vec<String> =
         cluster.inventory.hosts.iter().map(|it| it.client_endpoint()).collect();
-    // This also shows that the login works, and that the user may remove keys.
+    // This also verifies that authentication works and that the user may delete keys.
     cluster.execute(&["DEL".to_owned(), KEY_PREFIX.to_owned()]).await?;
     let mut target = cluster.target.clone();
     if !context.has_selection() {
@@ -140,7 +143,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         return Ok(());
     }
     context.ui.confirm(&format!(
-        "Put load on {} for {:?}, with up to {} of data? Other clients get slower meanwhile.",
+        "Put load on {} for {:?}, with up to {} of data? This will slow down other clients.",
         Vec::from_iter(server.target.nodes.iter().map(|node| server.target.route(node))).join(", "),
         args.duration.saturating_mul(workloads.len() as u32),
         mebibytes(u64::from(keys) * args.key_bytes()),
@@ -174,17 +177,21 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     }
 }
 
-/// Returns the client address of the leader. It is one of `known`, because it gets the password.
+/// Returns the leader's client address. Only addresses in `known` are accepted, because the
+/// password is sent there.
 async fn leader(cluster: &Cluster, known: &[String]) -> Result<String> {
     let reply = cluster.execute(&["CLUSTER".to_owned(), "SLOTS".to_owned()]).await?;
     let leader = first_node(&reply).and_then(|address| find_redirect(known, &address));
     leader.cloned().ok_or_else(|| {
-        Error::new(Kind::Unavailable, "the cluster names no leader that is in the inventory")
-            .hint("choose the nodes for the clients with --node")
+        Error::new(
+            Kind::Unavailable,
+            "the cluster did not report a leader that is in the inventory",
+        )
+        .hint("use --node to choose the nodes that the clients connect to")
     })
 }
 
-/// Returns the first address in a reply to `CLUSTER SLOTS`.
+/// Returns the first address in a `CLUSTER SLOTS` reply.
 fn first_node(reply: &Reply) -> Option<String> {
     let Reply::Array(ranges) = reply else { return None };
     let Reply::Array(range) = ranges.first()? else { return None };
@@ -193,7 +200,7 @@ fn first_node(reply: &Reply) -> Option<String> {
     Some(format!("{}:{port}", String::from_utf8_lossy(host)))
 }
 
-/// Runs one load for the time `lasts`. Ctrl-C ends it with an error.
+/// Runs one workload for the duration `lasts`. Ctrl-C aborts it with an error.
 async fn measure(
     server: &Server,
     workload: Workload,
@@ -203,31 +210,33 @@ async fn measure(
     let (server, length) = (server.clone(), Length::from(lasts));
     let ends_early = length.ends_early.clone();
     let mut clients = tokio::task::spawn_blocking(move || {
-        // A read of a missing key would be too cheap.
+        // Create the keys first, because reading a missing key is unrealistically cheap.
         if workload.reads_percent > 0 {
             server.fill(workload, 0..workload.keys, &length.ends_early)?;
         }
         server.measure(workload, length)
     });
     tokio::select! {
-        measured = &mut clients => measured.expect("no measurement panics").map_err(|cause| {
+        measured = &mut clients => measured.expect("the measurement does not panic").map_err(|cause| {
             let cause = cause.downcast_ref().map_or_else(|| harmless_text(&cause.to_string()), explain);
             let hint = match cause.starts_with("MOVED") {
-                true => "with the setting `redirect`, only the leader serves clients: leave out --node and --label",
+                true => "with the `redirect` setting, only the leader serves clients: omit --node and \
+                     --label",
                 false => "`paxosctl status` shows the state of the cluster",
             };
-            Error::new(Kind::Unavailable, "the load has ended with an error").because(cause).hint(hint)
+            Error::new(Kind::Unavailable, "the workload failed").because(cause).hint(hint)
         }),
         () = context.interrupt.requested() => {
-            // A write that is still on its way would bring its key back after the removal.
+            // Wait for the clients to stop, because an in-flight write could recreate its key after
+            // the cleanup.
             ends_early.store(true, Relaxed);
             let _ = clients.await;
-            Err(Error::new(Kind::Interrupted, "the measurement was stopped"))
+            Err(Error::new(Kind::Interrupted, "the benchmark was interrupted"))
         }
     }
 }
 
-/// Removes the keys with the numbers below `count` through any of the `nodes`. Returns how many existed.
+/// Removes the keys numbered below `count`, using any of the `nodes`. Returns how many existed.
 async fn remove_keys(server: &Server, nodes: Vec<String>, count: u32) -> Result<u64> {
     let attempts = REMOVAL_ATTEMPTS * nodes.len();
     let mut client = Client::new(Target { nodes, ..server.target.clone() }, 0);
@@ -251,14 +260,14 @@ async fn remove_keys(server: &Server, nodes: Vec<String>, count: u32) -> Result<
 }
 
 fn keys_are_left(count: u32) -> Error {
-    Error::new(Kind::Unavailable, format!("cannot remove the keys that begin with `{KEY_PREFIX}`"))
+    Error::new(Kind::Unavailable, format!("cannot remove the keys with the prefix `{KEY_PREFIX}`"))
         .hint(format!(
-            "when `paxosctl status` shows a healthy cluster, remove them with \
+            "once `paxosctl status` shows a healthy cluster, remove them with \
              `paxosctl bench --clean --keys {count}`"
         ))
 }
 
-/// Returns the result of one load, as JSON and as a row of the table.
+/// Returns the result of one workload, as JSON and as a table row.
 fn row(name: &str, measured: &Measured) -> (Value, Vec<Cell>) {
     let latencies = &measured.latencies;
     let percentile = |percent| (latencies.count() > 0).then(|| latencies.percentile(percent));

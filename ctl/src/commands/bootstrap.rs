@@ -10,24 +10,25 @@ use crate::error::file_error;
 use crate::error::{Error, Result};
 use crate::job::Context;
 
-/// Prepare the hosts for a login without root rights.
+/// Prepare hosts for use with a non-root ssh login.
 ///
-/// You need this only if the login of the inventory is not root, and may not use sudo. The command logs
-/// in once as an administrator. It creates the account `ssh.user`, gives it the two folders, and lets
-/// it start the node at boot. The node then runs under this account.
+/// You need this only if the ssh login in the inventory is not root and cannot use sudo. The
+/// command logs in once as an administrator. It creates the `ssh.user` account, makes it the owner
+/// of the deploy and data directories, and allows it to start the node at boot. The node then runs
+/// under this account.
 ///
 /// Example: paxosctl bootstrap --as root --key ~/.ssh/id_ed25519.pub
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The login of the administrator: root, or an account that may use sudo.
+    /// Administrator account to log in as: root, or an account that can use sudo.
     #[arg(long = "as", value_name = "LOGIN", default_value = "root")]
     administrator: String,
-    /// Public ssh key that may log in to the account of the node. Can be repeated.
+    /// Public ssh key to authorize for the node's account. Can be repeated.
     #[arg(long, value_name = "FILE")]
     key: Vec<PathBuf>,
 }
 
-/// Logs in to each selected host as the administrator, and prepares the account of the node.
+/// Logs in to each selected host as the administrator and sets up the node's account.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = cluster::load_inventory(context)?;
     let hosts = cluster::select_all(context, &inventory)?;
@@ -35,9 +36,10 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     for host in &hosts {
         let (account, deploy, data) =
             (account(host)?, host.deploy_dir.display(), host.data_dir.display());
-        context
-            .ui
-            .data(format!("+ {}  give {deploy} and {data} to the account {account}", host.name));
+        context.ui.data(format!(
+            "+ {}  make the account {account} the owner of {deploy} and {data}",
+            host.name
+        ));
     }
     if context.global.dry_run {
         context.ui.say("dry run: nothing was changed");
@@ -69,14 +71,15 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
 
 fn account(host: &Host) -> Result<&str> {
     host.ssh.user.as_deref().filter(|user| *user != "root").ok_or_else(|| {
-        Error::usage("the inventory names no account for the node").on(&*host.name).hint(
-            "write the account as `ssh.user`. A login as root needs no `bootstrap`, because `paxosctl up` \
-             prepares the host",
+        Error::usage("the inventory does not specify an account for the node").on(&*host.name).hint(
+            "set `ssh.user` to the account name. A root login does not need `bootstrap`, because \
+             `paxosctl up` prepares the host",
         )
     })
 }
 
-/// Reads a file with one public ssh key. Refuses a private key, because the text goes to the hosts.
+/// Reads a file that contains one public ssh key. Rejects a private key, because the content is
+/// sent to the hosts.
 fn read_key(path: &Path) -> Result<String> {
     let doing = "read the public key";
     let text = std::fs::read_to_string(path).map_err(file_error(doing, path))?;

@@ -1,5 +1,5 @@
-//! A Redis client for machines without redis-cli. It tries the nodes one after the other. It
-//! follows a redirect (setting `redirect`) only to an address in the inventory.
+//! A Redis client for machines without redis-cli. It tries the nodes in order, and follows a
+//! redirect (the `redirect` setting) only to an address in the inventory.
 
 use std::time::Duration;
 
@@ -14,14 +14,14 @@ use crate::cluster::login::{Login, explain, refused};
 use crate::error::{Error, Kind, Result};
 use crate::job::Context;
 
-/// Send one Redis command to the cluster; print the reply.
+/// Send one Redis command and print the reply.
 ///
-/// The password comes from an environment variable or from stdin. It is never an argument, because
-/// other users of this machine can read the arguments of every program.
+/// The password is read from an environment variable or from stdin. It cannot be passed as an
+/// argument, because other users on this machine can see the arguments of every process.
 ///
-/// If the inventory has `tls`, the connection is encrypted.
+/// If the inventory sets `tls`, the connection is encrypted.
 ///
-/// A reply may have up to 16 MiB, and a million elements.
+/// Replies are limited to 16 MiB and one million elements.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
@@ -32,12 +32,13 @@ pub struct Args {
 }
 
 const CONNECT_WITHIN: Duration = Duration::from_secs(2);
-/// Maximum time to wait for a reply. A node without a leader returns an error earlier.
+/// Maximum time to wait for a reply. A node without a leader returns an error before then.
 const REPLY_WITHIN: Duration = Duration::from_secs(15);
-/// Enough for the longest value, and for a million keys. An attacker may control the node.
+/// Enough for the largest value, or for a million keys. Replies are bounded because the node may be
+/// compromised.
 const REPLY_BYTES_MAX: usize = 16 << 20;
-const TLS_HINT: &str =
-    "`paxosctl up --dry-run` shows whether the nodes have the certificates of the inventory";
+const TLS_HINT: &str = "`paxosctl up --dry-run` shows whether the nodes have the certificates that the inventory \
+     specifies";
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     refuse_password(&args.command)?;
@@ -60,18 +61,22 @@ impl Cluster {
         let target =
             login.target(&inventory, &cluster::select(context, &inventory)?, REPLY_WITHIN).await?;
         if target.credentials.is_some() && context.global.source == Source::Run {
-            // Every account can take the port of a node that is down, and would get the password.
-            return Err(Error::usage("cannot log in to a cluster of `paxosctl run` without `-i`")
-                .because("the password may belong to another cluster")
-                .hint("select the cluster with -i, or leave out --user and PAXOS_USER"));
+            // Any local account could bind the port of a node that is down and capture the
+            // password.
+            return Err(Error::usage(
+                "cannot authenticate to a `paxosctl run` cluster without `-i`",
+            )
+            .because("the password may belong to another cluster")
+            .hint("select the cluster with -i, or omit --user and PAXOS_USER"));
         }
         Ok(Cluster { inventory, target })
     }
 
-    /// Sends a command to the first selected node that can execute it. An error reply is an error.
+    /// Sends a command to the first selected node that can execute it. An error reply is returned
+    /// as `Err`.
     pub(super) async fn execute(&self, command: &[String]) -> Result<Reply> {
         let Cluster { inventory, target } = self;
-        // The addresses that were not tried yet, in reverse order.
+        // The addresses still to try, in reverse order.
         let mut untried: Vec<String> = target.nodes.iter().rev().cloned().collect();
         let mut error = Error::new(Kind::Unavailable, "no node can execute the command");
         let inventory_addresses: Vec<String> =
@@ -128,20 +133,21 @@ impl Cluster {
     }
 }
 
-/// Corrects the error "unavailable" after failed connections. If this machine does not reach the client
-/// ports of `target`, no node was asked, and the cluster may be healthy.
+/// Downgrades an "unavailable" error to "unknown" if this machine cannot reach the client ports of
+/// `target`. In that case no node was contacted, and the cluster may be healthy.
 async fn unless_blocked(error: Error, target: &Target) -> Error {
     let addresses = target.nodes.iter().map(|address| target.route(address).to_owned());
     if !deploy::learn::preflight::are_blocked(addresses.collect()).await {
         return error;
     }
     Error { kind: Kind::Unknown, ..error }
-        .because("this machine reaches no client port, so the cluster may be healthy")
+        .because("this machine cannot reach any client port, so the cluster may still be healthy")
         .and_hint("`paxosctl check` shows whether a firewall blocks the client ports. This command connects \
              directly, never through ssh or a jump host")
 }
 
-/// Returns an error if the command contains a login, because its password would be an argument.
+/// Returns an error if the command authenticates, because its password would be a command-line
+/// argument.
 fn refuse_password(command: &[String]) -> Result<()> {
     let is_keyword = |word: &String, name: &str| word.eq_ignore_ascii_case(name);
     let is_hello_with_auth =
@@ -149,12 +155,12 @@ fn refuse_password(command: &[String]) -> Result<()> {
     if !is_hello_with_auth && !is_keyword(&command[0], "AUTH") {
         return Ok(());
     }
-    Err(Error::usage("`call` cannot log in with a command")
-        .because("all accounts of this machine can read the arguments of every program")
-        .hint("use `--user NAME`, and write the password into the variable PAXOS_PASSWORD"))
+    Err(Error::usage("`call` does not accept commands that contain a password")
+        .because("other users on this machine can see the arguments of every process")
+        .hint("use `--user NAME`, and put the password in the environment variable PAXOS_PASSWORD"))
 }
 
-/// Formats a reply as redis-cli does when its output is a pipe: plain values, one on each line.
+/// Formats a reply as redis-cli does when its output is a pipe: plain values, one per line.
 fn text(reply: &Reply) -> String {
     match reply {
         Reply::Simple(text) | Reply::Error(text) => text.clone(),
@@ -174,7 +180,7 @@ fn json(reply: &Reply) -> serde_json::Value {
     }
 }
 
-/// Sends a command to one node. If the error has the kind `Unavailable`, the node has not executed
+/// Sends a command to one node. An error of kind `Unavailable` means that the node did not execute
 /// the command.
 async fn ask(
     mut connection: Connection,
@@ -183,8 +189,8 @@ async fn ask(
     login: Option<&(String, String)>,
 ) -> Result<Reply> {
     let unavailable = |cause: String| Error::new(Kind::Unavailable, address).because(cause);
-    // A node that answers with an error such as `CLUSTERDOWN` has not executed the
-    // request. Another node may be able to execute it.
+    // An error reply such as `CLUSTERDOWN` means that the node did not execute the request. Another
+    // node may be able to.
     let fail_if_cut_off = |reply: Reply| match (&reply, word_of(&reply).is_some_and(is_cut_off)) {
         (Reply::Error(error_text), true) => Err(unavailable(harmless_text(error_text))),
         (Reply::Error(error_text), false) => Ok(Reply::Error(harmless_text(error_text))),
@@ -194,7 +200,7 @@ async fn ask(
         let reply = connection.call(&[b"AUTH", user.as_bytes(), password.as_bytes()]).await;
         let reply = reply.map_err(|lost| unavailable(explain(&lost)))?;
         if let Reply::Error(error_text) = fail_if_cut_off(reply)? {
-            let doing = format!("cannot log in to {address} as {user}");
+            let doing = format!("cannot authenticate to {address} as {user}");
             return Err(Error::new(Kind::Remote, doing).because(error_text));
         }
     }
@@ -202,8 +208,8 @@ async fn ask(
     fail_if_cut_off(connection.call(&words).await.map_err(|lost| {
         let doing = format!("{address} did not reply to the command {}", command[0].to_uppercase());
         Error::new(Kind::Unknown, doing).because(explain(&lost)).hint(
-            "the outcome is unknown: the node may have executed the command. Read the data before \
-             you send the command again",
+            "the outcome is unknown: the node may have executed the command. Check the data before \
+             you retry",
         )
     })?)
 }

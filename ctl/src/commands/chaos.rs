@@ -1,9 +1,9 @@
-//! `paxosctl run --chaos`: injects faults into a local cluster while clients write and read, checks
-//! all results, and writes a report. The test `ctl/e2e/tests/full/scenarios/nemesis.rs` injects more kinds of faults,
-//! on separate hosts.
+//! `paxosctl run --chaos`: injects faults into a local cluster while clients read and write,
+//! verifies the results, and writes a report. The test `ctl/e2e/tests/full/scenarios/nemesis.rs`
+//! injects more kinds of faults, on separate hosts.
 //!
-//! Each fault waits until all nodes have recovered from the one before. So the clients behind the gateway
-//! must notice nothing, except when all nodes are killed.
+//! A fault is injected only after all nodes have recovered from the previous one. Clients that use
+//! the gateway must therefore see no failures, except when all nodes are killed.
 
 mod comparison;
 mod hit;
@@ -47,41 +47,41 @@ use schedule::{Schedule, Step};
 pub use watch::Show;
 use watch::Watch;
 
-/// The options of `run` for fault injection.
+/// The fault injection options of `run`.
 #[derive(Debug, clap::Args)]
 pub struct Options {
-    /// Kill, freeze and cut off nodes, and slow down or damage their disks, while the clients write and read.
-    /// At the end, write a report. Needs no root.
+    /// Inject faults while the clients read and write: kill, freeze and partition nodes, and slow
+    /// down or corrupt their disks. Writes a report at the end. Does not need root.
     #[arg(long, conflicts_with_all = ["keep", "steady"])]
     pub chaos: bool,
-    /// Repeat the schedule of an earlier run with --chaos [default: random].
+    /// Replay the fault schedule of an earlier --chaos run [default: random].
     #[arg(long, value_name = "N", requires = "chaos")]
     seed: Option<u64>,
-    /// Let the nodes break this rule of the protocol, to see that the checks detect it. Needs a node
+    /// Make the nodes violate this protocol rule, to verify that the checks detect it. Needs a
     /// debug build of the node.
     #[arg(long, value_name = "RULE", requires = "chaos")]
     pub broken_rule: Option<String>,
 }
 
-/// With fewer servers, every fault would take away the majority.
+/// With fewer servers, any fault would cost the cluster its quorum.
 pub const SERVERS_MIN: u32 = 3;
-/// Minimum number of clients at full speed. A single client would often wait for a frozen node, so
-/// it would not show how soon the cluster accepts writes again.
+/// Minimum number of full-speed clients. A single client would often be stuck on a frozen node, and
+/// would not show how soon the cluster accepts writes again.
 const CLIENTS_MIN: usize = 8;
-/// Time after which a direct client asks another node.
+/// Time after which a direct client tries another node.
 const PATIENCE: Duration = Duration::from_millis(700);
 const LOADING_MAX: Duration = Duration::from_secs(60);
-/// After a fault, a node has recovered if it lags at most this many slots. It cannot have applied
-/// all slots while clients write.
+/// After a fault, a node counts as recovered once it lags by at most this many slots. It never
+/// catches up completely while clients are writing.
 const LAG_MAX: u64 = 2_000;
-/// Time limit for reading all data at the end. It is short if nodes have stopped by themselves,
-/// because some keys may then be unreadable forever.
+/// Timeout for reading back all data at the end. The shorter one applies if a node exited on its
+/// own, because some keys may then be permanently unreadable.
 const READ_WITHIN: Duration = Duration::from_secs(60);
 const READ_FROM_BROKEN_WITHIN: Duration = Duration::from_secs(5);
-/// A shorter time without a confirmed write is normal on a busy machine.
+/// Shorter gaps between acknowledged writes are normal on a busy machine.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 
-/// The end of a run.
+/// The result of a chaos run.
 pub struct Ended {
     pub verdict: Verdict,
     report: Report,
@@ -96,12 +96,12 @@ struct Run<'a> {
     stats: Arc<Stats>,
     strikes: Vec<Strike>,
     problems: Vec<Problem>,
-    /// The reason why the schedule has ended early. It does not show that data is wrong.
+    /// Why the schedule was aborted early. This does not imply that any data is wrong.
     gave_up: Option<String>,
 }
 
-/// Injects faults for the time `lasts`, or until Ctrl-C. The last fault is always completed. Leaves
-/// the cluster running. The caller must stop it, then call [`Ended::publish`].
+/// Injects faults for the duration `lasts`, or until Ctrl-C. A fault in progress always runs to
+/// completion. Leaves the cluster running: the caller must stop it, then call [`Ended::publish`].
 pub async fn run(
     args: &Options,
     clients: usize,
@@ -116,7 +116,7 @@ pub async fn run(
     let seed = args.seed.unwrap_or(micros.into());
     let clients = clients.max(CLIENTS_MIN);
     let command = command(args, seed, lasts, cluster);
-    context.ui.say(format!("`{command}` repeats this schedule of faults"));
+    context.ui.say(format!("`{command}` replays this fault schedule"));
 
     let target = Target { patience: PATIENCE, ..cluster.target() };
     // The mixed clients record the history, so that it covers the whole run.
@@ -143,7 +143,7 @@ pub async fn run(
     let (samples, seconds) = (watch.stop().await, run.stats.elapsed().as_secs_f64());
     context.ui.finish_progress();
 
-    context.ui.say("stopping the clients, then reading all data to check it");
+    context.ui.say("stopping the clients, then reading back all data to verify it");
     let ((mixed_results, history), mut finished) = tokio::join!(mixed_clients.stop(), load.stop());
     finished.history = history;
     let patience = if run.problems.is_empty() { READ_WITHIN } else { READ_FROM_BROKEN_WITHIN };
@@ -151,7 +151,7 @@ pub async fn run(
     let (delivery, delivery_record) = actors.finish(patience).await;
     run.compare_nodes().await;
     let Run { routes, strikes, problems: node_problems, gave_up, .. } = run;
-    // The errors in the data come first, because they show the harm to users.
+    // Data errors come first, because they show the impact on users.
     let mut problems = story::errors_in_data(&proof, &finished);
     problems.extend(story::impossible_replies(&mixed_results.strange()));
     problems.extend(story::wrong_delivery(&delivery));
@@ -169,7 +169,7 @@ pub async fn run(
         .and(delivery)
         .and(routes.verdict());
     if let Verdict::Unknown(reason) = &verdict {
-        let title = "Why there is no result".to_owned();
+        let title = "Why the run is inconclusive".to_owned();
         problems.push(Problem { title, story: Vec::new(), conclusion: reason.clone() });
     }
     let report = Report {
@@ -195,7 +195,7 @@ pub async fn run(
 }
 
 impl Ended {
-    /// Writes the report into `folder`, and shows the verdict.
+    /// Writes the report to `folder` and prints the verdict.
     pub fn publish(&self, folder: &Path, context: &Context) -> Result<()> {
         let path: PathBuf = folder.join(format!("chaos-{}.html", self.seed));
         let path = std::path::absolute(&path).unwrap_or(path);
@@ -246,7 +246,8 @@ impl Ended {
 }
 
 impl Run<'_> {
-    /// Injects the faults of the schedule until the time `lasts` is over, Ctrl-C, or an error.
+    /// Injects the scheduled faults until `lasts` has elapsed, the user presses Ctrl-C, or an error
+    /// occurs.
     async fn strike_until(&mut self, seed: u64, lasts: Duration) {
         for step in Schedule::new(seed).take_while(|step| step.at < lasts) {
             let wait = step.at.saturating_sub(self.stats.elapsed());
@@ -264,12 +265,12 @@ impl Run<'_> {
         self.interrupted_within(lasts.saturating_sub(self.stats.elapsed())).await;
     }
 
-    /// Waits, but at most until Ctrl-C. Returns true after Ctrl-C.
+    /// Waits for `time` or until Ctrl-C. Returns true after Ctrl-C.
     async fn interrupted_within(&self, time: Duration) -> bool {
         timeout(time, self.context.interrupt.requested()).await.is_ok()
     }
 
-    /// Injects one fault, ends it, and waits until all nodes have recovered.
+    /// Injects one fault, heals it, and waits until all nodes have recovered.
     async fn strike(&mut self, step: &Step) -> Result<()> {
         let leader = self.cluster.wait_for_leader(LOADING_MAX, |_| true).await?;
         let hit = Hit::new(step.fault, &self.ids_with_leader_first(leader, step.first_follower));
@@ -286,7 +287,7 @@ impl Run<'_> {
             from_s,
             to_s: from_s,
             what: format!("{}.", hit.done),
-            noticed: "Then the run ended early.".to_owned(),
+            noticed: "The run was aborted at this point.".to_owned(),
             takes_majority: hit.takes_majority,
         });
         hit.begin(self.cluster)?;
@@ -304,7 +305,7 @@ impl Run<'_> {
         let (pause, counts_after) = (self.stats.longest_gap(), self.stats.total());
         let mut noticed = match pause < PAUSE_MIN {
             true => "writes continued without a pause".to_owned(),
-            false => format!("no write was confirmed for {:.1} s", pause.as_secs_f64()),
+            false => format!("no write was acknowledged for {:.1} s", pause.as_secs_f64()),
         };
         let unanswered = (counts_after.unknown + counts_after.failed
             - counts_before.unknown
@@ -314,10 +315,10 @@ impl Run<'_> {
         }
         let moves = self.gateway.move_count() - moves_before;
         if moves > 0 {
-            noticed += &format!("; the gateway moved {}", counted(moves, "connection"));
+            noticed += &format!("; the gateway rerouted {}", counted(moves, "connection"));
         }
         if leader_now != leader {
-            noticed += &format!("; n{leader_now} leads now");
+            noticed += &format!("; n{leader_now} is now the leader");
         }
         self.say("          ", &noticed);
         let json = json!({
@@ -335,7 +336,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Returns the ids of all nodes. The random number `first_follower` chooses the second one.
+    /// Returns the ids of all nodes, leader first. The random number `first_follower` selects the
+    /// second one.
     fn ids_with_leader_first(&self, leader: u32, first_follower: usize) -> Vec<u32> {
         let mut ids: Vec<u32> = self.cluster.nodes.iter().map(|node| node.id).collect();
         ids.retain(|id| *id != leader);
@@ -345,56 +347,58 @@ impl Run<'_> {
         ids
     }
 
-    /// Asks the nodes in turn for a snapshot, because a short run writes too little to cause one. So
-    /// after a later kill, some nodes load a snapshot, and others apply more of their log.
+    /// Requests a snapshot from one node, round-robin, because a short run writes too little to
+    /// trigger one. After a later kill, some nodes then load a snapshot while others replay more of
+    /// their log.
     async fn ask_for_snapshot(&mut self) {
         let index = self.strikes.len() % self.cluster.nodes.len();
         if let Some(status) = &self.cluster.statuses().await[index] {
-            // Ignore an error: the next fault finds a node that has ended.
+            // Ignore errors: the next fault will detect a node that has exited.
             let _ =
                 self.cluster.nodes[index].admin(&Request::Snapshot { below: status.applied_slot });
         }
     }
 
-    /// Waits until one more write is confirmed. Fails if a node dies, or after the time limit.
+    /// Waits until one more write is acknowledged. Fails if a node dies or the timeout expires.
     async fn wait_for_write(&mut self) -> Result<()> {
         let writes_before = self.stats.total().writes_ok;
         let poll = Poll::within(LOADING_MAX, Duration::from_millis(10));
         while self.stats.total().writes_ok == writes_before {
             self.cluster.nobody_died()?;
             if !poll.next_try().await {
-                let doing = format!("no write was confirmed within {LOADING_MAX:?}");
+                let doing = format!("no write was acknowledged within {LOADING_MAX:?}");
                 return Err(Error::new(Kind::Unavailable, doing));
             }
         }
         Ok(())
     }
 
-    /// Called if a fault could not be injected, or if the cluster has not recovered from it. Ends all
-    /// faults, so that the data can be checked.
+    /// Aborts the schedule after a fault could not be injected, or the cluster did not recover from
+    /// it. Heals all faults so that the data can be checked.
     fn give_up(&mut self, error: &Error) {
         self.gave_up = Some(error.doing.clone());
         self.note_deaths();
         for node in &mut self.cluster.nodes {
             node.resume();
-            // Ignore an error: the node has ended, or it ends its faults by itself.
+            // Ignore errors: either the node has exited, or its faults will expire automatically.
             let _ = node.admin(&Request::Chaos(admin::Fault::Heal));
         }
     }
 
-    /// Notes each node that has ended by itself. A node does this if it finds wrong data.
+    /// Records a problem for each node that exited on its own, which a node does when it detects
+    /// wrong data.
     fn note_deaths(&mut self) {
         for node in &mut self.cluster.nodes {
             if node.still_runs().is_err() {
                 let last_log_line = last_lines(&node.log_path(), 1);
-                // Mark the node as stopped, so that its end is noted only once.
+                // Mark the node as stopped, so that its exit is recorded only once.
                 node.kill();
                 self.problems.push(Problem {
-                    title: format!("Node {} has stopped itself", node.name),
+                    title: format!("Node {} shut itself down", node.name),
                     story: vec![(String::new(), last_log_line.trim().to_owned())],
-                    conclusion: "A node stops if it finds an error that could damage data, for \
-                                 example if its data differs from that of the other nodes. These \
-                                 were its last words."
+                    conclusion: "A node shuts down when it detects an error that could corrupt \
+                                 data, for example when its data diverges from that of the other \
+                                 nodes. Its last log line is shown above."
                         .to_owned(),
                 });
             }
@@ -403,8 +407,8 @@ impl Run<'_> {
 
     /// Checks that no ballot had two leaders, and that all nodes have the same data.
     async fn compare_nodes(&mut self) {
-        // An error means that a node has ended or lags. The first case is noted below, and the
-        // second one makes `compare_states` compare fewer slots.
+        // An error means that a node has exited or is lagging. An exit is recorded below, and lag
+        // only makes `compare_states` compare fewer slots.
         let _ = self.cluster.wait_until_caught_up(READ_FROM_BROKEN_WITHIN).await;
         self.note_deaths();
         let logs = self.cluster.nodes.iter().map(|node| {
@@ -418,8 +422,9 @@ impl Run<'_> {
             story: Vec::new(),
             conclusion: found,
         };
-        self.problems
-            .extend(leader_check.err().map(|e| problem("Two nodes led at the same time", e)));
+        self.problems.extend(
+            leader_check.err().map(|e| problem("Two nodes were leader at the same time", e)),
+        );
         self.problems
             .extend(state_check.err().map(|e| problem("Two nodes have different data", e)));
     }
@@ -433,7 +438,7 @@ impl Run<'_> {
     }
 }
 
-/// The command that repeats the run.
+/// Returns the command line that reproduces the run.
 fn command(args: &Options, seed: u64, lasts: Option<Duration>, cluster: &LocalCluster) -> String {
     let mut command = format!("paxosctl run --chaos --seed {seed}");
     if let Some(lasts) = lasts {
@@ -457,13 +462,13 @@ fn outcome(verdict: &Verdict) -> Outcome {
 
 fn in_one_sentence(verdict: &Verdict) -> &'static str {
     match verdict {
-        Verdict::Holds => "No confirmed write was lost.",
-        Verdict::Violated(_) => "The database has broken its promises.",
-        Verdict::Unknown(_) => "The check has no result.",
+        Verdict::Holds => "No acknowledged write was lost.",
+        Verdict::Violated(_) => "The database violated its guarantees.",
+        Verdict::Unknown(_) => "The check was inconclusive.",
     }
 }
 
-/// Returns the numbers at the top of the report: each a value, its name, and whether it is good.
+/// Returns the headline numbers of the report, each as (value, label, whether the value is good).
 fn main_numbers(proof: &Proof, writes_of_mixed_clients: u64) -> Vec<(String, &'static str, bool)> {
     let audit = &proof.audit;
     let count = |count: u64| match count {
@@ -476,7 +481,7 @@ fn main_numbers(proof: &Proof, writes_of_mixed_clients: u64) -> Vec<(String, &'s
         Verdict::Unknown(_) => "unknown",
     };
     vec![
-        (grouped(audit.writes_acknowledged + writes_of_mixed_clients), "confirmed writes", true),
+        (grouped(audit.writes_acknowledged + writes_of_mixed_clients), "acknowledged writes", true),
         (count(audit.lost), "lost", audit.lost == 0),
         (count(audit.doubled), "applied twice", audit.doubled == 0),
         (linearizable.to_owned(), "linearizable", proof.linearizability == Verdict::Holds),

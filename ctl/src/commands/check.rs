@@ -17,19 +17,21 @@ use crate::job::Context;
 use crate::ui::Style;
 use crate::ui::repeats;
 
-/// Check the hosts; with --trust, record their ssh keys.
+/// Check that hosts are ready; --trust records ssh keys.
 ///
-/// The command checks whether the hosts can run a cluster: ssh, ports, firewalls, disks and clocks. It
-/// installs nothing. For new hosts, use --trust, because `paxosctl` connects only to hosts with
-/// known keys.
+/// Checks whether the hosts can run a cluster: ssh, ports, firewalls, disks and clocks. Nothing is
+/// installed. Use --trust for new hosts, because `paxosctl` connects only to hosts whose keys it
+/// knows.
 ///
-/// Running nodes read all their files, and repair damaged ones.
+/// Running nodes also verify all their files and repair corrupt ones.
 ///
-/// Only warnings and failures are shown. With -v or `-o json`, the passed checks are shown too.
+/// By default, only warnings and failures are shown. Use -v or `-o json` to include the checks that
+/// passed.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// First show the ssh keys of new hosts, and record the keys that you confirm. Compare each
-    /// fingerprint with the output of `ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub` on the host.
+    /// Before checking, show the ssh keys of new hosts and record them once you confirm. Compare
+    /// each fingerprint with the output of `ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub` on
+    /// the host.
     #[arg(long)]
     trust: bool,
     /// With --trust, also trust hosts whose key has changed. The new key replaces the old one.
@@ -37,7 +39,8 @@ pub struct Args {
     replace: bool,
 }
 
-/// Checks this machine, the nodes, then the gateways and the monitor. Fails if one check fails.
+/// Checks this machine, then the nodes, then the gateways and the monitor. Fails if any check
+/// fails.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = cluster::load_inventory(context)?;
     let (nodes, service_hosts) = cluster::select_by_kind(context, &inventory)?;
@@ -95,7 +98,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         async |host: &Host| preflight::check_service(&inventory, &architectures, host).await;
     for found in deploy::reach::fleet::in_parallel(service_hosts, parallel, check).await {
         host_count += usize::from(found.is_ok());
-        // A machine of a program that is switched off must not stop `check && up`.
+        // An application machine that is powered off must not block `check && up`.
         let result = if nodes.is_empty() { Outcome::Fail } else { Outcome::Warn };
         findings.extend(found.unwrap_or_else(|error| vec![not_reached(&error, result)]));
     }
@@ -125,8 +128,9 @@ fn not_reached(error: &Error, result: Outcome) -> Finding {
     Finding::new(error.host.as_deref().unwrap_or("?"), "ssh", result, message)
 }
 
-/// Makes the plan of `up`, so that `check` passes nothing that `up` would refuse.
-/// Returns a failure for a refusal, a warning if the cluster seems lost, and otherwise `None`.
+/// Builds the plan for `up`, so that `check` never passes a setup that `up` would reject. Returns a
+/// failure if `up` would reject it, a warning if the cluster appears to be lost, and `None`
+/// otherwise.
 fn refusal_of_up(
     context: &Context,
     desired: &DesiredState<'_>,
@@ -146,11 +150,11 @@ fn refusal_of_up(
         }
         Err(error) => error,
     };
-    let message = message!("`up` would refuse: ", in_one_line(&error));
+    let message = message!("`up` would refuse to run: ", in_one_line(&error));
     Some(Finding::new(error.host.as_deref().unwrap_or("cluster"), "plan", Outcome::Fail, message))
 }
 
-/// Shows the failures last, so that they stay on the screen.
+/// Prints the findings, with failures last so that they stay on the screen.
 fn show(context: &Context, hosts: &[Host], findings: &[Finding]) {
     if context.print_json(json!({ "findings": findings })) {
         return;
@@ -167,7 +171,8 @@ fn show(context: &Context, hosts: &[Host], findings: &[Finding]) {
         let found = Vec::from_iter(findings.iter().filter(|finding| finding.result == result));
         let messages =
             found.iter().map(|it| (Some(&*it.node), message!(it.check, it.message.clone())));
-        // Passed checks keep the addresses of their hosts, because -v asks for details.
+        // Passed checks keep their host addresses instead of being merged, because -v asks for
+        // details.
         let hosts = if result == Outcome::Pass { &[] } else { hosts };
         for group in repeats::group(hosts, messages) {
             let Finding { check, message, .. } = found[group.first];

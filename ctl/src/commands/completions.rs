@@ -4,12 +4,12 @@ use super::Cli;
 use crate::error::Result;
 use crate::job::Context;
 
-/// Print a script for the tab completion of `paxosctl` commands in a shell.
+/// Print a shell completion script for `paxosctl`.
 ///
 /// Example for bash: source <(paxosctl completions bash)
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Shell for which the script is printed.
+    /// Shell to generate the script for.
     shell: clap_complete::Shell,
 }
 

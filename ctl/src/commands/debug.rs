@@ -7,7 +7,7 @@ use super::DryRun::{Accepted, Refused};
 use super::Job;
 use crate::job::Context;
 
-/// Collect facts; show the audit log or the operator lock.
+/// Collect diagnostics; show the audit log or the lock.
 #[derive(Debug, clap::Subcommand)]
 pub enum What {
     Bundle(bundle::Args),

@@ -11,21 +11,22 @@ use crate::cluster::created;
 use crate::error::{Error, Kind, Result};
 use crate::job::Context;
 
-/// Stop the cluster, and remove all its data permanently.
+/// Stop the cluster and permanently delete its data.
 ///
-/// The command asks you to type a phrase first; --yes is not enough. It needs all hosts of the
-/// inventory. It also removes the old data that `restore` and `recover` have set aside. To keep the
-/// data, use `stop --all`. To remove one node, use `member remove`.
+/// You must type a confirmation phrase; --yes is not enough. All hosts in the inventory must be
+/// reachable. Old data that `restore` and `recover` set aside is deleted too. To keep the data, use
+/// `stop --all`. To remove a single node, use `member remove`.
 ///
-/// Gateways and the monitor are removed too. With -n or --gateway, the command removes only those.
+/// Gateways and the monitor are also removed. With -n or --gateway, the command removes only the
+/// gateways or the monitor that you select.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Confirm in advance, so that scripts need not type the phrase. CLUSTER is the name of the
-    /// cluster.
+    /// Confirm without typing the phrase, for scripts. CLUSTER is the cluster name.
     #[arg(long, value_name = "CLUSTER")]
     yes_destroy: Option<String>,
-    /// Only remove the gateway of a machine that has left the inventory: `[USER@]HOST[:PORT]`. If it had its
-    /// own folders, write it into the inventory again, and use -n.
+    /// Only remove the gateway from a machine that is no longer in the inventory:
+    /// `[USER@]HOST[:PORT]`. If the gateway used custom directories, add it back to the inventory
+    /// and use -n instead.
     #[arg(long, value_name = "HOST")]
     gateway: Option<String>,
     #[command(flatten)]
@@ -44,7 +45,10 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         args.gateway.as_ref().map(|typed| former_gateway(&inventory, typed)).transpose()?;
     let mut selected = cluster::select_all(context, &inventory)?;
     if let Some(gateway) = &unlisted_gateway {
-        cluster::refuse_selection(context, "--gateway names the only host of this command")?;
+        cluster::refuse_selection(
+            context,
+            "--gateway cannot be combined with other host selections",
+        )?;
         selected = vec![gateway];
     }
     let request = apply::request(
@@ -57,7 +61,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let selects_only_some_nodes = (1..inventory.hosts.len()).contains(&node_count);
     if selects_only_some_nodes {
         return Err(Error::new(Kind::Guard, "cannot remove the data of only some nodes")
-            .because("a voter that lost its data must never vote again under its id")
+            .because("a voter that lost its data must never vote again under the same id")
             .hint(
                 "`destroy` works on whole clusters only; `paxosctl member remove` removes a single \
                  node",
@@ -73,7 +77,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     applied.into_result()
 }
 
-/// Returns a gateway with the default settings at the address that the user has typed.
+/// Returns a gateway with default settings at the address that the user entered.
 fn former_gateway(inventory: &Inventory, typed: &str) -> Result<Host> {
     let SshAddress { user, address, port } = cluster::ssh_address(typed)?;
     let mut host = inventory.default_gateway.clone();
@@ -91,7 +95,7 @@ impl Change for Destroy<'_> {
     fn draft(&self, request: &Request<'_>, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
         Error::merge(errors.to_vec()).map_err(|error| {
             error.and_hint(
-                "data is removed only if all nodes can be stopped: make this host reachable \
+                "data is removed only if all nodes can be stopped: restore access to this host \
                  first, or remove it from the inventory",
             )
         })?;
@@ -107,7 +111,8 @@ impl Change for Destroy<'_> {
         created::forget(context);
     }
 
-    /// Accepts `--yes-destroy` with the name of this cluster. Without it, asks the user to type a phrase.
+    /// Accepts `--yes-destroy` if it names this cluster. Without the flag, prompts the user to type
+    /// a phrase.
     fn confirm(&self, context: &Context, _plan: &Plan, facts: &AllFacts) -> Result<()> {
         let name = &self.inventory.cluster.name;
         match &self.args.yes_destroy {
@@ -117,7 +122,7 @@ impl Change for Destroy<'_> {
             ))),
             None => context.ui.confirm_phrase(
                 &format!(
-                    "This removes the data of cluster {name} permanently:{}",
+                    "This permanently deletes the data of cluster {name}:{}",
                     describe(&Vec::from_iter(&self.inventory.hosts), facts)
                 ),
                 &format!("destroy {name}"),

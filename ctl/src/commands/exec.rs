@@ -12,25 +12,27 @@ use crate::ui::Style;
 
 /// Run a shell command on the hosts.
 ///
-/// To select hosts, write -n or -l before the command: paxosctl exec -n n2 -- df -h
+/// To select hosts, put -n or -l before the command: paxosctl exec -n n2 -- df -h
 ///
-/// Gateways and the monitor get the command only if you select them, for example with -l kind=gateway.
+/// The command runs on gateways and the monitor only if you select them, for example with -l
+/// kind=gateway.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Time limit for the command on each host.
+    /// Timeout for the command on each host.
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = cli::duration)]
     within: Duration,
-    /// Run the command in the deploy folder, under the account of the node. Use this option for the
-    /// files in the data folder, because this account can change them.
+    /// Run the command in the deploy directory, under the node's account. Use this when working
+    /// with files in the data directory, because that account can modify them.
     #[arg(long)]
     as_node: bool,
-    /// The command and its arguments. A single argument can also be a whole line for the shell,
-    /// such as 'df -h | tail -n 1'.
+    /// The command and its arguments. A single argument is run as a shell command line, such as 'df
+    /// -h | tail -n 1'.
     #[arg(required = true, trailing_var_arg = true, value_name = "COMMAND")]
     command: Vec<String>,
 }
 
-/// Runs the shell command on each selected host, and prints the outputs. Fails if one host fails.
+/// Runs the shell command on each selected host and prints the output. Fails if it fails on any
+/// host.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = cluster::load_inventory_quietly(context)?;
     if let Some(name) = misplaced_node_flag(&args.command, &inventory)
@@ -40,7 +42,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
             "`-n {name}` comes after the command, so it would become part of the command"
         ))
         .hint(format!(
-            "to select the host, write `paxosctl exec -n {name} -- …`. If `-n {name}` belongs to the \
+            "to select the host, use `paxosctl exec -n {name} -- …`. If `-n {name}` belongs to the \
              command, quote the whole command as one argument"
         )));
     }
@@ -82,7 +84,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     Error::merge(errors)
 }
 
-/// Returns the host of a `-n` flag that the user wrote after the command by mistake.
+/// Returns the host named by a `-n` flag that the user accidentally put after the command.
 fn misplaced_node_flag<'a>(command: &'a [String], inventory: &hosts::Inventory) -> Option<&'a str> {
     let is_host = |name: &str| inventory.all_hosts().any(|host| host.name == name);
     command.windows(2).find_map(|words| match words {
@@ -91,8 +93,8 @@ fn misplaced_node_flag<'a>(command: &'a [String], inventory: &hosts::Inventory) 
     })
 }
 
-/// Prints the output of one host. A host can send millions of lines, so Ctrl-C and `--timeout` can end
-/// the command between two of them.
+/// Prints the output of one host. A host can send millions of lines, so this yields between lines
+/// to let Ctrl-C and `--timeout` interrupt it.
 async fn show(context: &Context, name: &str, output: &Output) {
     if context.json() {
         context.ui.json(&serde_json::json!({

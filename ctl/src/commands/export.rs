@@ -1,4 +1,4 @@
-//! `paxosctl export`: its options. `migrate.rs` does the work.
+//! The options of `paxosctl export`. The implementation is in `migrate.rs`.
 
 use crate::migration::Side;
 
@@ -6,10 +6,11 @@ use super::migrate::{self, Migration, Options};
 use crate::error::Result;
 use crate::job::Context;
 
-/// Move the data of the cluster into a Redis server.
+/// Migrate data from the cluster to a Redis server.
 ///
-/// This is `import` with the ends swapped, and it changes nothing in the cluster. The target is Redis 7.0 or
-/// newer, a Redis Cluster, or Valkey. To return to a server that still has your old data, add --delete.
+/// This is the reverse of `import`, and it changes nothing in the cluster. The target can be Redis
+/// 7.0 or later, Redis Cluster, or Valkey. To migrate back to a server that still has your old
+/// data, add --delete.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]

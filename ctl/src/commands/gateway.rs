@@ -1,4 +1,4 @@
-//! `paxosctl gateway`: reads the options, and runs the crate `gateway` until a signal arrives.
+//! `paxosctl gateway`: parses the options and runs the `gateway` crate until a signal arrives.
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
@@ -17,43 +17,46 @@ const NODE_PORT: u16 = 6379;
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 const RETURN_MEMORY_EVERY: Duration = Duration::from_secs(5);
 
-/// Hide failures of nodes from Redis programs.
+/// Run a proxy that hides failovers from Redis clients.
 ///
-/// Run the gateway beside your application, and connect to it as to one Redis server. If a node fails or is
-/// updated, programs see only a short pause, and no command is lost or executed twice.
+/// Run the gateway next to your application, and connect to it as you would to a single Redis
+/// server. When a node fails or is upgraded, clients see only a short pause, and no command is lost
+/// or executed twice.
 ///
-/// The gateway needs no inventory, disk or password. It waits for a cluster that is down. After Ctrl-C or
-/// SIGTERM, it answers the commands that have arrived, and ends within five seconds.
+/// The gateway needs no inventory, disk or password. If the cluster is down, it waits. On Ctrl-C or
+/// SIGTERM, it replies to the commands that it has already received and exits within five seconds.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Nodes of the cluster, as HOST or HOST:PORT (the default port is 6379). They name the other members.
-    /// Name several, so that the gateway can start while one is down.
+    /// Seed nodes, as HOST or HOST:PORT (the default port is 6379). The gateway discovers the other
+    /// members from them. List several, so that it can start while one is down.
     #[arg(required = true, value_name = "ADDRESS", value_parser = seed, value_delimiter = ',')]
     seeds: Vec<String>,
-    /// The address for clients. Their connections are not encrypted.
+    /// Address to listen on for clients. Client connections are not encrypted.
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:6379", value_parser = own_address)]
     listen: SocketAddr,
-    /// Also listen at a Unix socket with this path. The umask decides who may connect.
+    /// Also listen on a Unix socket at this path. The umask determines who can connect.
     #[arg(long, value_name = "PATH")]
     socket: Option<PathBuf>,
-    /// Serve /metrics, /readyz and /healthz at this address, such as 127.0.0.1:7383.
+    /// Serve /metrics, /readyz and /healthz on this address, such as 127.0.0.1:7383.
     #[arg(long, value_name = "HOST:PORT", value_parser = own_address)]
     http: Option<SocketAddr>,
-    /// Connect to the nodes with TLS, and trust the CAs of this machine.
+    /// Connect to the nodes over TLS, trusting this machine's CA certificates.
     #[arg(long)]
     tls: bool,
-    /// Connect to the nodes with TLS, and trust only the CAs in this PEM file.
+    /// Connect to the nodes over TLS, trusting only the CAs in this PEM file.
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
-    /// How long a client waits while no node can serve. Then the gateway closes it.
+    /// How long a client may wait while no node is available, before the gateway closes its
+    /// connection.
     #[arg(long, value_name = "TIME", default_value = "15s", value_parser = validate::duration)]
     hold: Duration,
-    /// Memory for the commands and replies of all clients. Above it, the gateway closes the largest client.
+    /// Memory limit for the commands and replies of all clients. When it is exceeded, the gateway
+    /// disconnects the client that uses the most.
     #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = memory_bytes)]
     memory: usize,
 }
 
-/// Parses the address of a node, and adds the default port if it has none.
+/// Parses a node address, adding the default port if none is given.
 fn seed(text: &str) -> Result<String, String> {
     let address = match text.trim_matches(['[', ']']).parse::<IpAddr>() {
         Ok(ip) => SocketAddr::new(ip, NODE_PORT).to_string(),
@@ -61,28 +64,29 @@ fn seed(text: &str) -> Result<String, String> {
         Err(_) => format!("{text}:{NODE_PORT}"),
     };
     validate::endpoint(&address)
-        .map_err(|_| "write HOST or HOST:PORT, such as 10.0.0.11:6379".to_owned())
+        .map_err(|_| "expected HOST or HOST:PORT, such as 10.0.0.11:6379".to_owned())
 }
 
-/// A name stands for its first IPv4 address, or else for its first IPv6 address.
+/// Parses a listen address. A host name resolves to its first IPv4 address, falling back to its
+/// first IPv6 address.
 fn own_address(text: &str) -> Result<SocketAddr, &'static str> {
     let found = text.to_socket_addrs().ok().and_then(|all| all.min_by_key(SocketAddr::is_ipv6));
-    found.ok_or("write an address of this machine and a port, such as localhost:6380")
+    found.ok_or("expected a local address and a port, such as localhost:6380")
 }
 
 fn memory_bytes(text: &str) -> Result<usize, &'static str> {
     match validate::size(text.strip_suffix("iB").unwrap_or(text)) {
         Ok(bytes) if bytes >= 4 << 20 => Ok(bytes as usize),
-        _ => Err("write a size of at least 4MiB, such as 256MiB or 2GiB"),
+        _ => Err("expected a size of at least 4MiB, such as 256MiB or 2GiB"),
     }
 }
 
-/// Runs the gateway until a signal arrives, or until it ends by itself.
+/// Runs the gateway until a signal arrives or it exits on its own.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let Args { seeds, listen, socket, http, tls, ca, hold, memory } = args;
     let tls =
         if tls || ca.is_some() { Some(Trust::of(ca.as_deref())?.client_config()) } else { None };
-    // With `-v`, logging has started already.
+    // With `-v`, logging is already initialized.
     let _log = (context.global.verbose == 0).then(ui::start_service_tracing);
     let options =
         Options { seeds, routes: None, listen, socket, http, tls, hold, memory_bytes_max: memory };
@@ -98,23 +102,26 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     running.stop().map_err(explain_mistakes)
 }
 
-/// Turns a failed start of the gateway into an error whose hint names the option to change.
+/// Converts a gateway startup failure into an error whose hint names the option to change.
 fn explain_start(error: StartError) -> Error {
     let (option, address, cause) = match &error {
         StartError::Listen(address, cause) => ("--listen", address, cause),
         StartError::Http(address, cause) => ("--http", address, cause),
         StartError::Socket(..) => {
-            return Error::usage(error.to_string())
-                .hint("--socket needs a short path that is not in use, in a folder that this account may write");
+            return Error::usage(error.to_string()).hint(
+                "--socket needs a short path that is not in use, in a directory that this \
+                     account can write to",
+            );
         }
         StartError::System(_) => return Error::new(Kind::Internal, error.to_string()),
     };
     Error::usage(error.to_string()).hint(match cause.kind() {
         ErrorKind::AddrInUse => format!(
-            "choose another port with {option}, or stop the program that `ss -ltnp sport = {}` shows",
+            "choose another port with {option}, or stop the process that `ss -ltnp sport = {}` \
+             shows",
             address.port()
         ),
-        _ => format!("{option} needs an address of this machine, and a port from 1024"),
+        _ => format!("{option} needs a local address and a port of 1024 or higher"),
     })
 }
 
@@ -126,11 +133,11 @@ fn explain_mistakes(mistakes: Vec<Mistake>) -> Error {
     error
 }
 
-/// Gives the free memory of the whole process back to the system. By itself, glibc returns only the end of
-/// a heap, and keeps up to 64 MiB of it. The allocator of the nodes is no choice here: it reserves so much
-/// address space that `paxosctl` would not start under `ulimit -d`.
+/// Returns the process's free memory to the operating system. Left alone, glibc only trims the top
+/// of a heap, and keeps up to 64 MiB of it. The allocator that the nodes use is not an option here:
+/// it reserves so much address space that `paxosctl` would not start under `ulimit -d`.
 fn return_free_memory() {
-    // SAFETY: these functions take no pointers, and take the locks of the allocator.
+    // SAFETY: these functions take no pointers, and they acquire the allocator's locks.
     #[cfg(target_env = "gnu")]
     unsafe {
         libc::mallopt(libc::M_MMAP_THRESHOLD, 4 << 20);

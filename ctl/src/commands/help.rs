@@ -1,15 +1,15 @@
-//! The text of `paxosctl --help`. It lists the commands in groups, which clap cannot do by itself.
+//! The text of `paxosctl --help`. It lists the commands in groups, which clap does not support.
 
 use clap::{Command, CommandFactory, Subcommand};
 
 use crate::commands::{Change, Cli, Run, Save, SetUp, Watch};
 
 const FOOTER: &str = "\
-Try it on this machine:  paxosctl run
-Install it on hosts:     init, check --trust, up, user add
-Details and more:        COMMAND --help, man, completions SHELL";
+Try it locally:   paxosctl run
+Deploy to hosts:  init, check --trust, up, user add
+Learn more:       COMMAND --help, man, completions SHELL";
 
-/// Returns the definition of the command line, with the grouped list as its help text.
+/// Returns the command-line definition, with the grouped command list as its help text.
 pub fn command() -> Command {
     let command = Cli::command();
     let bold = command.get_styles().get_literal();
@@ -17,10 +17,10 @@ pub fn command() -> Command {
     let mut text = format!("{{about}}\n{bold}Usage:{bold:#} {usage} [OPTIONS]\n\n");
     for (title, lines) in [
         ("Set up", lines::<SetUp>()),
-        ("Watch", lines::<Watch>()),
+        ("Inspect", lines::<Watch>()),
         ("Run", lines::<Run>()),
-        ("Change", lines::<Change>()),
-        ("Save", lines::<Save>()),
+        ("Members", lines::<Change>()),
+        ("Data", lines::<Save>()),
     ] {
         for (index, (name, about)) in lines.iter().enumerate() {
             let title = if index == 0 { title } else { "" };
@@ -31,8 +31,8 @@ pub fn command() -> Command {
     command.help_template(text + FOOTER)
 }
 
-/// Returns the name and the summary of each command of a group. If the group has only one command,
-/// returns those of its subcommands.
+/// Returns the name and summary of each command in a group. If the group has only one command,
+/// returns its subcommands instead.
 fn lines<Group: Subcommand>() -> Vec<(String, String)> {
     let group = Group::augment_subcommands(Command::new("group"));
     let (prefix, parent) = match group.get_subcommands().collect::<Vec<_>>()[..] {

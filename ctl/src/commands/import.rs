@@ -1,4 +1,4 @@
-//! `paxosctl import`: its options. `migrate.rs` does the work.
+//! The options of `paxosctl import`. The implementation is in `migrate.rs`.
 
 use crate::migration::Side;
 
@@ -6,22 +6,24 @@ use super::migrate::{self, Migration, Options};
 use crate::error::Result;
 use crate::job::Context;
 
-/// Move the data of a Redis server into the cluster.
+/// Migrate data from a Redis server to the cluster.
 ///
-/// Copies the keys of all types with their expiry times, and the functions, from Redis, Redis Cluster or
-/// Valkey. It succeeds only after it has compared both sides. If it is interrupted, run it again.
+/// Copies keys of all types with their expiry times, as well as functions, from Redis, Redis
+/// Cluster or Valkey. The command succeeds only after it has compared source and target. If it is
+/// interrupted, run it again.
 ///
-/// Begin with --dry-run, which says what would not work here. With --follow, programs keep running during
-/// the copy. Without it, stop them first.
+/// Start with --dry-run, which reports incompatibilities. With --follow, your applications keep
+/// running during the copy. Without it, stop them first.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
     options: Options,
-    /// From the switch on, make the whole Redis server refuse writes [default: ask on a terminal].
+    /// Make the whole Redis server reject writes from the cutover on [default: ask if on a
+    /// terminal].
     #[arg(long, requires = "follow")]
     block_source: bool,
-    /// Add only the keys that the cluster lacks, for example from a backup. Programs may use the cluster
-    /// meanwhile.
+    /// Add only the keys that are missing from the cluster, for example from a backup. Applications
+    /// can keep using the cluster.
     #[arg(long, conflicts_with_all = ["follow", "replace", "delete"])]
     missing: bool,
 }

@@ -13,33 +13,34 @@ mod saved;
 
 const TEMPLATE: &str = include_str!("init.toml");
 
-/// Print an inventory: the file that lists the hosts.
+/// Generate an inventory, the file that lists the hosts.
 ///
 /// Example: paxosctl init 10.0.0.11 10.0.0.12 ops@10.0.0.13:8022 > mine.toml
 #[derive(Debug, Default, clap::Args)]
 pub struct Args {
-    /// Addresses of the hosts for ssh: `[USER@]HOST[:PORT]`.
+    /// ssh addresses of the hosts: `[USER@]HOST[:PORT]`.
     #[arg(required_unless_present = "from", value_name = "HOST")]
     hosts: Vec<String>,
-    /// A machine of your programs, which gets a gateway. Can be repeated.
+    /// Application machine to install a gateway on. Can be repeated.
     #[arg(long, value_name = "HOST")]
     gateway: Vec<String>,
-    /// The machine that runs Prometheus, and Grafana and Alertmanager if it has them.
+    /// Machine that runs Prometheus, plus Grafana and Alertmanager if they are installed there.
     #[arg(long, value_name = "HOST")]
     monitor: Option<String>,
-    /// Get a lost inventory back, from the copies that `up` has saved on these hosts:
-    /// `[USER@]HOST[:PORT][/DEPLOY_DIR]`. Name at least two hosts, so that one cannot forge it.
+    /// Recover a lost inventory from the copies that `up` saved on these hosts:
+    /// `[USER@]HOST[:PORT][/DEPLOY_DIR]`. List at least two hosts, so that a single host cannot
+    /// forge it.
     #[arg(long, num_args = 1.., value_name = "HOST", conflicts_with_all = ["hosts", "name", "gateway", "monitor"])]
     from: Vec<String>,
-    /// Name of the cluster [default: a new one, such as cluster-3f9a1c07].
+    /// Cluster name [default: a generated name, such as cluster-3f9a1c07].
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
-    /// File with the private ssh key for the login [default: ssh-agent and ~/.ssh/config].
+    /// Private key file for the ssh login [default: ssh-agent and ~/.ssh/config].
     #[arg(long, value_name = "FILE")]
     identity_file: Option<PathBuf>,
 }
 
-/// Prints a new inventory after checking it. With `--from`, prints the copy that the hosts have.
+/// Validates and prints a new inventory. With `--from`, prints the copy that is saved on the hosts.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     if !args.from.is_empty() {
         return saved::print(&args.from, args.identity_file.as_deref(), context).await;
@@ -48,8 +49,8 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = hosts::parse(&text, "the new inventory", Path::new("."));
     let inventory = inventory.map_err(|problems| {
         context.ui.say_lines(problems.to_string());
-        Error::usage("cannot write a valid inventory for these hosts")
-            .hint("write each host as [USER@]HOST[:PORT]")
+        Error::usage("cannot generate a valid inventory for these hosts")
+            .hint("specify each host as [USER@]HOST[:PORT]")
     })?;
     for warning in inventory.warnings.iter() {
         context.ui.warn(&warning.message);
@@ -57,8 +58,8 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     context.ui.data(&text);
     if !context.ui.stdout_is_terminal {
         context.ui.hint(
-            "next, run `paxosctl -i FILE check --trust` with the new inventory as FILE. Then run \
-             `up` and `user add app` in the same way",
+            "next, run `paxosctl -i FILE check --trust`, where FILE is the new inventory. Then run \
+             `up` and `user add app` the same way",
         );
     }
     Ok(())
@@ -102,8 +103,8 @@ fn render(args: &Args) -> Result<String> {
         .replace("# HOSTS\n", &host_tables))
 }
 
-/// Returns the inventory lines of a host. `nth` is the number of earlier nodes on the same machine.
-/// If there are any, the new node gets other ports and folders.
+/// Returns the inventory lines for a node. `nth` is the number of earlier nodes on the same
+/// machine. If there are any, the new node gets different ports and directories.
 fn describe_node(id: u32, host: &SshAddress<'_>, nth: u32) -> String {
     let mut text =
         format!("\n[[host]]\nname = \"n{id}\"\nid = {id}\n{}", address_and_ssh_lines(host));
@@ -117,21 +118,22 @@ fn describe_node(id: u32, host: &SshAddress<'_>, nth: u32) -> String {
     text
 }
 
-/// Returns the inventory lines of the monitor. For a host name, `advertise` gets its IP address.
+/// Returns the inventory lines for the monitor. If its address is a host name, `advertise` is set
+/// to the resolved IP address.
 fn describe_monitor(host: &SshAddress<'_>) -> String {
     let mut text = format!("\n[monitoring.host]\n{}", address_and_ssh_lines(host));
     if host.address.parse::<IpAddr>().is_err()
         && let Some(found) = (host.address, 0).to_socket_addrs().into_iter().flatten().min()
     {
         text += &format!(
-            "advertise = \"{}\"   # the nodes show their metrics to this address\n",
+            "advertise = \"{}\"   # the nodes let this address scrape their metrics\n",
             found.ip()
         );
     }
-    text + "\n# Who gets the alerts: a webhook, Slack or mail. `paxosctl monitor test-alert` tries it.\n\
+    text + "\n# Alert receivers: a webhook, Slack or email. `paxosctl monitor test-alert` tests them.\n\
             # [monitoring.alerts]\n\
             # slack = \"$SLACK_URL\"\n\
-            # environment = \"~/.config/paxos/alerts.env\"   # has the line SLACK_URL='https://...'\n"
+            # environment = \"~/.config/paxos/alerts.env\"   # contains the line SLACK_URL='https://...'\n"
 }
 
 fn address_and_ssh_lines(host: &SshAddress<'_>) -> String {
@@ -193,7 +195,7 @@ mod tests {
     fn option_instead_of_a_host_is_refused() {
         let text = written(&["-oProxyCommand=touch x"]);
         let problems = hosts::parse(&text, "x", Path::new("/"));
-        assert!(problems.unwrap_err().to_string().contains("never begins with `-`"));
+        assert!(problems.unwrap_err().to_string().contains("must not start with `-`"));
         let text = written(&["a\"\nid = 9\nx = \"b"]);
         assert!(hosts::parse(&text, "x", Path::new("/")).is_err());
     }

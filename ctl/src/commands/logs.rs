@@ -15,20 +15,20 @@ use crate::error::{Error, Result};
 use crate::job::Context;
 use crate::ui::Style;
 
-/// Show the log messages of the nodes, merged by time.
+/// Show node logs, merged by time.
 ///
-/// For those of a gateway or the monitor, select it with -n, or with -l kind=gateway.
+/// To see the logs of a gateway or the monitor, select it with -n, or with -l kind=gateway.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Number of newest lines to show from each node. With --grep, lines without the text are not
-    /// counted [default: 50, or 10000 with --since].
+    /// Number of most recent lines to show from each node. With --grep, only matching lines count
+    /// [default: 50, or 10000 with --since].
     #[arg(long, value_name = "N")]
     lines: Option<usize>,
-    /// Show the lines of the last TIME, such as 15m, or from a time on, such as 2026-01-02T03:04:05Z.
-    /// A warning says if some of them are missing.
+    /// Show lines newer than a duration, such as 15m, or a timestamp, such as 2026-01-02T03:04:05Z.
+    /// Prints a warning if some of those lines are missing.
     #[arg(long, value_name = "TIME", value_parser = past_time)]
     since: Option<SystemTime>,
-    /// Also show new lines, until Ctrl-C.
+    /// Keep printing new lines until Ctrl-C.
     #[arg(short, long)]
     follow: bool,
     /// Show only lines that contain this text.
@@ -50,44 +50,49 @@ impl Args {
         }
     }
 
-    /// Tells the user why some log lines of `node` are missing.
+    /// Returns a warning that explains why some of the log lines of `node` are missing.
     fn warning(&self, node: &str, gap: LogGap) -> String {
         match gap {
             LogGap::OverLimit => format!(
-                "{node} has more lines since that time than the newest {}; raise --lines, or add --grep",
+                "{node} has more lines since that time than the {} shown; raise --lines, or add \
+                 --grep",
                 self.lines()
             ),
             LogGap::BeginsLater { time } => {
                 format!("{node} has no lines from before {}", date::rfc3339(time))
             }
             LogGap::Flood => {
-                format!("some lines of {node} are left out, because they came too fast; add --grep")
+                format!(
+                    "some lines from {node} were dropped because they arrived too fast; add --grep"
+                )
             }
         }
     }
 }
 
-/// Parses `--since`: a duration before now, or a time that is not in the future.
+/// Parses `--since`: either a duration before now, or a timestamp that is not in the future.
 fn past_time(text: &str) -> Result<SystemTime, &'static str> {
     let now = SystemTime::now();
     let time = match cli::duration(text) {
         Ok(ago) => now.checked_sub(ago).unwrap_or(UNIX_EPOCH),
         Err(_) => date::parse(text).ok_or(
-            "write a duration such as 15m or 48h, or a time with its zone, such as 2026-01-02T03:04:05Z",
+            "expected a duration such as 15m or 48h, or a timestamp with a time zone, such as \
+             2026-01-02T03:04:05Z",
         )?,
     };
     if time > now {
-        return Err("this time is in the future; check its zone, and the clock of this machine");
+        return Err("this time is in the future; check its time zone and this machine's clock");
     }
     Ok(time.max(UNIX_EPOCH))
 }
 
-/// A host reports at most one gap for its beginning, one for its output, and one for its log.
+/// A host reports at most three gaps: one for the start of its history, one for its output, and one
+/// for its log.
 const GAPS_MAX: usize = 3;
-/// Longer lines are cut, because `logs -f` keeps many lines for a slow terminal.
+/// Longer lines are truncated, because `logs -f` buffers many lines when the terminal is slow.
 const LINE_CHARS_MAX: usize = 10_000;
 
-/// One line in the log of a node. A line without a time gets the time of the previous line.
+/// One line of a node's log. A line without a timestamp inherits that of the previous line.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 struct Line {
     time: String,
@@ -95,7 +100,7 @@ struct Line {
     text: String,
 }
 
-/// Prints the log lines of the selected hosts, sorted by time, and warns of missing lines.
+/// Prints the log lines of the selected hosts, sorted by time, and warns about missing lines.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let (inventory, local) = discovery::load(context, cluster::load_inventory_quietly)?;
     if let Some(cluster) = local {
@@ -136,16 +141,17 @@ enum News {
     Gap(String, LogGap),
 }
 
-/// A host reports missing lines with a line of JSON. Returns `None` for a normal log line.
+/// Parses the JSON line with which a host reports missing lines. Returns `None` for a normal log
+/// line.
 fn gap_in(line: &str) -> Option<LogGap> {
     serde_json::from_str(line).ok()
 }
 
 /// Prints the log lines of all hosts as they arrive, until Ctrl-C or until all streams have ended.
 async fn follow(args: &Args, context: &Context, fleet: &Fleet) -> Result<()> {
-    /// Lines leave this many places of the queue free, so that each host can report dropped lines.
+    /// Queue slots reserved for gap reports, so that each host can still report dropped lines.
     const ROOM_FOR_GAPS: usize = 1_024;
-    // The queue has room for the earlier lines, which all hosts send at once.
+    // The queue must fit the initial backlog, which all hosts send at once.
     let queue_capacity =
         ROOM_FOR_GAPS + 1_024 + 2 * args.lines().min(1 << 20) * fleet.members.len();
     let (sender, mut receiver) = mpsc::channel(queue_capacity);
@@ -155,7 +161,7 @@ async fn follow(args: &Args, context: &Context, fleet: &Fleet) -> Result<()> {
             let (name, mut time) = (member.host.name.clone(), String::new());
             let mut is_dropping = false;
             let followed = member.session.follow("follow the logs", request, |text| {
-                // If the terminal is too slow, drop lines to limit the memory.
+                // If the terminal is too slow, drop lines to bound memory usage.
                 let was_dropping = is_dropping;
                 is_dropping = sender.capacity() <= ROOM_FOR_GAPS;
                 let news = match gap_in(text) {
@@ -170,7 +176,7 @@ async fn follow(args: &Args, context: &Context, fleet: &Fleet) -> Result<()> {
                 Err(error) => error.to_string(),
                 Ok(()) => "the host has no node".to_owned(),
             };
-            let text = format!("no more log messages of this node are shown: {end_reason}");
+            let text = format!("stopped following the log of this node: {end_reason}");
             let _ = sender
                 .send(News::Line(Line { time: String::new(), node: name.clone(), text }))
                 .await;
@@ -189,20 +195,22 @@ async fn follow(args: &Args, context: &Context, fleet: &Fleet) -> Result<()> {
     }
 }
 
-/// Returns the lines of an answer. The host sends two parts of at most `count` lines. More lines
-/// are ignored, because many short lines would take much memory.
+/// Splits a host's response into lines. The host sends two parts of at most `count` lines each. Any
+/// further lines are ignored, because many short lines would use a lot of memory.
 fn lines_with_times(node: &str, text: &str, count: usize) -> Vec<Line> {
     let mut time = String::new();
     let lines = text.lines().filter(|line| !line.is_empty() && gap_in(line).is_none());
     lines.take(count.saturating_mul(2)).map(|line| line_with_time(node, line, &mut time)).collect()
 }
 
-/// Returns true for a word with the length and the separators of `2026-01-02T03:04:05.678Z`.
+/// Returns true if `word` has the length and the separators of a timestamp like
+/// `2026-01-02T03:04:05.678Z`.
 fn looks_like_time(word: &str) -> bool {
     (20..=40).contains(&word.len()) && word.as_bytes()[4] == b'-' && word.as_bytes()[10] == b'T'
 }
 
-/// A `text` that begins with a time updates `last_time`. Any other text gets `last_time` as its time.
+/// Builds a line from `text`. If it starts with a timestamp, updates `last_time`. Otherwise the
+/// line inherits `last_time`.
 fn line_with_time(node: &str, text: &str, last_time: &mut String) -> Line {
     let first_word = text.split_whitespace().next().unwrap_or_default();
     if looks_like_time(first_word) {

@@ -1,7 +1,8 @@
-//! The hidden command behind `make ssh_up`, `ssh_show`, `ssh_down` and `ssh_clean` without `HOSTS`.
+//! The hidden command that implements `make ssh_up`, `ssh_show`, `ssh_down` and `ssh_clean` when
+//! `HOSTS` is not set.
 //!
-//! It provides the hosts ([`crate::local::loopback`]). The cluster itself is installed and operated by the
-//! same commands that a user would type.
+//! It only provides the hosts ([`crate::local::loopback`]). The cluster itself is installed and
+//! operated with the same commands that a user would run.
 
 use std::fs;
 use std::path::Path;
@@ -21,21 +22,21 @@ use crate::job::Context;
 use crate::local::loopback::{Loopback, inventory, sshd};
 use crate::local::setup;
 
-/// Prometheus needs some seconds for its first scrapes.
+/// Prometheus needs a few seconds for its first scrapes.
 const SCRAPED_WITHIN: Duration = Duration::from_secs(20);
 
-/// Operate a cluster on this machine, behind a private sshd. It belongs to the current directory.
+/// Operate a local cluster through a private sshd. The cluster is tied to the current directory.
 #[derive(Debug, Subcommand)]
 pub enum Action {
     /// Create or start the cluster.
     Up {
-        /// First of the 100 ports of a new cluster [default: 7500].
+        /// First of the 100 ports that a new cluster uses [default: 7500].
         #[arg(long, value_name = "PORT")]
         base_port: Option<String>,
     },
     /// Show the status.
     Show,
-    /// Stop all processes, and keep the data.
+    /// Stop all processes and keep the data.
     Down,
     /// Stop all processes, and delete the data, the keys and the inventory.
     Clean,
@@ -79,7 +80,7 @@ async fn up(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Writes the inventory unless it exists, checks its ports, and starts the sshd.
+/// Writes the inventory if it does not exist yet, checks its ports, and starts the sshd.
 async fn prepare_inventory(
     loopback: &Loopback,
     base_port: Option<u16>,
@@ -97,16 +98,17 @@ async fn prepare_inventory(
         true => inventory::with_monitor(&old_text),
         false => old_text.clone(),
     };
-    // The inventory names the user's key.
+    // The inventory refers to the user's key, so create it first.
     sshd::create_keys(&loopback.dir).await?;
     let inventory = inventory::parse(&text)?;
     if base_port.is_some_and(|port| inventory.all_hosts().all(|host| host.client_port != port)) {
         return Err(Error::usage(format!(
-            "the cluster exists, with the ports in {DEFAULT_INVENTORY}"
+            "the cluster already exists and uses the ports in {DEFAULT_INVENTORY}"
         ))
         .hint("omit BASE_PORT, or first delete the cluster and its data with `make ssh_clean`"));
     }
-    // While a part of the cluster runs, only `up` can tell its ports from those of other processes.
+    // While part of the cluster is running, only `up` can distinguish its ports from those of other
+    // processes.
     if !loopback.has_processes() {
         check_ports(&inventory, is_new)?;
     }
@@ -114,7 +116,7 @@ async fn prepare_inventory(
         write_atomically(path, text)?;
     }
     let port = inventory.hosts[0].ssh.port.ok_or_else(|| {
-        Error::usage(format!("{DEFAULT_INVENTORY} names no port for the sshd"))
+        Error::usage(format!("{DEFAULT_INVENTORY} does not specify a port for the sshd"))
             .hint("add a line `port = NUMBER` under [defaults.ssh]")
     })?;
     if sshd::start(&loopback.dir, port).await? {
@@ -137,14 +139,14 @@ fn check_ports(inventory: &Inventory, is_new: bool) -> Result<()> {
         format!("choose other ports: `make ssh_up BASE_PORT={free}`")
     } else {
         format!(
-            "stop the processes that use them. Or delete this cluster and its data, and choose other \
-             ports: `make ssh_clean ssh_up BASE_PORT={free}`"
+            "stop the processes that use them, or delete this cluster and its data and choose \
+             other ports: `make ssh_clean ssh_up BASE_PORT={free}`"
         )
     }))
 }
 
-/// Waits until the cluster is healthy, and for a short time until the monitor has scraped all hosts.
-/// Returns the JSON of `status`, or `None` if the cluster has not become healthy.
+/// Waits until the cluster is healthy, then waits briefly for the monitor to scrape all hosts.
+/// Returns the JSON output of `status`, or `None` if the cluster did not become healthy.
 async fn wait_until_monitored(context: &Context) -> Result<Option<Value>> {
     let deadline = Instant::now() + SCRAPED_WITHIN;
     loop {
@@ -187,7 +189,7 @@ fn instructions(inventory: &Inventory, status: &Value, context: &Context) -> Str
         let binaries = std::env::current_exe().unwrap_or_default().with_file_name("");
         lines.extend([
             format!(
-                "\nWrite a key, and kill the leader {}. Its host starts it again:",
+                "\nWrite a key, then kill the leader {}. Its host restarts it automatically:",
                 leader.name
             ),
             format!("  export PATH={}:\"$PATH\"", quote_path(binaries.components().as_path())),
@@ -197,7 +199,7 @@ fn instructions(inventory: &Inventory, status: &Value, context: &Context) -> Str
             format!("  {paxosctl} status"),
         ]);
     }
-    lines.push("`make ssh_down` stops everything, and keeps the data.".to_owned());
+    lines.push("`make ssh_down` stops everything and keeps the data.".to_owned());
     lines.join("\n")
 }
 
@@ -219,23 +221,24 @@ async fn down(loopback: &Loopback, context: &Context) -> Result<()> {
         return Ok(());
     }
     if sshd::is_running(&loopback.dir) && loopback.copied_from.is_none() {
-        // The output goes to a file, because its advice needs the sshd.
+        // Send the output to a file instead of the terminal, because its hints need the sshd, which
+        // is about to stop.
         let mut command = paxosctl(&["stop", "--all", "--yes"])?;
         let output = command.output().await.map_err(internal("run `paxosctl stop`"))?;
         if !output.status.success() {
             let log = loopback.dir.join("stop.log");
-            // A full disk must not prevent the stop.
+            // A full disk must not prevent the shutdown.
             let _ = fs::write(&log, [output.stdout, output.stderr].concat());
             context.ui.warn(format!(
-                "`paxosctl stop` has failed (see {}); stopping the processes with signals",
+                "`paxosctl stop` failed (see {}); stopping the processes with signals",
                 log.display()
             ));
         }
     }
     loopback.stop_processes().await?;
     context.ui.data(
-        "the cluster and its sshd are stopped; `make ssh_up` starts them with their data, and `make \
-         ssh_clean` deletes it",
+        "the cluster and its sshd are stopped; `make ssh_up` restarts them with the existing data, \
+         and `make ssh_clean` deletes it",
     );
     Ok(())
 }
@@ -246,13 +249,13 @@ async fn clean(loopback: &Loopback, context: &Context) -> Result<()> {
     loopback.delete()?;
     if had_cluster {
         let dir = loopback.dir.display();
-        context.ui.data(format!("deleted the cluster in {dir}, and its inventory"));
+        context.ui.data(format!("deleted the cluster in {dir} and its inventory"));
     }
     Ok(())
 }
 
-/// Returns a command of this binary for the loopback cluster, even if `PAXOS_INVENTORY` names another.
-/// The variable stays set, so that the hints of the command then contain `-i`.
+/// Returns a command that runs this binary against the loopback cluster, even if `PAXOS_INVENTORY`
+/// points elsewhere. The variable stays set, so that the command's hints include `-i`.
 fn paxosctl(arguments: &[&str]) -> Result<Command> {
     let mut command = Command::new(std::env::current_exe().map_err(internal("find paxosctl"))?);
     if std::env::var_os("PAXOS_INVENTORY").is_some() {

@@ -1,5 +1,6 @@
-//! The replicated log, not the inventory, defines the members of a running cluster. So every change
-//! here is an entry in the log, and `up` never adds or removes a member.
+//! `paxosctl member`. Membership of a running cluster is defined by the replicated log, not by the
+//! inventory. Every change made here is therefore a log entry, and `up` never adds or removes a
+//! member.
 
 mod lead;
 mod rebuild;
@@ -25,9 +26,9 @@ use crate::error::{Error, Kind, Result};
 use crate::files;
 use crate::job::Context;
 
-/// Change the members of the running cluster, its leader, or its shared settings.
+/// Change the membership, leader or cluster settings of a running cluster.
 ///
-/// `paxosctl status -o wide` shows the members and the settings.
+/// `paxosctl status -o wide` shows the current members and settings.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(subcommand)]
@@ -43,20 +44,20 @@ enum Action {
 
 #[derive(Debug, clap::Subcommand)]
 enum Change {
-    /// Add a host of the inventory to the cluster.
+    /// Add a host from the inventory to the cluster.
     ///
-    /// `member add` installs the node, adds it as a learner, and waits until it has caught up. Then
-    /// it makes the node a voter, unless the inventory says `role = "learner"`. After an
-    /// interruption, run the same command again to continue.
+    /// Installs the node, adds it as a learner (a non-voting member), and waits for it to catch up.
+    /// The node is then promoted to voter, unless the inventory sets `role = "learner"`. If the
+    /// command is interrupted, run it again to resume.
     Add(NewMember),
-    /// Make a learner a voter.
+    /// Promote a learner to voter.
     ///
-    /// The inventory must say `role = "voter"` for it.
+    /// The host must have `role = "voter"` in the inventory.
     Promote(NewMember),
-    /// Remove a member from the cluster permanently.
+    /// Permanently remove a member from the cluster.
     ///
-    /// The removed node stops by itself. A member can also be removed if its host is dead. At the end,
-    /// the command turns its `[[host]]` in the inventory into a comment.
+    /// The removed node shuts down automatically. You can remove a member even if its host is dead.
+    /// Afterwards, the command comments out its `[[host]]` entry in the inventory.
     Remove {
         /// Name of the member.
         #[arg(value_name = "NODE")]
@@ -64,11 +65,11 @@ enum Change {
         #[command(flatten)]
         lock: LockWait,
     },
-    /// Replace a member, for example after its host was lost.
+    /// Replace a member, for example after losing its host.
     ///
-    /// The new host must be in the inventory, with an id that was never used. It may be the same
-    /// machine as the old host, if the old data was moved away. At the end, the command turns the
-    /// old `[[host]]` in the inventory into a comment.
+    /// The new host must be in the inventory, with an id that has never been used. It can be the
+    /// same machine as the old host if the old data has been moved away. Afterwards, the command
+    /// comments out the old `[[host]]` entry in the inventory.
     Replace {
         /// Name of the member to remove.
         #[arg(value_name = "OLD")]
@@ -76,23 +77,24 @@ enum Change {
         #[command(flatten)]
         new: NewMember,
     },
-    /// Refill a lost or damaged disk from the other nodes.
+    /// Rebuild a lost or corrupt disk from the other nodes.
     ///
-    /// The host keeps its name and its address. The command writes a new id for it into the inventory, and
-    /// moves the old data into a folder `replaced-TIME`. After an interruption, run it again.
+    /// The host keeps its name and address. The command assigns it a new id in the inventory, and
+    /// moves the old data to a `replaced-TIME` directory. If the command is interrupted, run it
+    /// again.
     Rebuild(NewMember),
-    /// Change the leases of all members.
+    /// Change the lease settings of all members.
     ///
-    /// These settings are in the replicated log. The settings in the files of the nodes are used
-    /// only when a new cluster starts. The leader refuses a lease that does not fit the election
-    /// timeouts.
+    /// These settings are stored in the replicated log. The values in the nodes' settings files
+    /// apply only when a new cluster is created. The leader rejects a lease that is incompatible
+    /// with the election timeouts.
     #[command(group = clap::ArgGroup::new("setting").required(true).multiple(true))]
     Settings {
-        /// Length of the leases in milliseconds. While it has a lease, the leader answers reads
-        /// without asking the other nodes.
+        /// Lease duration in milliseconds. While it holds a lease, the leader serves reads without
+        /// contacting the other nodes.
         #[arg(long, value_name = "N", group = "setting", value_parser = clap::value_parser!(u64).range(10..=10_000))]
         lease_ms: Option<u64>,
-        /// Maximum difference between the speeds of two clocks, in percent. Use at least 20 if NTP
+        /// Maximum difference in rate between any two clocks, in percent. Use at least 20 if NTP
         /// adjusts the clocks.
         #[arg(long, value_name = "N", group = "setting", value_parser = clap::value_parser!(u32).range(1..=50))]
         drift_percent: Option<u32>,
@@ -106,7 +108,7 @@ struct NewMember {
     /// Name of the host in the inventory.
     #[arg(value_name = "NODE")]
     name: String,
-    /// Maximum time to copy the data of the cluster to the new node.
+    /// Maximum time for the new node to copy the cluster's data.
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = cli::duration)]
     catch_up: Duration,
     #[command(flatten)]
@@ -127,15 +129,15 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
 struct MemberCommand<'a> {
     action: &'a Change,
     command: Command,
-    /// The node that is added, promoted or removed. For `replace`, this is the new node. Empty if
+    /// The node being added, promoted or removed. For `replace`, this is the new node. Empty if
     /// only settings change.
     node: &'a str,
     catch_up_within: Duration,
     edit: Option<rebuild::Edit>,
 }
 
-/// Changes the members or their shared settings, and reports the redundancy. After a removal, takes the host
-/// out of the inventory.
+/// Changes the membership or the cluster settings, and reports the resulting redundancy. After a
+/// removal, also removes the host from the inventory.
 async fn run_change(action: &Change, context: &Context) -> Result<()> {
     let unchanged = ClusterSettings::default();
     let (node, catch_up_within, lock, settings) = match action {
@@ -173,8 +175,8 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
         _ => (inventory, None),
     };
     let fleet = cluster::connect_to_change(context, &inventory).await;
-    // An unreachable host is only a warning, because `remove` and `replace` must also work if the
-    // host of the removed member is dead.
+    // An unreachable host is only a warning, because `remove` and `replace` must work even if the
+    // departing member's host is dead.
     let joining = if matches!(action, Change::Remove { .. }) { None } else { Some(node) };
     let skipped = fleet.unasked.iter().filter(|error| error.host.as_deref() != joining);
     context.ui.warn_all(skipped.map(|error| error.message().and("; skipping this host")));
@@ -193,12 +195,11 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
     let applied =
         apply(context, &request, &fleet, lock, &change.command.to_string(), &change).await;
     let mut applied = applied.map_err(|error| match leaving {
-        Some(name) if !matches!(error.kind, Kind::Usage | Kind::Guard | Kind::Lock) => {
-            error.and_hint(format!(
-                "if the host of {name} makes this command fail, delete its [[host]] from the inventory \
-                 first, because paxosctl trusts every host there"
-            ))
-        }
+        Some(name) if !matches!(error.kind, Kind::Usage | Kind::Guard | Kind::Lock) => error
+            .and_hint(format!(
+                "if the host of {name} makes this command fail, delete its [[host]] from the \
+                 inventory first, because paxosctl trusts every host listed there"
+            )),
         _ => error,
     })?;
     let is_dry_run = applied.audit_id.is_none() && !applied.plan.is_empty();
@@ -214,9 +215,9 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
         && let Some(typed_name) = leaving
         && !context.global.dry_run
     {
-        // A hostile host could pretend that it was removed, also under an invented id. So ask only the
-        // other hosts, and also check the id that the inventory has for this name. After
-        // `member replace n1 n1`, that id belongs to the new member, so it must stay.
+        // A compromised host could claim that it was removed, possibly under a made-up id. Query
+        // only the other hosts, and also check the id that the inventory lists for this name. After
+        // `member replace n1 n1`, that id belongs to the new member, so it must remain.
         let is_name_reused = matches!(action, Change::Replace { .. }) && typed_name == node;
         let listed_host = inventory.host(typed_name).filter(|_| !is_name_reused);
         let removed_ids = [*id, listed_host.map_or(*id, |host| host.id)];
@@ -230,18 +231,19 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
             return Err(Error::new(Kind::Partly, format!("cannot confirm the removal of {name}"))
                 .because(format!("the other nodes still list {name} as a member"))
                 .hint(format!(
-                    "delete the [[host]] of {name} from the inventory, because this host may lie. \
-                     Then run the command again"
+                    "delete the [[host]] of {name} from the inventory, because this host may be \
+                     reporting false information. Then run the command again"
                 )));
         }
         context
             .ui
-            .say(format!("{name} is no longer a member, and its id {id} is never used again"));
+            .say(format!("{name} is no longer a member, and its id {id} will never be reused"));
         is_inventory_changed = forget_host(context, &inventory.origin, typed_name, *id);
         if !others.all_know_removal_of(*id) {
             context.ui.warn(format!(
-                "a member that has missed the removal still trusts the key of {name}. If this key may \
-                 be stolen, let only members reach the peer ports until all members have caught up"
+                "a member that missed the removal still trusts the key of {name}. If this key may \
+                 have been stolen, restrict the peer ports to current members until all of them \
+                 have caught up"
             ));
         }
     }
@@ -258,7 +260,7 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
 }
 
 impl apply::Change for MemberCommand<'_> {
-    /// Asks before the change. If a member leaves, the question names it.
+    /// Prompts for confirmation. If a member is leaving, the prompt names it.
     fn confirm(&self, context: &Context, plan: &Plan, _facts: &AllFacts) -> Result<()> {
         let cluster = &plan.cluster;
         let departing = plan.change.as_ref().and_then(|change| change.leaves.as_ref());
@@ -272,8 +274,8 @@ impl apply::Change for MemberCommand<'_> {
                 self.node
             ),
             (Change::Rebuild(_), Some(DepartingMember { name, id, .. })) => format!(
-                "Id {id} can never be used again, so check first that the disk of {name} is mounted. Rebuild \
-                 {name} of cluster {cluster}?"
+                "Id {id} can never be used again, so first check that the disk of {name} is \
+                 mounted. Rebuild {name} of cluster {cluster}?"
             ),
             _ => format!("Execute this plan for cluster {cluster}?"),
         })
@@ -308,16 +310,16 @@ impl MemberCommand<'_> {
     }
 }
 
-/// Takes the host of a removed member out of the inventory, because `paxosctl` trusts every host there.
-/// Returns true if the file was changed, and warns in every other case. `name` is from the command line.
-/// `id` is from a node, which may lie, so both must match.
+/// Removes a departed member's host from the inventory, because `paxosctl` trusts every host listed
+/// there. Returns true if the file was changed, and prints a warning otherwise. `name` comes from
+/// the command line, but `id` comes from an untrusted node, so both must match.
 fn forget_host(context: &Context, origin: &str, name: &str, id: u32) -> bool {
     let path = context.global.inventory.as_path();
     let edit = || -> Result<(), Box<dyn std::error::Error>> {
         if path == Path::new("-") {
-            return Err("the inventory comes from stdin".into());
+            return Err("the inventory was read from stdin".into());
         }
-        // Read the file again, because the user may have edited it while the command ran.
+        // Reload the file, because the user may have edited it while the command was running.
         let inventory = hosts::load(path)?;
         if inventory.host(name).is_none_or(|host| host.id != id) {
             return Err(format!("it has no host with the name {name} and id {id}").into());
@@ -329,12 +331,12 @@ fn forget_host(context: &Context, origin: &str, name: &str, id: u32) -> bool {
     let edited = edit();
     match &edited {
         Ok(()) => context.ui.say(format!(
-            "turned the [[host]] of {name} in {origin} into a comment; `paxosctl up` updates the \
-             copies on the hosts"
+            "commented out the [[host]] of {name} in {origin}; `paxosctl up` updates the copies on \
+             the hosts"
         )),
         Err(error) => context.ui.warn(format!(
-            "{origin} was not changed: {error}. If the removed host is still there, delete its \
-             [[host]] now, because paxosctl trusts every host of the inventory"
+            "{origin} was not changed: {error}. If the removed host is still listed, delete its \
+             [[host]] now, because paxosctl trusts every host in the inventory"
         )),
     }
     edited.is_ok()

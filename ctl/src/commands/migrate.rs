@@ -1,6 +1,7 @@
-//! The common part of `import` and `export`: it makes a plan for the crate `migration`, and shows the result.
+//! The shared implementation of `import` and `export`: builds a plan for the `migration` module and
+//! shows the result.
 //!
-//! The cluster is reached through a gateway inside this process. So the failure of a node neither repeats nor
+//! It reaches the cluster through an in-process gateway, so a node failure never duplicates or
 //! reorders a write.
 
 mod errors;
@@ -24,35 +25,38 @@ use crate::error::{Error, Kind, Result};
 use crate::job::Context;
 use crate::ui::Style;
 
-/// How long a move waits for a cluster that cannot serve.
+/// How long a migration waits for an unavailable cluster.
 const HOLD: Duration = Duration::from_secs(45);
 
 #[derive(Debug, clap::Args)]
 pub struct Options {
-    /// The Redis server: `redis://[USER@]HOST[:PORT][/DATABASE]`, or `unix://[USER@]/PATH[?db=DATABASE]`.
-    /// Without DATABASE, all databases keep their numbers. With it, this one stands for database 0 of the
-    /// cluster, and the others stay. The password comes from the environment variable REDISCLI_AUTH. For TLS,
-    /// write `rediss://`.
+    /// The Redis server: `redis://[USER@]HOST[:PORT][/DATABASE]`, or
+    /// `unix://[USER@]/PATH[?db=DATABASE]`. Without DATABASE, all databases are copied and keep
+    /// their numbers. With it, only that database is copied, and it corresponds to database 0 of
+    /// the cluster. The password is read from the environment variable REDISCLI_AUTH. For TLS, use
+    /// `rediss://`.
     #[arg(value_name = "URL")]
     url: String,
-    /// Copy while the programs run, and say when to stop them. Then press Enter, or send a line to stdin.
+    /// Copy while your applications keep running. When prompted, stop them and press Enter, or send
+    /// a line to stdin.
     #[arg(long)]
     follow: bool,
-    /// How long to look for programs that still write to the source after the switch.
+    /// How long to watch for clients that still write to the source after the cutover.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = time_or_zero)]
     watch: Duration,
-    /// Move only the keys with such names, as in `SCAN MATCH`, and no functions.
+    /// Copy only the keys that match this pattern, as in `SCAN MATCH`. Functions are not copied.
     #[arg(long = "match", value_name = "PATTERN")]
     pattern: Option<String>,
-    /// Accept a target that has keys. Those with the same name are replaced, and the others stay.
+    /// Allow a target that already has keys. Keys with the same name are replaced, and the others
+    /// are kept.
     #[arg(long)]
     replace: bool,
-    /// Like --replace, but delete the other keys and functions, so that both sides are equal. The command
-    /// asks first. With DATABASE or --match, the other functions stay.
+    /// Like --replace, but also delete all other keys and functions, so that the target matches the
+    /// source. Asks for confirmation. With DATABASE or --match, other functions are kept.
     #[arg(long, conflicts_with = "replace")]
     delete: bool,
-    /// Leave out the keys and functions that cannot be copied, and move the others. Their old versions at the
-    /// target are deleted, except with --missing.
+    /// Skip the keys and functions that cannot be copied, and migrate the rest. Their old versions
+    /// on the target are deleted, except with --missing.
     #[arg(long)]
     skip_unsupported: bool,
     #[command(flatten)]
@@ -66,14 +70,15 @@ fn time_or_zero(text: &str) -> Result<Duration, String> {
 }
 
 pub struct Migration {
-    /// The side on which the cluster is.
+    /// Whether the cluster is the source or the target.
     pub cluster: Side,
     pub options: Options,
     pub block_source: bool,
     pub missing: bool,
 }
 
-/// Runs the move. Ctrl-C cancels it only before the switch of the programs to the target.
+/// Runs the migration. Ctrl-C cancels it only before the cutover, when applications switch to the
+/// target.
 pub async fn run(request: Migration, context: &Context) -> Result<()> {
     let Migration { cluster: side, options, .. } = &request;
     let verb = if *side == Side::Target { "import" } else { "export" };
@@ -88,7 +93,7 @@ pub async fn run(request: Migration, context: &Context) -> Result<()> {
     }
 }
 
-/// Moves the data between the Redis server and the cluster. A dry run only prints its findings.
+/// Migrates the data between the Redis server and the cluster. A dry run only prints its findings.
 async fn execute(
     request: &Migration,
     verb: &str,
@@ -97,9 +102,9 @@ async fn execute(
 ) -> Result<()> {
     let Migration { cluster: cluster_side, options, missing, .. } = request;
     let url = Url::parse(&options.url, url::password().is_some())
-        .map_err(|why| Error::usage("cannot use the URL of the Redis server").because(why))?;
+        .map_err(|why| Error::usage("invalid Redis server URL").because(why))?;
     let redis = url.endpoint(&options.tls)?;
-    // A database in the URL stands for database 0 of the cluster.
+    // A database in the URL corresponds to database 0 of the cluster.
     let (_gateway, cluster) = open_cluster(options, redis.database.map(|_| 0), context).await?;
     let (source, target) =
         if *cluster_side == Side::Target { (redis, cluster) } else { (cluster, redis) };
@@ -132,15 +137,20 @@ async fn execute(
     show_summary(verb, &migration::run(&plan, terminal).await.map_err(explain)?, context)
 }
 
-/// Starts a gateway in this process. The endpoint reaches the cluster while this gateway runs.
+/// Starts an in-process gateway. The returned endpoint reaches the cluster for as long as the
+/// gateway is running.
 async fn open_cluster(
     options: &Options,
     database: Option<u32>,
     context: &Context,
 ) -> Result<(gateway::Running, Endpoint)> {
-    cluster::refuse_selection(context, "a move uses the whole cluster, not selected nodes")?;
+    cluster::refuse_selection(
+        context,
+        "a migration works on the whole cluster, not on selected nodes",
+    )?;
     let cluster = Cluster::load(&options.login, context).await?;
-    // A gateway would wait in silence. This explains a wrong login, a wrong certificate or a firewall.
+    // Try a direct command first, to diagnose bad credentials, a bad certificate or a firewall. The
+    // gateway would just wait silently.
     cluster.execute(&["DBSIZE".to_owned()]).await?;
     let Cluster { inventory, target } = cluster;
     let routes = target.nodes.iter().map(|node| (node.clone(), target.route(node).to_owned()));
@@ -185,24 +195,24 @@ fn show_findings(findings: &[Finding], context: &Context) -> Result<()> {
     match findings.iter().filter(|finding| finding.level == Level::Problem).count() {
         0 => Ok(()),
         count => Err(Error::new(Kind::Guard, format!("found {}", counted(count, "problem"))).hint(
-            "nothing was changed. A missing command matters only if your programs still use it",
+            "nothing was changed. A missing command matters only if your applications still use it",
         )),
     }
 }
 
-/// Prints what was moved. Returns an error if a program has written to the source too late.
+/// Prints what was migrated. Returns an error if a client wrote to the source after the cutover.
 fn show_summary(verb: &str, summary: &Summary, context: &Context) -> Result<()> {
     let Summary { keys, expiring, kept, libraries, skipped, late_write, .. } = summary;
     for line in skipped.lines() {
-        context.ui.warn(format!("left out {}", harmless_text(&line)));
+        context.ui.warn(format!("skipped {}", harmless_text(&line)));
     }
     let seconds = context.began.elapsed().as_secs_f64();
     let mut text = format!("{verb}ed and compared {} in {seconds:.1} s", counted(*keys, "key"));
     for (count, words) in [
         (*expiring, "with an expiry time"),
-        (*libraries, "libraries of functions"),
-        (skipped.count(), "left out"),
-        (*kept, "other keys at the target"),
+        (*libraries, "function libraries"),
+        (skipped.count(), "skipped"),
+        (*kept, "other keys on the target"),
     ] {
         if count > 0 {
             text += &format!("; {words}: {count}");
@@ -221,7 +231,10 @@ fn show_summary(verb: &str, summary: &Summary, context: &Context) -> Result<()> 
     });
     context.print(json, text);
     let Some(key) = late_write else { return Ok(()) };
-    Err(Error::new(Kind::Partly, "a program has written to the source after the switch")
-        .because(format!("it has changed {}, and the target lacks this change", harmless_text(key)))
-        .hint("`CLIENT LIST` at the source shows the program; connect it to the target"))
+    Err(Error::new(Kind::Partly, "a client wrote to the source after the cutover")
+        .because(format!(
+            "it changed {}, and this change is missing from the target",
+            harmless_text(key)
+        ))
+        .hint("run `CLIENT LIST` on the source to find the client, and point it at the target"))
 }

@@ -1,4 +1,4 @@
-//! `paxosctl monitor`: starts Prometheus and Grafana, which keep running after this command.
+//! `paxosctl monitor`: starts Prometheus and Grafana, which keep running after this command exits.
 
 use std::collections::BTreeSet;
 use std::fs::{File, TryLockError};
@@ -37,12 +37,13 @@ use owner::Owner;
 use process::Detached;
 
 pub(super) const DIR: &str = ".monitor";
-/// `render --private` leaves this empty file, so that later changes of the members keep the choice.
+/// An empty marker file that `render --private` creates, so that later membership changes preserve
+/// that choice.
 const PRIVATE_MARK: &str = "private-addresses";
-/// Maximum time until Prometheus or Grafana is ready. Usually two seconds are enough, but
-/// Prometheus may have to read the data of many days.
+/// Maximum time for Prometheus or Grafana to become ready. Two seconds are usually enough, but
+/// Prometheus may have to load many days of data.
 const READY_WITHIN: Duration = Duration::from_secs(120);
-/// Maximum time that a ready Grafana gets to load its dashboards.
+/// Maximum time for Grafana to load its dashboards once it is ready.
 const DASHBOARDS_WITHIN: Duration = Duration::from_secs(15);
 const STOP_WITHIN: Duration = Duration::from_secs(30);
 
@@ -51,19 +52,19 @@ const STOP_WITHIN: Duration = Duration::from_secs(30);
 pub struct Args {
     #[command(subcommand)]
     action: Action,
-    /// Folder for the files and the data of Prometheus and Grafana.
+    /// Directory for the configuration and data of Prometheus and Grafana.
     #[arg(long, global = true, value_name = "DIR", default_value = DIR)]
     dir: PathBuf,
-    /// Port of Prometheus. Only this machine can connect to it.
+    /// Prometheus port. Accepts connections only from this machine.
     #[arg(long, global = true, value_name = "PORT", env = "PAXOS_PROMETHEUS_PORT")]
     #[arg(default_value_t = 9090)]
     prometheus_port: u16,
-    /// Port of Grafana. Only this machine can connect to it.
+    /// Grafana port. Accepts connections only from this machine.
     #[arg(long, global = true, value_name = "PORT", env = "PAXOS_GRAFANA_PORT")]
     #[arg(default_value_t = 3000)]
     grafana_port: u16,
-    /// Send the alerts to this Alertmanager, such as `http://127.0.0.1:9093`. Commas separate several.
-    /// The folder remembers them, until you name others or `none`.
+    /// Send alerts to this Alertmanager, such as `http://127.0.0.1:9093`. Separate multiple URLs
+    /// with commas. The setting is saved in the directory until you pass other URLs or `none`.
     #[arg(long, global = true, value_name = "URL", value_parser = alertmanagers)]
     alertmanager: Option<Alertmanagers>,
 }
@@ -80,38 +81,41 @@ fn alertmanagers(text: &str) -> Result<Alertmanagers, String> {
 
 #[derive(Debug, clap::Subcommand)]
 enum Action {
-    /// Write the files of Prometheus and Grafana: list of nodes, alert rules and dashboards.
+    /// Write the Prometheus and Grafana configuration: scrape targets, alert rules and dashboards.
     ///
-    /// If Prometheus and Grafana are running, they read the new files.
+    /// If Prometheus and Grafana are running, they reload the new files.
     Render {
-        /// Name the nodes by `advertise`, for a Prometheus in the private network of the hosts [default:
-        /// the addresses at which this machine reaches them].
+        /// Use the nodes' `advertise` addresses, for a Prometheus in the hosts' private network
+        /// [default: the addresses at which this machine reaches them].
         #[arg(long)]
         private: bool,
     },
-    /// Write the files, and start Prometheus and Grafana unless they are running already.
+    /// Write the configuration, and start Prometheus and Grafana if they are not already running.
     Up,
-    /// Stop Prometheus and Grafana. Their data stays.
+    /// Stop Prometheus and Grafana, and keep their data.
     Down,
-    /// Show how to open the status page from this machine, if necessary through an ssh tunnel.
+    /// Show how to open the status page from this machine, through an ssh tunnel if necessary.
     Page {
-        /// Open a tunnel to this program on the `[monitoring.host]` instead, until Ctrl-C.
+        /// Instead, open a tunnel to this service on the `[monitoring.host]` until Ctrl-C.
         #[arg(value_parser = ["grafana", "prometheus", "alertmanager"])]
         program: Option<String>,
     },
-    /// Send a critical test alert from the `[monitoring.host]`, and say whether it was delivered.
+    /// Send a critical test alert from the `[monitoring.host]`, and report whether it was
+    /// delivered.
     ///
-    /// Exit code 0: it was delivered or handed over to each receiver. Mail servers and other
-    /// Alertmanagers confirm no delivery. 4: a delivery has failed, or alerts go to nobody.
+    /// Exit code 0 means that the alert was delivered or forwarded to every receiver. Mail servers
+    /// and other Alertmanagers do not confirm delivery. Exit code 4 means that a delivery failed,
+    /// or that no receiver is configured.
     TestAlert {
-        /// Maximum time until the alert is delivered or handed over.
+        /// Maximum time to wait for the alert to be delivered or forwarded.
         #[arg(long, value_name = "TIME", default_value = "60s", value_parser = crate::cli::duration)]
         within: Duration,
     },
 }
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
-    let dir = std::path::absolute(&args.dir).map_err(file_error("find the folder", &args.dir))?;
+    let dir =
+        std::path::absolute(&args.dir).map_err(file_error("find the directory", &args.dir))?;
     match &args.action {
         Action::Render { .. } => {
             let inventory = cluster::load_inventory(context)?;
@@ -132,7 +136,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// Runs `monitor up`: writes the files, starts Prometheus and Grafana, and warns of problems.
+/// Runs `monitor up`: writes the files, starts Prometheus and Grafana, and warns about problems.
 async fn run_up(args: &Args, dir: &Path, context: &Context) -> Result<()> {
     let mut inventory = cluster::load_inventory(context)?;
     let _lock = lock_folder(dir).await?;
@@ -172,28 +176,30 @@ async fn run_up(args: &Args, dir: &Path, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// Creates the folder, and waits until no other `monitor render` or `monitor up` uses it. These
-/// commands send SIGHUP to Prometheus, which ends if it gets this signal before it is ready.
+/// Creates and locks the directory, waiting until no other `monitor render` or `monitor up` is
+/// using it. These commands send SIGHUP to Prometheus, which exits if it receives the signal before
+/// it is ready.
 async fn lock_folder(dir: &Path) -> Result<File> {
-    // Prometheus and Grafana would take these for patterns, variables or comments, and read other folders.
+    // Prometheus and Grafana would interpret these characters as patterns, variables or comments,
+    // and read the wrong directories.
     if let Some(special) =
         dir.to_string_lossy().chars().find(|c| "*?[\\$%#;\"'`".contains(*c) || c.is_control())
     {
-        return Err(Error::usage(format!("cannot use the folder {}", dir.display()))
+        return Err(Error::usage(format!("cannot use the directory {}", dir.display()))
             .because(format!("its path contains {special:?}"))
-            .hint("choose another folder with `--dir`"));
+            .hint("choose another directory with `--dir`"));
     }
     files::create_folder(dir)?;
     let folder = File::open(dir).map_err(file_error("open", dir))?;
-    // Some network file systems cannot lock a folder. Continue without the lock there.
+    // Some network file systems cannot lock a directory. Continue without the lock there.
     while matches!(folder.try_lock(), Err(TryLockError::WouldBlock)) {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     Ok(folder)
 }
 
-/// Returns the path of the page with the alerts. Debian's Prometheus has only the classic pages, and
-/// other builds do not have them.
+/// Returns the path of the alerts page. Debian's Prometheus has only the classic UI, which other
+/// builds do not include.
 async fn alerts_page(prometheus: &CommandLine) -> &'static str {
     const CLASSIC: &str = "/classic/alerts";
     let page = http::get(&prometheus.listen.to_string(), CLASSIC, Duration::from_secs(10)).await;
@@ -208,14 +214,15 @@ fn program_settings(inventory: &Inventory, args: &Args) -> ProgramSettings {
     }
 }
 
-/// Returns the status of each node that answers.
+/// Returns the status of each node that responds.
 async fn read_nodes(inventory: &Inventory) -> Vec<NodeStatus> {
     let with_ssh = true;
     let samples = StatusReader::new(inventory, with_ssh).await.samples().await;
     samples.into_iter().flat_map(|sample| sample.outcome).map(|reading| reading.status).collect()
 }
 
-/// Writes the files of Prometheus and Grafana, unless `dir` belongs to another cluster of this name.
+/// Writes the Prometheus and Grafana configuration, unless `dir` belongs to another cluster with
+/// the same name.
 async fn write_files(
     inventory: &Inventory,
     statuses: &[NodeStatus],
@@ -226,7 +233,7 @@ async fn write_files(
     let owner = owner(inventory, statuses.iter());
     owner.refuse_foreign_list(dir)?;
 
-    // The mark comes first, because it decides which addresses the files get.
+    // Write the marker first, because it determines which addresses go into the files.
     mark_private(dir, matches!(args.action, Action::Render { private: true }))?;
     let members = status::newest_configuration(statuses.iter());
     let nodes = targets(inventory, members, &routes_for(dir, inventory).await);
@@ -237,8 +244,8 @@ async fn write_files(
     files.push(gateways_file(dir, inventory));
     files.extend(args.alertmanager.as_ref().map(|named| monitor::alertmanagers_file(&named.0)));
     monitor::write(dir, &files).map_err(files::folder_error(dir))?;
-    // Prometheus notices a changed list of nodes by itself. It reads changed rules and intervals
-    // only after a reload.
+    // Prometheus picks up a changed target list automatically, but changed rules and intervals need
+    // a reload.
     if let Some(prometheus) = Detached::find(dir, "prometheus") {
         prometheus.reload();
     }
@@ -246,7 +253,7 @@ async fn write_files(
     Ok(())
 }
 
-/// Returns the facts by which this cluster finds its own list of nodes in a folder.
+/// Returns the identity by which this cluster recognizes its own target list in a directory.
 fn owner<'a>(inventory: &Inventory, statuses: impl Iterator<Item = &'a NodeStatus>) -> Owner<'_> {
     let uuid = cluster_state::cluster_uuid(statuses);
     Owner {
@@ -256,7 +263,7 @@ fn owner<'a>(inventory: &Inventory, statuses: impl Iterator<Item = &'a NodeStatu
     }
 }
 
-/// Creates or removes the file that records the option `--private`.
+/// Creates or removes the marker file that records `--private`.
 fn mark_private(dir: &Path, is_private: bool) -> Result<()> {
     let mark = dir.join(PRIVATE_MARK);
     match (is_private, mark.exists()) {
@@ -266,7 +273,7 @@ fn mark_private(dir: &Path, is_private: bool) -> Result<()> {
     }
 }
 
-/// Returns how the Prometheus that reads the files in `dir` reaches the nodes.
+/// Returns the routes by which the Prometheus configured in `dir` reaches the nodes.
 async fn routes_for(dir: &Path, inventory: &Inventory) -> Routes {
     match dir.join(PRIVATE_MARK).exists() {
         true => Routes::advertised(Port::Http),
@@ -274,8 +281,9 @@ async fn routes_for(dir: &Path, inventory: &Inventory) -> Routes {
     }
 }
 
-/// Returns the hosts of the inventory that are members, or all of them if `members` is `None`. Other
-/// members are left out, because a host must not choose the addresses that this machine connects to.
+/// Returns the inventory hosts that are members, or all of them if `members` is `None`. Members
+/// that are not in the inventory are omitted, because a host must not control which addresses this
+/// machine connects to.
 fn targets(
     inventory: &Inventory,
     members: Option<&Configuration>,
@@ -302,8 +310,7 @@ fn gateways_file(dir: &Path, inventory: &Inventory) -> monitor::File {
 /// Updates the target list of each Prometheus on this machine that monitors this cluster. Every
 /// command that can change the members or their addresses calls this function.
 pub(super) async fn follow_members(inventory: &Inventory, fleet: &Fleet, context: &Context) {
-    // Prometheus may have been started with any folder in the option `--dir`, so search all
-    // processes.
+    // Prometheus may have been started with any `--dir`, so search all processes.
     let folders = Detached::folders("prometheus");
     let folders: BTreeSet<PathBuf> = folders.chain(std::path::absolute(DIR)).collect();
     let list_path = monitor::targets_file(&inventory.cluster.name, &[]).path;
@@ -331,8 +338,9 @@ pub(super) async fn follow_members(inventory: &Inventory, fleet: &Fleet, context
                 context.ui.say(format!("Prometheus now monitors {}", names.join(", ")));
             }
             Err(error) => context.ui.warn(format!(
-                "Prometheus still monitors the former members, because its list of nodes in {} cannot \
-                 be written: {error}. Run `paxosctl monitor render` under the account that owns this folder",
+                "Prometheus still monitors the previous members, because its target list in {} \
+                 cannot be written: {error}. Run `paxosctl monitor render` as the owner of this \
+                 directory",
                 folder.display()
             )),
         }
@@ -347,7 +355,7 @@ fn replace_file(folder: &Path, file: &monitor::File) -> io::Result<bool> {
     monitor::write(folder, std::slice::from_ref(file)).map(|()| true)
 }
 
-/// Waits until Grafana has loaded its dashboards, and warns if the time runs out.
+/// Waits until Grafana has loaded its dashboards, and warns on timeout.
 async fn warn_of_broken_dashboards(dir: &Path, command: &CommandLine, context: &Context) {
     let poll = Poll::within(DASHBOARDS_WITHIN, Duration::from_secs(1));
     while let Err(failure) = grafana::check(command.listen).await {
@@ -359,11 +367,12 @@ async fn warn_of_broken_dashboards(dir: &Path, command: &CommandLine, context: &
     }
 }
 
-/// Names each Alertmanager of `dir`, and warns if it accepts no connection.
+/// Prints each Alertmanager that is configured in `dir`, and warns about any that does not accept
+/// connections.
 async fn say_where_alerts_go(dir: &Path, context: &Context) {
     let addresses = monitor::alertmanagers(dir);
     if addresses.is_empty() {
-        context.ui.say("alerts are not sent: `--alertmanager URL` names their receiver");
+        context.ui.say("alerts are not sent anywhere: use `--alertmanager URL` to set a receiver");
     }
     for address in addresses {
         let connect = tokio::net::TcpStream::connect(&address);
@@ -386,7 +395,7 @@ async fn warn_of_unreadable(inventory: &Inventory, context: &Context) {
         if let Err(failure) = &sample.outcome {
             let node = &sample.target.node;
             warnings.push(
-                message!("Prometheus cannot read the metrics of {node}: {failure}").about(node),
+                message!("Prometheus cannot scrape the metrics of {node}: {failure}").about(node),
             );
             is_forbidden |= matches!(failure, Failure::Forbidden(_));
         }
@@ -394,24 +403,25 @@ async fn warn_of_unreadable(inventory: &Inventory, context: &Context) {
     context.ui.warn_all(warnings);
     if is_forbidden {
         context.ui.hint(
-            "add the address of this machine to `scrape_from` in [security] of the inventory, then \
+            "add this machine's address to `scrape_from` under [security] in the inventory, then \
              run `paxosctl up`",
         );
     }
 }
 
-/// Starts Prometheus or Grafana in the background unless it runs, and waits until it is ready.
+/// Starts Prometheus or Grafana in the background if it is not already running, and waits until it
+/// is ready.
 async fn bring_up(dir: &Path, command: &CommandLine, context: &Context) -> Result<()> {
     let name = command.name;
     let doing = format!("cannot start {name}");
     if Detached::find(dir, name).is_some() {
-        context.ui.say(format!("{name} is running already: {}", command.url));
+        context.ui.say(format!("{name} is already running: {}", command.url));
         return Ok(());
     }
     if let [taken] = &ports::taken(&[command.listen])[..] {
-        // Another program uses the port, for example the Prometheus of a Debian package.
+        // Another process is using the port, for example the Prometheus from a Debian package.
         return Err(Error::usage(format!("{doing}: {taken}")).hint(format!(
-            "stop the program that uses the port, or choose another port with `--{name}-port {0}` \
+            "stop the process that uses the port, or choose another port with `--{name}-port {0}` \
              (with `make`: PAXOS_{1}_PORT={0})",
             command.listen.port().wrapping_add(10_000),
             name.to_uppercase()
@@ -432,22 +442,22 @@ async fn bring_up(dir: &Path, command: &CommandLine, context: &Context) -> Resul
             }
             State::NotReady if poll.next_try().await => {}
             State::NotReady => {
-                break format!("{} has not answered within {READY_WITHIN:?}", command.url);
+                break format!("{} did not respond within {READY_WITHIN:?}", command.url);
             }
-            State::Ended(_) => break "the program has ended".to_owned(),
+            State::Ended(_) => break "the process exited".to_owned(),
         }
     };
     let log = process::log_file(dir, name);
     Err(Error::new(Kind::Internal, doing)
         .because(failure_reason)
-        .because(format!("the end of the log {}:\n{}", log.display(), last_lines(&log, 6)))
+        .because(format!("last lines of {}:\n{}", log.display(), last_lines(&log, 6)))
         .hint(
             "if the port is in use, choose another one with `--prometheus-port` or \
              `--grafana-port`",
         ))
 }
 
-/// Stops the Grafana and the Prometheus that run for `dir`.
+/// Stops the Grafana and Prometheus instances that belong to `dir`.
 async fn bring_down(dir: &Path, context: &Context) -> Result<()> {
     for name in ["grafana", "prometheus"] {
         match Detached::find(dir, name) {
@@ -456,13 +466,15 @@ async fn bring_down(dir: &Path, context: &Context) -> Result<()> {
                 let has_stopped_in_time = process.stop(STOP_WITHIN).await.map_err(|cause| {
                     Error::usage(format!("cannot stop {name}"))
                         .because(cause)
-                        .hint("run the command under the account that has started it")
+                        .hint("run the command under the account that started it")
                 });
                 let outcome = match has_stopped_in_time? {
                     true => format!("stopped {name}"),
-                    false => format!("killed {name}, because it did not stop in {STOP_WITHIN:?}"),
+                    false => {
+                        format!("killed {name}, because it did not stop within {STOP_WITHIN:?}")
+                    }
                 };
-                context.ui.say(format!("{outcome}; its data stays in {}", dir.display()));
+                context.ui.say(format!("{outcome}; its data remains in {}", dir.display()));
             }
         }
     }

@@ -27,29 +27,29 @@ use crate::files;
 use crate::files::backup_file;
 use crate::job::{self, Context};
 
-/// Save the remaining data after most disks were lost.
+/// Recover from the loss of a majority of the disks.
 ///
-/// First remove the lost hosts from the inventory, or put new hosts in their places. The command
-/// makes sure that the lost nodes do not run. Then it stops the remaining nodes, reads their disks,
-/// and writes their data into a backup. It says what may be lost, and asks you to type a
-/// phrase. Then it starts a new cluster with this data on all hosts of the inventory. The former
-/// data stays on the hosts, in folders named `replaced-TIME`.
+/// First remove the lost hosts from the inventory, or replace them with new hosts. The command
+/// verifies that the lost nodes are not running. It then stops the surviving nodes, reads their
+/// disks, and writes their data to a backup. It reports what may be lost and asks you to type a
+/// confirmation phrase. Finally, it starts a new cluster with this data on all hosts in the
+/// inventory. The old data is kept on the hosts, in directories named `replaced-TIME`.
 ///
-/// If the command was interrupted, run it again.
+/// If the command is interrupted, run it again.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The new backup file [default: a file in the current folder].
+    /// Backup file to create [default: a file in the current directory].
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
-    /// Read only the disks of these nodes, because the other disks hold another history. All hosts
-    /// still join the new cluster [default: all disks].
+    /// Read only the disks of these nodes. Use this if the other disks hold a different history.
+    /// All hosts still join the new cluster [default: all disks].
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
     from: Vec<String>,
-    /// Accept the loss of data in advance, so that scripts need not answer a question. CLUSTER is
-    /// the name of the cluster.
+    /// Accept the data loss without a prompt, for scripts. CLUSTER is the cluster name.
     #[arg(long, value_name = "CLUSTER")]
     accept_data_loss: Option<String>,
-    /// Also accept that a remaining disk is partly unreadable, or that slots are known to be missing.
+    /// Also accept that a surviving disk is partly unreadable, or that slots are known to be
+    /// missing.
     #[arg(long, requires = "accept_data_loss")]
     accept_damage: bool,
     #[command(flatten)]
@@ -57,12 +57,12 @@ pub struct Args {
 }
 
 const DOING: &str = "cannot recover the cluster";
-/// Hint if a node still runs, although the user has removed its host from the inventory.
-const STILL_RUNS: &str = "put its host back into the inventory; then `paxosctl status` shows why the cluster \
-                          has no leader";
+/// Hint for a node that is still running although the user removed its host from the inventory.
+const STILL_RUNS: &str = "add its host back to the inventory; `paxosctl status` then shows why the \
+                          cluster has no leader";
 
-/// Saves the data of the remaining disks in a backup, and starts a new cluster from it. Continues an
-/// interrupted run if it finds its backup.
+/// Saves the data from the surviving disks to a backup, and starts a new cluster from it. Resumes
+/// an interrupted run if it finds that run's backup.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = cluster::load_inventory(context)?;
     cluster::refuse_selection(
@@ -81,8 +81,8 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let fleet = cluster::connect_all(context, &inventory).await;
     Error::merge(fleet.unasked.clone()).map_err(|error| {
         error.and_hint(
-            "if the disk of this host is lost permanently, remove the host from the inventory, or \
-             put a new host in its place; then run `paxosctl recover` again",
+            "if the disk of this host is permanently lost, remove the host from the inventory or \
+             replace it with a new host, then run `paxosctl recover` again",
         )
     })?;
     let facts = survey_all(&fleet).await?;
@@ -97,24 +97,24 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     };
     if let Some(file) = saved_earlier(&series, args.out.as_deref(), &facts)? {
         context.ui.say(format!(
-            "An earlier run was interrupted after it had saved the data in {0}. This run continues \
+            "An earlier run was interrupted after it saved the data to {0}. This run resumes it, \
              like `{paxosctl} restore --set-aside {0}`.",
             file.display()
         ));
         let has_damage = false;
-        confirm(format!("Replace the data of {name} by {}?", file.display()), has_damage)?;
+        confirm(format!("Replace the data of {name} with {}?", file.display()), has_damage)?;
         let args = restore::Args { file, set_aside: true, drill: false, start: args.start };
         return Box::pin(restore::run(args, context)).await;
     }
     deploy::learn::crashes::refuse_before_skip(DOING, &inventory, &facts)?;
     let path = args.out.unwrap_or(default_path);
     let file = path.display();
-    // Never overwrite this file. It may be the only copy of the data that an earlier `recover` has
+    // Never overwrite this file. It may be the only copy of the data that an earlier `recover`
     // saved.
     if path.exists() {
-        let cause = format!("cannot save the data to {file}, because this file exists already");
+        let cause = format!("cannot save the data to {file}: the file already exists");
         return Err(Error::usage(cause).hint(format!(
-            "choose another file with `--out`. If an earlier `recover` has written this file, \
+            "choose another file with `--out`. If an earlier `recover` wrote this file, \
              `paxosctl restore --set-aside {file}` starts a new cluster from it"
         )));
     }
@@ -128,14 +128,14 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         stopped: &args.start.stopped,
         progress: job::progress(context),
     };
-    // Check that the lost members do not run. The disks may name further lost members, so
+    // Check that the lost members are not running. The disks may reveal more lost members, so
     // `stop_and_read` repeats this check.
     recover.refuse_living(&fleet, &lost_members::without_data(&facts)).await?;
     let holders: Vec<&str> = plan.hosts.iter().map(|host| host.name.as_str()).collect();
     let holder_names = holders.join(", ");
     if let Some(other) = args.from.iter().find(|name| !holders.contains(&name.as_str())) {
         return Err(Error::usage(format!(
-            "--from names {other}, which has no data of the cluster"
+            "--from lists {other}, which holds no data of this cluster"
         ))
         .hint(format!("choose from {holder_names}")));
     }
@@ -149,9 +149,9 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         return Ok(());
     }
     confirm_risks(context, &plan.risks)?;
-    context.ui.confirm(&format!(
-        "The cluster has no leader. Stop {holder_names} to read the data of these nodes?"
-    ))?;
+    context
+        .ui
+        .confirm(&format!("The cluster has no leader. Stop {holder_names} to read their data?"))?;
     let read = async |fleet: &Fleet| recover.stop_and_read(fleet, &plan, &path).await;
     let what = "recover: read the remaining disks";
     let lock = &args.start.lock;
@@ -171,8 +171,8 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         start: &args.start,
         confirm: &|| {
             let question = format!(
-                "`{paxosctl} {start_former}` starts the former nodes again. Start a new cluster \
-                 {name} with this data and its users instead?"
+                "`{paxosctl} {start_former}` restarts the old nodes. Start a new cluster {name} \
+                 with this data and its users instead?"
             );
             confirm(question, damage.is_some())?;
             let mark = backup_file::unfinished_mark(&path);
@@ -191,13 +191,13 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
             "the saved data is in {file}: `paxosctl restore --set-aside {file}` starts a new \
              cluster from it; ",
             start_former.clone(),
-            " starts the former nodes again, as long as their data was not set aside"
+            " restarts the old nodes, as long as their data has not been set aside"
         )),
     })
 }
 
-/// Returns the common part of the names of the backups that `recover` writes for this cluster.
-/// The addresses of the hosts tell clusters apart here, because the uuid changes during a recovery.
+/// Returns the file name prefix of the backups that `recover` writes for this cluster. Clusters are
+/// distinguished by their host addresses here, because the uuid changes during a recovery.
 fn series(inventory: &Inventory) -> String {
     let address = |host: &hosts::Host| format!("{} {}\n", host.address, host.peer_endpoint());
     let addresses: String = inventory.hosts.iter().map(address).collect();
@@ -205,8 +205,9 @@ fn series(inventory: &Inventory) -> String {
     backup_file::series(&name, &deploy::digest::of_bytes(addresses.as_bytes()))
 }
 
-/// If an earlier `recover` was interrupted after it had moved old data away, returns the path of
-/// its backup. The hosts only confirm the file, because one of them could name a much older backup.
+/// Returns the backup path of an earlier `recover` that was interrupted after it set the old data
+/// aside. The hosts only confirm the file and never choose it, because a compromised host could
+/// name a much older backup.
 fn saved_earlier(series: &str, out: Option<&Path>, facts: &AllFacts) -> Result<Option<PathBuf>> {
     let Some(name) = plan::interrupted_restore(facts) else { return Ok(None) };
     let path = match out {
@@ -222,22 +223,23 @@ fn saved_earlier(series: &str, out: Option<&Path>, facts: &AllFacts) -> Result<O
 struct Recover<'a> {
     desired: &'a DesiredState<'a>,
     former: FormerCluster,
-    /// The nodes whose disks are read. Empty for all nodes with data.
+    /// The nodes whose disks are read. Empty means all nodes that have data.
     from: &'a [String],
-    /// Members that do not run, according to the user.
+    /// Members that the user has declared to be stopped.
     stopped: &'a [String],
     progress: Progress,
 }
 
 impl Recover<'_> {
-    /// Returns an error if a `lost` member runs. Otherwise returns the names of those with an unknown state.
+    /// Returns an error if a `lost` member is running. Otherwise returns the names of those whose
+    /// state is unknown.
     async fn refuse_living(&self, fleet: &Fleet, lost: &[LostMember]) -> Result<Vec<String>> {
         refuse_living(fleet, lost, &self.former, self.stopped, DOING, STILL_RUNS).await
     }
 
-    /// Stops the nodes, and writes the data of their disks into the new file `path`. Returns a text
-    /// that says which data is saved and lost, and its report. After an error, starts the
-    /// nodes again. `shown` is the plan that the user has confirmed.
+    /// Stops the nodes and writes the data from their disks to the new file `path`. Returns a
+    /// description of what was saved and lost, and the underlying report. Restarts the nodes on
+    /// error. `shown` is the plan that the user confirmed.
     async fn stop_and_read(
         &self,
         fleet: &Fleet,
@@ -250,7 +252,7 @@ impl Recover<'_> {
         if ids(&current_plan) != ids(shown) || current_plan.exceeds(shown) {
             return Err(plan::outdated());
         }
-        // Create the file first. If this fails, no node has been stopped.
+        // Create the file first, so that no node is stopped if this fails.
         let created = local_file::create_private(path).map_err(file_error("write", path));
         let (partial, mut file) = created?;
         let stop_and_save = async {
@@ -274,8 +276,8 @@ impl Recover<'_> {
         }
     }
 
-    /// Reads the chosen disks of the nodes that the plan `done` has stopped. Returns an error if the former
-    /// cluster can continue.
+    /// Reads the selected disks of the nodes that the plan `done` stopped. Returns an error if the
+    /// old cluster can still make progress.
     async fn survey(
         &self,
         fleet: &Fleet,
@@ -308,18 +310,19 @@ impl Recover<'_> {
             let survey = outcome.map_err(|error| {
                 if has_other_state(&facts[&member.host.id]) {
                     return error.and_hint(format!(
-                        "the data of {name} differs from that of other nodes. Choose whose data stays, \
-                         with `paxosctl recover --from NODE`"
+                        "the data of {name} differs from that of other nodes. Choose which node's \
+                         data to keep with `paxosctl recover --from NODE`"
                     ));
                 }
                 error.and_hint(format!(
-                    "the disk of {name} may hold the last writes. If its data is lost permanently, \
-                     remove {name} from the inventory, then run `paxosctl recover` again"
+                    "the disk of {name} may hold the most recent writes. If its data is \
+                     permanently lost, remove {name} from the inventory, then run \
+                     `paxosctl recover` again"
                 ))
             })?;
             self.progress.step(name, format!("holds data up to slot {}", survey.last_slot));
             if let Some(damage) = &survey.damage {
-                self.progress.step(name, format!("a part of its data is damaged: {damage}"));
+                self.progress.step(name, format!("part of its data is corrupt: {damage}"));
                 report.damages.push((name.clone(), damage.clone()));
             }
             surveys.push((member, survey));
@@ -331,13 +334,13 @@ impl Recover<'_> {
     }
 }
 
-/// Returns whether the node has stopped because its state differs from the confirmed one.
+/// Returns whether the node stopped because its state diverged from the agreed state.
 fn has_other_state(facts: &Facts) -> bool {
     matches!(facts.start_error_reason(), Some(Reason::Diverged | Reason::ReplayMismatch))
 }
 
-/// Starts all nodes that were stopped by the plan `done`. Returns `error` with a hint that says
-/// whether these nodes run again.
+/// Restarts the nodes that the plan `done` stopped. Returns `error` with a hint that says whether
+/// they are running again.
 async fn start_again(inventory: &Inventory, fleet: &Fleet, done: &Plan, error: Error) -> Error {
     let stopped = done.stopped_hosts(inventory);
     if stopped.is_empty() {
@@ -345,8 +348,8 @@ async fn start_again(inventory: &Inventory, fleet: &Fleet, done: &Plan, error: E
     }
     let (facts, errors) = survey(fleet).await;
     let mut outcome = Error::merge(errors);
-    // Start each node alone, so that one broken host does not keep the others down. Use a new
-    // `Progress`, because Ctrl-C may have stopped the old one.
+    // Start each node separately, so that one broken host does not keep the others down. Use a new
+    // `Progress`, because Ctrl-C may have canceled the old one.
     let progress = Progress::new(|_| ());
     for host in &stopped {
         let start = async {
@@ -359,10 +362,10 @@ async fn start_again(inventory: &Inventory, fleet: &Fleet, done: &Plan, error: E
     let names: Vec<&str> = stopped.iter().map(|host| host.name.as_str()).collect();
     error.and_hint(match outcome {
         Ok(()) => {
-            format!("this command has started the stopped nodes again: {}", names.join(", "))
+            format!("this command restarted the nodes that it had stopped: {}", names.join(", "))
         }
         Err(_) => format!(
-            "this command has stopped nodes: `paxosctl start -n {}` starts them again",
+            "this command stopped some nodes: `paxosctl start -n {}` restarts them",
             names.join(",")
         ),
     })

@@ -27,51 +27,55 @@ use crate::job::Context;
 
 /// Start a new cluster from a backup.
 ///
-/// The cluster runs on the hosts of the inventory. It has the users and passwords of the backup.
+/// The cluster runs on the hosts in the inventory, with the users and passwords from the backup.
 ///
-/// The new cluster has a new identity, so nodes of the former cluster cannot join it. If a host
-/// already holds data, the command refuses to start, unless `--set-aside` moves this data into a
-/// folder of its own. It also refuses if the cluster of the backup still runs, unless this is a
-/// `--drill`.
+/// The new cluster has a new identity, so nodes of the old cluster cannot join it. The command
+/// refuses to run if a host already holds data, unless you pass `--set-aside` to move that data to
+/// a separate directory. It also refuses to run if the backed-up cluster is still running, unless
+/// you pass `--drill`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The file that `backup` or `recover` has written.
+    /// Backup file written by `backup` or `recover`.
     pub file: PathBuf,
-    /// Move data on the hosts into the folder `replaced-TIME` of the data folder. It stays there
-    /// until you remove it, or run `destroy`.
+    /// Move existing data on the hosts to a `replaced-TIME` subdirectory of the data directory. It
+    /// stays there until you remove it or run `destroy`.
     #[arg(long)]
     pub set_aside: bool,
-    /// Start a copy beside the cluster of the backup, which may keep running. The inventory must
-    /// have no `[backup]`.
+    /// Start a copy alongside the backed-up cluster, which can keep running. The inventory must not
+    /// contain `[backup]`.
     #[arg(long)]
     pub drill: bool,
     #[command(flatten)]
     pub start: Start,
 }
 
-/// The options of `restore` and `recover` for the start of the new cluster.
+/// Options for starting the new cluster, shared by `restore` and `recover`.
 #[derive(Debug, clap::Args)]
 pub struct Start {
-    /// Members of the former cluster that certainly do not run. This is necessary only if an
-    /// unknown program uses the address of such a member.
+    /// Members of the old cluster that you know are stopped. Needed only if an unknown process is
+    /// using the address of such a member.
     #[arg(long, value_name = "MEMBER", value_delimiter = ',')]
     pub stopped: Vec<String>,
-    /// Maximum time to wait until the nodes have loaded the data and have a leader.
+    /// Maximum time to wait for the nodes to load the data and elect a leader.
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = cli::duration)]
     settle: Duration,
     #[command(flatten)]
     pub lock: LockWait,
 }
 
-/// Hint if a member of the former cluster still runs on a host that is not in the inventory.
-const STILL_RUNS: &str = "hosts of this inventory belong to a running cluster. Stop that cluster, \
+/// Hint for a member of the old cluster that is still running on a host outside the inventory.
+const STILL_RUNS: &str = "hosts in this inventory belong to a running cluster. Stop that cluster, \
                           or remove these hosts from it with `paxosctl member remove`";
 
-/// Checks the backup, and that the former cluster does not run. Then starts a new cluster from it.
+/// Verifies the backup and checks that the old cluster is not running, then starts a new cluster
+/// from the backup.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = cluster::load_inventory(context)?;
     cluster::show_insecure(context, &inventory);
-    cluster::refuse_selection(context, "`restore` starts a whole cluster, not selected nodes")?;
+    cluster::refuse_selection(
+        context,
+        "`restore` works on the whole cluster, not on selected nodes",
+    )?;
     if args.drill && inventory.backup.is_some() {
         return Err(Error::usage("cannot start a drill whose hosts would send backups")
             .because("they could be mistaken for the backups of the real cluster")
@@ -85,12 +89,12 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let found = backup_file::check_for_restore(&releases, &args.file).await?;
     let file = BackupFile::open(&args.file)?;
     let fleet = cluster::connect_all(context, &inventory).await;
-    let hint = "if this host is lost, remove it from the inventory, or put a new host in its place";
+    let hint = "if this host is lost, remove it from the inventory or replace it with a new host";
     Error::merge(fleet.unasked.clone()).map_err(|error| error.and_hint(hint))?;
     let facts = survey_all(&fleet).await?;
     let content = found.as_ref().map_or_else(|| "content unknown".to_owned(), describe);
     let question = format!(
-        "Start cluster {} with the data and the users of this backup ({content})?",
+        "Start cluster {} with the data and users from this backup ({content})?",
         inventory.cluster.name
     );
     context.ui.say(backup_file::returning_users(found.as_ref().map(|found| &found.facts)));
@@ -115,38 +119,40 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let maybe_running = restore.refuse_living(&fleet).await?;
     if !maybe_running.is_empty() {
         context.ui.warn(format!(
-            "it is unknown whether {0} of the former cluster still run: there was no clear answer \
-             from their addresses. Make sure that {0} do not run",
+            "cannot determine whether {0} of the old cluster are still running: there was no clear \
+             response from their addresses. Make sure that {0} are stopped",
             maybe_running.join(", ")
         ));
     }
     restore.run(context, &fleet).await
 }
 
-/// Names the members too, because the file may come from another cluster than the user thinks.
+/// Describes a backup, including its members, because the file may come from a different cluster
+/// than the user expects.
 fn describe(backup: &CheckedBackup) -> String {
     let members = Vec::from_iter(backup.members.iter().map(|member| harmless_text(&member.client)));
     format!("{}, from {}", backup_file::describe(&backup.facts), members.join(", "))
 }
 
-/// What a restore expects of the cluster that has made the backup.
+/// What a restore expects of the cluster that the backup was taken from.
 pub enum Source {
-    /// No member runs. The restore checks this if it can read the backup.
+    /// No member is running. The restore verifies this if it can read the backup.
     Stopped(Option<CheckedBackup>),
     /// The restore is a drill.
     MayRun,
 }
 
 impl Source {
-    /// `backup` is `None` if this machine cannot read it. Then the user must check that its cluster is down.
+    /// `backup` is `None` if this machine cannot read it. In that case, the user must verify that
+    /// its cluster is down.
     fn of(is_drill: bool, backup: Option<&CheckedBackup>, context: &Context) -> Source {
         match backup {
             _ if is_drill => Source::MayRun,
             Some(backup) => Source::Stopped(Some(backup.clone())),
             None => {
                 context.ui.warn(
-                    "the backup cannot be read, because `binary` names no program for this machine. \
-                     Make sure that the cluster of the backup does not run",
+                    "the backup cannot be read, because `binary` has no build for this machine. \
+                     Make sure that the backed-up cluster is not running",
                 );
                 Source::Stopped(None)
             }
@@ -162,18 +168,18 @@ pub struct Restore<'a> {
     pub set_aside: bool,
     pub start: &'a Start,
     pub confirm: &'a dyn Fn() -> Result<()>,
-    /// Members of the former cluster that must not run when the new cluster starts.
+    /// Members of the old cluster that must not be running when the new cluster starts.
     pub lost: Vec<LostMember>,
     pub former: FormerCluster,
     pub source: Source,
-    /// Hint if one of the `lost` members still runs.
+    /// Hint to show if one of the `lost` members is still running.
     pub still_runs: &'static str,
-    /// The risks about which `recover` has already asked.
+    /// The risks that the user has already accepted during `recover`.
     pub accepted_risks: &'a [Risk],
 }
 
 impl Restore<'_> {
-    /// Plans, confirms and executes the restore on all hosts, and names the next steps.
+    /// Plans, confirms and executes the restore on all hosts, and suggests the next steps.
     pub async fn run(&self, context: &Context, fleet: &Fleet) -> Result<()> {
         let (inventory, lock) = (self.desired.inventory, &self.start.lock);
         let is_drill = matches!(self.source, Source::MayRun);
@@ -192,8 +198,8 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// Returns the command that does this work, and so also finishes it after an interruption. It
-    /// is written into the audit log, where `status` finds it.
+    /// Returns the command line that performs this restore, and therefore also resumes it after an
+    /// interruption. It is recorded in the audit log, where `status` finds it.
     fn as_typed(&self) -> Command {
         let path = std::path::absolute(&self.file.path).unwrap_or_else(|_| self.file.path.clone());
         let option = if self.set_aside { "--set-aside " } else { "" };
@@ -201,7 +207,8 @@ impl Restore<'_> {
         Verb::Restore.with(format!("{option}{drill}{}", quote_path(&path)))
     }
 
-    /// Returns an error if a former member runs. Otherwise returns the names of those with an unknown state.
+    /// Returns an error if a member of the old cluster is running. Otherwise returns the names of
+    /// those whose state is unknown.
     async fn refuse_living(&self, fleet: &Fleet) -> Result<Vec<String>> {
         let doing = "cannot start a new cluster from a backup";
         let (lost, stopped) = (&self.lost, &self.start.stopped);
@@ -231,7 +238,7 @@ impl Change for Restore<'_> {
 
     fn confirm(&self, context: &Context, _: &Plan, _: &AllFacts) -> Result<()> {
         (self.confirm)()?;
-        // If this command is interrupted, `up` must not create an empty cluster in silence.
+        // If this command is interrupted, `up` must not silently create an empty cluster.
         created::record(context, self.desired.inventory);
         Ok(())
     }
@@ -241,8 +248,8 @@ impl Change for Restore<'_> {
     }
 
     async fn execute(&self, mut run: Run<'_>) -> Result<()> {
-        // The user may have answered hours after the first check. Lost hosts may have booted since
-        // then, and their nodes may serve clients again.
+        // The user may have answered the prompt hours after the first check. Lost hosts may have
+        // booted since then, and their nodes may be serving clients again.
         self.refuse_living(run.fleet).await?;
         run.resume = self.as_typed().into();
         run.execute().await
@@ -261,7 +268,7 @@ mod tests {
 
     use super::*;
 
-    /// A lost member may boot again while the user reads the question.
+    /// A lost member may come back up while the user is reading the prompt.
     #[tokio::test]
     async fn new_cluster_does_not_start_if_a_lost_member_runs_again() {
         let text = "schema = 1\n[cluster]\nname = \"demo\"\n[[host]]\nname = \"n1\"\nid = 1\n\

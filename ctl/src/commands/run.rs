@@ -25,46 +25,47 @@ use crate::ui::{Cell, Style, View};
 use crate::verification::load;
 use view::{Places, Reading, program};
 
-/// Run a cluster with test clients on this machine.
+/// Run a local cluster with test clients.
 ///
-/// Connect your programs to its gateway, at port 7382. Then you can kill any one node.
+/// Connect your applications to its gateway on port 7382. You can then kill any one node.
 ///
-/// The clients read and write until Ctrl-C or the end of --duration. Then the command checks that
-/// no acknowledged write was lost and that all results are consistent.
+/// The test clients read and write until you press Ctrl-C or --duration expires. The command then
+/// verifies that no acknowledged write was lost and that all results are consistent.
 ///
-/// Meanwhile, `status`, `logs`, `call` and `start` find this cluster from another terminal.
+/// While it is running, you can use `status`, `logs`, `call` and `start` on this cluster from
+/// another terminal.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Number of nodes, 1 to 9. An odd number is best.
     #[arg(long, value_name = "N", default_value = "3", default_value_if("from", IsPresent, "1"))]
     servers: String,
-    /// Number of test clients, up to 10000. Each client sends one request after the other. With 0,
-    /// only your own programs use the cluster.
+    /// Number of test clients, up to 10000. Each client sends one request at a time. With 0, only
+    /// your own applications use the cluster.
     #[arg(long, value_name = "N", default_value = "1", default_value_if("from", IsPresent, "0"))]
     clients: String,
-    /// Settings of the nodes: the name of a preset, or a TOML file.
+    /// Node settings: a preset name or a TOML file.
     #[arg(long, value_name = "PRESET", default_value = "default")]
     config: String,
     /// Stop after this time, such as `20s` [default: run until Ctrl-C].
     #[arg(long, value_name = "TIME", value_parser = duration)]
     duration: Option<Duration>,
-    /// First port of the first node. A node uses three ports, and the next node starts 10 ports
-    /// higher. The gateway listens at PORT + 3.
+    /// First port of the first node. Each node uses three ports, and the next node starts 10 ports
+    /// higher. The gateway listens on PORT + 3.
     #[arg(long, value_name = "PORT", default_value_t = 7379)]
     base_port: u16,
-    /// Continue with the data of the previous run, instead of removing it. A newer release finishes
-    /// its update at once, so the former release may not run with this data again.
+    /// Keep the data from the previous run instead of removing it. A newer release finalizes its
+    /// upgrade immediately, so the previous release may no longer be able to use this data.
     #[arg(long)]
     keep: bool,
-    /// Begin with the data of this backup, to test it or to read old keys. Then no test clients run,
-    /// and the default is one node. The file does not change.
+    /// Start from this backup, to test it or to read old keys. No test clients run, and the default
+    /// is one node. The backup file is not modified.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["clients", "keep", "steady", "chaos"])]
     from: Option<PathBuf>,
-    /// Fail if the leader changes after the first election. The test clients then connect directly to
-    /// the nodes, for the highest load.
+    /// Fail if the leader changes after the first election. In this mode, the test clients connect
+    /// directly to the nodes for maximum load.
     #[arg(long)]
     steady: bool,
-    /// Folder for the data and the logs of the nodes.
+    /// Directory for the nodes' data and logs.
     #[arg(long, value_name = "DIR", default_value = ".run")]
     dir: PathBuf,
     #[command(flatten)]
@@ -73,19 +74,20 @@ pub struct Args {
     chaos: chaos::Options,
 }
 
-/// Maximum number of clients. With more clients, the result would depend mostly on the scheduler of
-/// this machine.
+/// Maximum number of clients. With more clients, the result would depend mostly on this machine's
+/// scheduler.
 const CLIENTS_MAX: u32 = 10_000;
-/// Maximum time for the first election. This limit and the next two are long, because the machine
+/// Timeout for the first election. This timeout and the next two are generous, because the machine
 /// may be busy with other work.
 const ELECTION_WITHIN: Duration = Duration::from_secs(60);
 const READ_BACK_WITHIN: Duration = Duration::from_secs(60);
 const STOP_WITHIN: Duration = Duration::from_secs(20);
 const REFRESH_EVERY: Duration = Duration::from_millis(200);
-/// Time between two lines of output if stdout is not a terminal.
+/// Interval between output lines when stdout is not a terminal.
 const LINE_EVERY: Duration = Duration::from_secs(1);
 
-/// Runs a local cluster with a gateway and test clients. The exit code says whether the data is correct.
+/// Runs a local cluster with a gateway and test clients. The exit code indicates whether the data
+/// is correct.
 pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     let servers = setup::number("SERVERS", &args.servers, 1..=SERVERS_MAX)?;
     let clients_min = u32::from(args.steady);
@@ -93,11 +95,12 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     let mut behaviour = setup::behaviour(&args.config)?;
     if args.chaos.chaos {
         behaviour.chaos = true;
-        // The report goes into this folder, and must not fail after the whole run.
+        // The report is written to this directory. Create it now, so that this cannot fail after
+        // the whole run.
         crate::files::create_folder(&args.dir)?;
         if servers < chaos::SERVERS_MIN {
             let doing = format!("--chaos needs at least {} servers", chaos::SERVERS_MIN);
-            return Err(Error::usage(doing).because("fewer servers survive no fault"));
+            return Err(Error::usage(doing).because("a smaller cluster cannot survive any fault"));
         }
     }
     setup::check_base_port(args.base_port, servers)?;
@@ -141,7 +144,7 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     if args.keep
         && let Some(version) = cluster.finish_update(ELECTION_WITHIN).await?
     {
-        context.ui.say(format!("updated the data of the previous run to store version {version}"));
+        context.ui.say(format!("upgraded the data of the previous run to store version {version}"));
     }
 
     if args.chaos.chaos {
@@ -179,7 +182,7 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
         stop(gateway, &mut cluster, context).await;
         return Ok(ExitCode::SUCCESS);
     }
-    context.ui.say("stopping the clients, then reading all data to check it");
+    context.ui.say("stopping the clients, then reading back all data to verify it");
     let target = cluster.target();
     let mut finished = load.stop().await;
     let run_time = started.elapsed();
@@ -196,11 +199,11 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
             );
             Err(Error::new(Kind::Degraded, doing)
                 .because(
-                    "if no warning above says that a node has exited, delays on this machine have \
-                     caused the changes",
+                    "unless a warning above reports that a node exited, the elections were caused \
+                     by delays on this machine",
                 )
                 .hint(format!(
-                    "`grep -h 'leader\\|ballot\\|link' {} | sort` shows what happened",
+                    "`grep -h 'leader\\|ballot\\|connection' {} | sort` shows what happened",
                     logs.display()
                 )))
         }
@@ -216,9 +219,9 @@ fn exit_code(verdict: &Verdict) -> ExitCode {
     }
 }
 
-/// Stops the gateway, then the nodes. Warns of nodes that had to be killed.
+/// Stops the gateway, then the nodes. Warns about nodes that had to be killed.
 async fn stop(gateway: LocalGateway, cluster: &mut LocalCluster, context: &Context) {
-    // The gateway needs the nodes to end the commands of its clients.
+    // The gateway needs the nodes to finish its clients' outstanding commands.
     drop(gateway);
     let killed = cluster.stop(STOP_WITHIN).await;
     if !killed.is_empty() {
@@ -234,9 +237,10 @@ struct Observer<'a> {
     context: &'a Context,
     stats: Arc<Stats>,
     led_by: Option<(u32, Ballot)>,
-    /// Number of new ballots that have led, also with the same node as before.
+    /// Number of elections after the first, including those that the same node won again.
     elections: u64,
-    /// The number of leader changes that the first leader has reported, and the number since then.
+    /// The leader change count that the first leader reported, and the number of changes since
+    /// then.
     earlier_changes: Option<u64>,
     leader_changes: u64,
     leader: Option<String>,
@@ -270,7 +274,7 @@ impl<'a> Observer<'a> {
         statuses
     }
 
-    /// Begins the next interval of the counters if it is due, and returns whether it was.
+    /// Starts the next counter interval if it is due. Returns true if it did.
     fn begin_interval(&mut self) -> bool {
         let is_due = self.last_line.elapsed() >= LINE_EVERY;
         if is_due {
@@ -286,7 +290,7 @@ impl<'a> Observer<'a> {
         Reading { statuses, stats, recent, recent_seconds: *recent_seconds }
     }
 
-    /// Reports nodes that have died, and starts those for which `paxosctl start` has asked.
+    /// Reports nodes that have died, and restarts those that `paxosctl start` has requested.
     fn tend_nodes(&mut self, cluster: &mut LocalCluster) {
         for node in &mut cluster.nodes {
             if let Err(died) = node.still_runs() {
@@ -296,11 +300,7 @@ impl<'a> Observer<'a> {
                 let (headline, last_lines) = died.split_once('\n').unwrap_or((&died, ""));
                 self.context.ui.warn(headline);
                 self.context.ui.say_lines(last_lines);
-                self.context.ui.say(format!(
-                    "`{} start -n {}` starts it again",
-                    program(),
-                    node.name
-                ));
+                self.context.ui.say(format!("`{} start -n {}` restarts it", program(), node.name));
             }
             let is_start_requested = std::fs::remove_file(node.start_request_path()).is_ok();
             if is_start_requested
@@ -327,7 +327,7 @@ impl<'a> Observer<'a> {
         }
     }
 
-    /// Returns the line of status that replaces the live view if stdout is not a terminal.
+    /// Returns the status line that replaces the live view if stdout is not a terminal.
     fn line(&self, cluster: &LocalCluster, reading: &Reading) -> String {
         let followers = cluster.nodes.iter().zip(reading.statuses);
         let followers = followers.filter(|(node, _)| Some(&node.name) != self.leader.as_ref());
@@ -344,7 +344,7 @@ impl<'a> Observer<'a> {
         format!("{}  lag {}", facts.join("  "), if lags.is_empty() { "-" } else { &lags })
     }
 
-    /// Returns one `status` event for `-o json`: the speed of the clients, and the state of each node.
+    /// Returns one `status` event for `-o json`: client throughput and the state of each node.
     fn as_json(&self, cluster: &LocalCluster, reading: &Reading) -> Value {
         let nodes = cluster.nodes.iter().zip(reading.statuses).map(|(node, status)| match status {
             None => json!({ "name": node.name, "state": "down" }),
@@ -371,7 +371,8 @@ impl<'a> Observer<'a> {
         })
     }
 
-    /// Prints the result of the run: counts, latencies, leader changes, and the verdict about the data.
+    /// Prints the result of the run: counts, latencies, leader changes, and the verdict of the
+    /// consistency check.
     fn summarize(&self, args: &Args, run_time: Duration, proof: &Proof) {
         let counts = self.stats.total();
         let latency = |percent| counts.latencies.percentile(percent);
@@ -429,13 +430,13 @@ impl<'a> Observer<'a> {
         view.text(
             "writes  ",
             format!(
-                "{writes} acknowledged ({speed}/s), reads {reads}; refused {refused}, unknown \
+                "{writes} acknowledged ({speed}/s), reads {reads}; rejected {refused}, unknown \
                  outcome {unknown}{error_counts}"
             ),
         );
         view.text("latency ", format!("p50 {p50}, p99 {p99}, worst {worst}"));
         view.text("leader  ", format!("{leader}, changes after the first election: {changes}"));
-        view.text("proof   ", Cell::new(verdict, style));
+        view.text("check   ", Cell::new(verdict, style));
         for finding in &proof.audit.findings {
             view.text("        ", finding);
         }

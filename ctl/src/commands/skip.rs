@@ -11,28 +11,30 @@ use crate::cluster;
 use crate::error::Result;
 use crate::job::Context;
 
-/// Leave out a request that crashes all nodes.
+/// Skip a request that crashes all nodes.
 ///
-/// Each start of a node executes such a request again. `paxosctl status` names it. First stop the
-/// client that sends it. This command then stops the nodes, removes this one request from their
-/// logs, and starts them. All other writes stay. A transaction or a script is one request.
+/// A node re-executes such a request every time it starts. `paxosctl status` identifies it. First
+/// stop the client that sends it. This command then stops the nodes, removes that one request from
+/// their logs, and restarts them. All other writes are kept. A transaction or a script counts as
+/// one request.
 ///
-/// The command refuses if a node has executed the request, or may have, because clients may have
-/// seen its effects. It asks first; scripts need --yes. If it was interrupted, run it again.
+/// The command refuses to run if any node has executed the request, or may have, because clients
+/// may have seen its effects. Asks for confirmation; pass --yes in scripts. If the command is
+/// interrupted, run it again.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Continue although it is unknown whether these nodes have executed the request, for example
-    /// because their hosts are lost. If one of them has, an acknowledged write is lost.
+    /// Continue without verifying whether these nodes executed the request, for example because
+    /// their hosts are lost. If one of them did, an acknowledged write is lost.
     #[arg(long, value_name = "NODES", value_delimiter = ',')]
     unchecked: Vec<String>,
-    /// Maximum time to wait until the nodes have a leader and have caught up.
+    /// Maximum time to wait for the nodes to elect a leader and catch up.
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = cli::duration)]
     settle: Duration,
     #[command(flatten)]
     lock: LockWait,
 }
 
-/// Removes the request that crashes the nodes from their logs, after a question.
+/// Removes the request that crashes the nodes from their logs, after confirmation.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     cluster::refuse_selection(context, "`skip` works on the whole cluster, not on selected nodes")?;
     let inventory = cluster::load_inventory(context)?;
@@ -54,7 +56,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
 
 impl Change for Args {
     fn confirm(&self, context: &Context, _plan: &Plan, _facts: &AllFacts) -> Result<()> {
-        context.ui.confirm("Leave out this request permanently?")
+        context.ui.confirm("Skip this request permanently?")
     }
 
     fn healthy_within(&self) -> Duration {

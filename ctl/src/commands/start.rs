@@ -1,5 +1,5 @@
-//! `paxosctl start`, `restart` and `rollback`: run the nodes with the release and settings
-//! that are installed on their hosts. So these commands need no node program on this machine.
+//! `paxosctl start`, `restart` and `rollback`. They run the nodes with the release and settings
+//! already installed on the hosts, so they need no node binary on this machine.
 
 mod local;
 
@@ -26,11 +26,11 @@ use crate::job::Context;
 
 #[derive(Debug, clap::Args)]
 pub struct Options {
-    /// Maximum time to wait until the nodes have a leader and have caught up.
+    /// Maximum time to wait for the nodes to elect a leader and catch up.
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = cli::duration)]
     pub settle: Duration,
-    /// Skip hosts that cannot be reached, read or written to, and end with exit code 9. Without
-    /// this option, the command does nothing if a selected host has such a problem.
+    /// Skip hosts that cannot be reached, read or written to, and exit with code 9. By default, the
+    /// command does nothing if any selected host has such a problem.
     #[arg(long)]
     pub skip_unreachable: bool,
     #[command(flatten)]
@@ -39,18 +39,18 @@ pub struct Options {
 
 #[derive(Debug, clap::Args)]
 pub struct Restart {
-    /// Reboot the hosts, for example after patches of the operating system. A node that an operator
-    /// has stopped stays stopped.
+    /// Reboot the hosts, for example after operating system patches. A node that an operator
+    /// stopped stays stopped.
     #[arg(long)]
     reboot: bool,
-    /// With --reboot, the maximum time until a host is back and has started its node.
+    /// With --reboot, maximum time for a host to come back up and start its node.
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = cli::duration, requires = "reboot")]
     boot_within: Duration,
     #[command(flatten)]
     options: Options,
 }
 
-/// The commands of this file.
+/// The commands that this module implements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     Start,
@@ -72,7 +72,8 @@ pub async fn restart(args: Restart, context: &Context) -> Result<()> {
     run(if args.reboot { reboot } else { Action::Restart }, args.options, context).await
 }
 
-/// Starts, restarts, reboots or rolls back the selected hosts. Only a start also finds a local cluster.
+/// Starts, restarts, reboots or rolls back the selected hosts. Only `start` also looks for a local
+/// cluster.
 pub async fn run(action: Action, options: Options, context: &Context) -> Result<()> {
     let (inventory, local) = match action {
         Action::Start => discovery::load(context, cluster::load_inventory)?,
@@ -126,7 +127,8 @@ impl Change for Installed<'_> {
         restart_question(plan).map_or(Ok(()), |question| context.ui.confirm(&question))
     }
 
-    /// Executes the plan. If a rollback fails by itself, the error names another way back.
+    /// Executes the plan. If a rollback fails without being interrupted, the error suggests another
+    /// way to roll back.
     async fn execute(&self, mut run: Run<'_>) -> Result<()> {
         if let Action::Reboot { boots_within } = self.action {
             run.boots_within = boots_within;
@@ -141,23 +143,23 @@ impl Change for Installed<'_> {
     }
 }
 
-/// Adds what helps after a rollback has failed.
+/// Adds a hint on how to proceed after a failed rollback.
 fn with_another_way_back(error: Error) -> Error {
-    // The previous release may be 0.3, and its host has already returned to the newer one.
+    // The previous release may be 0.3, and its host has already reverted to the newer one.
     let has_different_replay = |it: &Error| {
         let mut reasons = it.causes.iter().map(|cause| node_texts::reason_in(&cause.to_string()));
         reasons.any(|reason| reason == Reason::ReplayMismatch)
     };
     if has_different_replay(&error) || error.others.iter().any(has_different_replay) {
         return error.hint(
-            "the former release would change acknowledged writes. To go back with the present data, \
-             stop your programs, and run `paxosctl backup` and `paxosctl stop --all`. Then run \
-             `paxosctl restore --set-aside FILE` of the former release",
+            "the previous release would change acknowledged writes. To roll back with the current \
+             data, stop your applications, and run `paxosctl backup` and `paxosctl stop --all`. \
+             Then run `paxosctl restore --set-aside FILE` using the previous release",
         );
     }
     error.and_hint(
-        "if the nodes crash after each start, stop them with `paxosctl stop --all`. Then \
-         `paxosctl rollback` starts them with their former release",
+        "if the nodes crash every time they start, stop them with `paxosctl stop --all`. \
+         `paxosctl rollback` then starts them with their previous release",
     )
 }
 
@@ -178,7 +180,7 @@ impl Installed<'_> {
     }
 }
 
-/// If the plan was a rollback, says how to keep the next `up` from undoing it.
+/// If the plan was a rollback, explains how to prevent the next `up` from undoing it.
 fn say_how_to_keep_rollback(plan: &Plan, context: &Context) {
     let releases = plan.hosts.iter().find_map(|host| {
         host.steps.iter().find_map(|step| match step {
@@ -189,22 +191,21 @@ fn say_how_to_keep_rollback(plan: &Plan, context: &Context) {
     let Some((from, to)) = releases else { return };
     let mut changes = plan.hosts.iter().flat_map(|host| host.transition.differences());
     if from == to && changes.any(|change| change.key == Key::Watcher) {
-        context
-            .ui
-            .hint("to keep the restored paxos-host, use the `paxosctl` that has installed it");
+        context.ui.hint("to keep the restored paxos-host, use the `paxosctl` that installed it");
         return;
     }
     if from == to {
         context.ui.hint(
-            "`paxosctl up` asks before it installs the rejected settings again. Write the \
+            "`paxosctl up` asks before it reinstalls the settings that you rolled back. Copy the \
              restored settings into your files",
         );
         return;
     }
-    // Never suggest a copy from a host: this machine and all other hosts would run it.
+    // Never suggest copying the binary from a host: it would then run on this machine and on all
+    // other hosts.
     context.ui.hint(format!(
-        "`paxosctl up` asks before it installs the rejected release {from} \
-         again. To keep release {to}, use the `paxosctl` that has installed it, or set \
-         `binary` under [cluster] in the inventory to your own file of this release"
+        "`paxosctl up` asks before it reinstalls release {from}, which you rolled back. To keep \
+         release {to}, use the `paxosctl` that installed it, or set `binary` under [cluster] in \
+         the inventory to your own copy of that release"
     ));
 }

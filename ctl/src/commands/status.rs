@@ -41,37 +41,35 @@ use crate::error::{Error, Result};
 use crate::job::{self, Context};
 use crate::ui::{Cell, Style, View};
 
-/// Show whether the cluster is healthy, and what to do.
+/// Show cluster health and suggest next steps.
 ///
-/// The first line says how many more failures the cluster can survive. With `-o wide`, the command
-/// also shows the members with their addresses and shared settings, and what each host runs and
-/// contains. `-o wide-json` prints the same as JSON. In a narrow terminal, only `-o wide` shows all
-/// columns.
+/// The first line shows how many more failures the cluster can survive. `-o wide` adds the members
+/// with their addresses, the cluster settings, and the process, release and data on each host.
+/// `-o wide-json` prints the same as JSON. On a narrow terminal, only `-o wide` shows all columns.
 ///
-/// Without -i and PAXOS_INVENTORY, the command first looks for a running cluster of `make ssh_up`, and
-/// then for one of `paxosctl run` on this machine. So do `logs`, `call`, `user` and `start`. To select
-/// one of several, name its folder with -i.
+/// If neither -i nor PAXOS_INVENTORY is set, the command first looks for a running `make ssh_up`
+/// cluster, then for a `paxosctl run` cluster on this machine. So do `logs`, `call`, `user` and
+/// `start`. To choose among several, pass its directory to -i.
 ///
-/// Gateways and the monitor are listed below the nodes. A gateway that does not serve degrades the
-/// cluster, unless its machine is off and it is not the last of several. So does a gateway that is
-/// not read within the time limit, and a critical alert.
+/// Gateways and the monitor are listed below the nodes. The cluster counts as degraded if a gateway
+/// cannot serve or a critical alert is firing. A gateway whose machine is off, or that does not
+/// respond in time, counts only if there are several gateways and all of them are in that state.
 ///
-/// Exit code 0: healthy. 12: degraded, so the cluster serves requests, but lacks redundancy, refuses
-/// writes, is slow, or is out of reach for some programs. 5: unavailable.
-/// 6: the nodes have different data. 11: unknown, because too few
-/// nodes could be read.
+/// Exit codes: 0 if healthy; 12 if degraded (serving requests, but with reduced redundancy,
+/// rejecting writes, slow, or unreachable for some applications); 5 if unavailable; 6 if the nodes
+/// have diverged; 11 if unknown, because too few nodes could be read.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Show the status repeatedly until Ctrl-C.
+    /// Keep refreshing the status until Ctrl-C.
     #[arg(short, long)]
     watch: bool,
-    /// Time between two readings, for --watch and --wait.
+    /// Polling interval for --watch and --wait.
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = cli::duration)]
     every: Duration,
-    /// Wait until the cluster has this state, at most for the time of --timeout [default: 60s].
+    /// Wait until the cluster reaches this state, or until --timeout expires [default: 60s].
     #[arg(long, value_name = "STATE", conflicts_with = "watch")]
     wait: Option<Wanted>,
-    /// Do not use ssh for nodes whose HTTP port cannot be reached.
+    /// Do not fall back to ssh for nodes whose HTTP port is unreachable.
     #[arg(long)]
     no_ssh: bool,
 }
@@ -94,23 +92,23 @@ impl Wanted {
 }
 
 const WAIT_DEFAULT: Duration = Duration::from_secs(60);
-/// Maximum time for one reading of all nodes. Only a slow ssh login takes this long.
+/// Timeout for polling all nodes once. Only a slow ssh login takes this long.
 const READ_WITHIN: Duration = Duration::from_secs(15);
-/// Stop reading the nodes this long before the time limit of the command, to have time to show the
-/// result.
+/// Stop polling this long before the command's deadline, to leave time to show the result.
 const SHOW_WITHIN: Duration = Duration::from_millis(200);
-/// `--wait` starts another reading only if this much time would be left after it. The duration of
-/// the last reading is the estimate.
+/// `--wait` starts another poll only if this much time would remain after it, assuming that it
+/// takes as long as the last one.
 const SPARE_TIME: Duration = Duration::from_millis(500);
-/// Maximum time until sshd accepts a connection, which a running host does immediately.
+/// Timeout for sshd to accept a connection, which a running host does immediately.
 const CONNECT_WITHIN: Duration = Duration::from_secs(2);
-/// Time between two ssh attempts, because sshd blocks clients that connect too often.
+/// Delay between ssh attempts, because sshd blocks clients that connect too often.
 const SSH_RETRY_AFTER: Duration = Duration::from_secs(10);
-/// A narrow terminal leaves out these columns, in this order.
+/// Columns to drop on a narrow terminal, in this order.
 const OPTIONAL_COLUMNS: [&str; 8] =
     [VERSION_COLUMN, "RTT", "APPLIED", "FSYNC p99", "BALLOT", "CHOSEN", "DISK", "HOST"];
 
-/// Shows the status once, repeatedly (`--watch`), or after a wait. The exit code is the verdict.
+/// Shows the status once, repeatedly (`--watch`), or after waiting for a state (`--wait`). The exit
+/// code reflects the verdict.
 pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
     let (inventory, local) = discovery::load(context, cluster::load_inventory_quietly)?;
     context.ui.set_hosts(&inventory);
@@ -141,7 +139,7 @@ pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
             let within = context.global.timeout.unwrap_or(READ_WITHIN);
             let (mut status, mut services) =
                 tokio::join!(reader.once(within), read_services(within));
-            // The user cannot type the password within the time limit of a reading, so read again.
+            // The user cannot type a sudo password within the timeout of one poll, so poll again.
             if sudo::was_typed().await {
                 let with_ssh = true;
                 reader = StatusReader::new(&inventory, with_ssh).await;
@@ -171,7 +169,7 @@ pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
 /// What the wide output adds to the status.
 #[derive(Default)]
 struct Details {
-    /// An object with more fields for the status, or null.
+    /// A JSON object with additional status fields, or null.
     json: Value,
     text: String,
     hints: Vec<Message>,
@@ -222,7 +220,7 @@ async fn watch(
             context.ui.json(&services.borrow().json(&status));
         } else {
             context.ui.data(status.headline());
-            // A healthy cluster can have hints too, for example about a changed program.
+            // A healthy cluster can have hints too, for example about a modified binary.
             let new = status.hints.iter().filter(|hint| !shown_hints.contains(*hint));
             for hint in context.ui.merged(new.cloned()) {
                 context.ui.hint(hint.to_string());
@@ -237,7 +235,8 @@ async fn watch(
     }
 }
 
-/// Reads the cluster until it has the `wanted` state or the time is over. Returns the last reading.
+/// Polls the cluster until it reaches the `wanted` state or the timeout expires. Returns the last
+/// result.
 async fn wait(
     args: &Args,
     wanted: Wanted,
@@ -252,14 +251,14 @@ async fn wait(
         let time_left = deadline.saturating_duration_since(began);
         let mut status = reader.once(time_left.min(READ_WITHIN)).await;
         let mut services = Services::default();
-        // The other hosts can only turn a healthy cluster into a degraded one.
+        // Gateways and the monitor can only turn a healthy verdict into a degraded one.
         if wanted == Wanted::Healthy && wanted.is_met_by(&status) {
             let within = deadline.saturating_duration_since(Instant::now()).min(READ_WITHIN);
             services = Services::read(&reader.logins.inventory, !args.no_ssh, within).await;
             services.judge(&reader.logins.inventory, &mut status);
         }
         let has_wanted_state = wanted.is_met_by(&status);
-        // Also stop if the nodes have different data, because waiting does not repair this.
+        // Also stop if the nodes have diverged, because waiting does not fix that.
         let is_over = has_wanted_state
             || context.interrupt.is_requested()
             || status.verdict == Health::Divergent;
@@ -278,16 +277,16 @@ async fn wait(
     }
 }
 
-/// Returns the time until the next reading, which must end before the time `left` has passed.
-/// Returns `None` if there is not enough time for another reading. `took` is the duration of the
-/// last reading.
+/// Returns the delay before the next poll, which must finish within the remaining time `left`.
+/// Returns `None` if there is not enough time for another poll. `took` is the duration of the last
+/// poll.
 fn pause(every: Duration, left: Duration, took: Duration) -> Option<Duration> {
     let longest_pause = left.checked_sub(took + SPARE_TIME)?;
     Some(every.min(longest_pause))
 }
 
-/// Lays out the status: the verdict, the table of nodes, the services, and the hints.
-/// `details` has the tables of the wide output, or is empty.
+/// Lays out the status: the verdict, the table of nodes, the services, and the hints. `details`
+/// holds the tables of the wide output, or is empty.
 fn view(context: &Context, status: &ClusterStatus, services: &Services, details: &str) -> View {
     let mut view = View::default();
     let style = match status.verdict {
@@ -320,7 +319,8 @@ fn view(context: &Context, status: &ClusterStatus, services: &Services, details:
     view
 }
 
-/// Explains the terms of Paxos under a table of nodes, with `ballot` as the example.
+/// Returns the legend of Paxos terms that is shown under a table of nodes, using `ballot` as the
+/// example.
 pub fn terms(ballot: Option<Ballot>) -> Vec<String> {
     let mut terms = Vec::new();
     if let Some(ballot @ Ballot { configuration, round, node }) = ballot {
@@ -334,7 +334,7 @@ pub fn terms(ballot: Option<Ballot>) -> Vec<String> {
     terms
 }
 
-/// Returns what a word of [`ClusterStatus::insecure`] means.
+/// Returns the explanation of an entry in [`ClusterStatus::insecure`].
 fn risk(setting: &str) -> Option<&'static str> {
     match setting {
         api::status::NodeStatus::OPEN_CLIENTS => Some("clients need no password"),
@@ -343,14 +343,14 @@ fn risk(setting: &str) -> Option<&'static str> {
     }
 }
 
-/// Puts `hint` first. Only the hint that nodes have different data stays before it.
+/// Inserts `hint` at the top of the list. Only the divergence hint stays ahead of it.
 fn insert_urgent_hint(status: &mut ClusterStatus, hint: Hint) {
     let index = if status.verdict == Health::Divergent { 1 } else { 0 };
     status.hints.insert(index, hint);
 }
 
-/// Reads all nodes at the same time, over HTTP, or through ssh if the HTTP port cannot be reached.
-/// The ssh sessions stay open between two readings.
+/// Polls all nodes concurrently over HTTP, falling back to ssh if the HTTP port is unreachable. The
+/// ssh sessions stay open between polls.
 pub struct StatusReader {
     targets: Vec<Target>,
     expectations: Expectations,
@@ -360,7 +360,8 @@ pub struct StatusReader {
 }
 
 impl StatusReader {
-    /// Prepares to read all nodes of the inventory. `with_ssh` allows ssh for nodes that HTTP does not reach.
+    /// Creates a reader for all nodes in the inventory. `with_ssh` enables the ssh fallback for
+    /// nodes that are unreachable over HTTP.
     pub async fn new(inventory: &Inventory, with_ssh: bool) -> StatusReader {
         let routes = Routes::find(inventory, Port::Http).await;
         let target = |host: &Host| Target {
@@ -383,7 +384,7 @@ impl StatusReader {
         }
     }
 
-    /// Reads all nodes in at most the time `within`, and returns the health of the cluster.
+    /// Polls all nodes once, with the timeout `within`, and returns the health of the cluster.
     pub async fn once(&self, within: Duration) -> ClusterStatus {
         let within = within.saturating_sub(SHOW_WITHIN);
         let (scrape_limits, deadline) = (Deadlines::within(within), Instant::now() + within);
@@ -400,7 +401,8 @@ impl StatusReader {
         let failed_starts = Vec::from_iter(
             unread.filter_map(|(host, _)| FailedStart::of(host, facts.get(&host.id)?)),
         );
-        // The hosts may show that `up` or `start` would not help. Then the hints must not suggest them.
+        // The host facts may show that `up` or `start` would not help, in which case the hints must
+        // not suggest them.
         if let Some(advice) = crashes::mark(&self.logins.inventory, &mut samples, facts) {
             status = health::judge(&samples, &self.expectations);
             if advice.is_skip && status.leader.is_none() {
@@ -409,7 +411,7 @@ impl StatusReader {
             insert_urgent_hint(&mut status, advice.text.into());
         }
         if self.logins.inventory.backup.is_some() && status.backup.is_none() && !status.partial {
-            let what = "the inventory has [backup], but no host sends backups";
+            let what = "the inventory has [backup], but no host is sending backups";
             status.hints.push(Hint::with_up_or_start(what, "`paxosctl up` sets them up"));
         }
         if status.up == 0 && failed_starts.len() == self.hosts.len() {
@@ -429,10 +431,11 @@ impl StatusReader {
         status
     }
 
-    /// Asks the hosts what is wrong with their installations: those whose node asks for this, or
-    /// gives no status because it is down or frozen. Other nodes report a changed program themselves.
-    /// This depends only on the sample of the host. Its row also depends on other hosts, which may lie.
-    /// In an unavailable cluster, running nodes are asked too, because they may be between two crashes.
+    /// Inspects the installation on each host whose node requests a check, or reports no status
+    /// because it is down or frozen. Other nodes report a modified binary themselves. The choice
+    /// depends only on the host's own sample, not on its row, because the row also depends on other
+    /// hosts, which may be compromised. If the cluster is unavailable, hosts with running nodes are
+    /// inspected too, because those nodes may be between two crashes.
     async fn diagnose(
         &self,
         samples: &[Sample],
@@ -448,17 +451,19 @@ impl StatusReader {
                 {
                     reading.status.has_changed_program
                 }
-                // After these failures, ssh has not worked just now.
+                // These failures mean that ssh has just failed, so do not retry it.
                 Ok(_) | Err(Silent(_) | Unreachable(_) | NoLogin(_)) => continue,
                 Err(_) => false,
             };
             let (id, logins) = (host.id, self.logins.clone());
             let is_unread = sample.outcome.is_err();
-            // Another host can use up the time, so do not stay silent then.
+            // Another host can use up the time, so report the timeout instead of staying silent.
             let timeout_hint = Message::from(format!(
-                "no time was left to check the node program on {}: `paxosctl status -o wide` does it",
+                "ran out of time to check the node binary on {}: `paxosctl status -o wide` checks \
+                 it",
                 host.name
-            )).about(&host.name);
+            ))
+            .about(&host.name);
             let check = async move {
                 let member = logins.member(id).await.ok()?;
                 let found = facts::read(&member).await.ok()?;
@@ -488,9 +493,9 @@ impl StatusReader {
             if sample.outcome.as_ref().is_ok_and(|reading| reading.status.needs_host_check) {
                 let name = &sample.target.node;
                 let text = message!(
-                    "the files of {name} are damaged or unsafe: ",
+                    "the files of {name} are corrupt or unsafe: ",
                     Verb::Check.on(name),
-                    " says why"
+                    " shows why"
                 );
                 hints.push(text.into());
             }
@@ -499,9 +504,10 @@ impl StatusReader {
         (hints, facts)
     }
 
-    /// Returns a hint if an interrupted command has left the nodes in this state.
+    /// Returns a hint if an interrupted command left the nodes in this state.
     async fn unfinished(&self, rows: &[Row]) -> Option<String> {
-        // Only ssh can read the traces of a command, and without ssh there is no fallback.
+        // A command's records on the hosts can only be read over ssh, and `fallback` is `None`
+        // without ssh.
         self.fallback.as_ref()?;
         let has_drift = rows.iter().any(|row| row.version_drift);
         for (host, row) in self.hosts.iter().zip(rows) {
@@ -532,24 +538,25 @@ impl StatusReader {
         None
     }
 
-    /// Reads all nodes. Returns one result for each host, in the order of the inventory.
+    /// Polls all nodes. Returns one result per host, in inventory order.
     pub async fn samples(&self) -> Vec<Sample> {
         scrape::scrape_all(&self.targets, Deadlines::within(READ_WITHIN), self.fallback.clone())
             .await
     }
 }
 
-/// A failed login has its time.
+/// The result of an ssh login. A failure carries the time at which it occurred.
 type Login = Result<Member, (Instant, Failure)>;
 
-/// The connections to the hosts. Each is made when it is first needed.
+/// The ssh connections to the hosts. Each one is opened on first use.
 struct Logins {
     inventory: Inventory,
-    /// By host id.
+    /// Keyed by host id.
     members: Mutex<BTreeMap<u32, Login>>,
 }
 
-/// Returns a function that reads a node through ssh. After a silent session, it logs in again.
+/// Returns a function that reads a node's status over ssh. If a session stops responding, the next
+/// call logs in again.
 fn through_ssh(logins: Arc<Logins>) -> Fallback {
     Arc::new(move |target: Target| {
         let logins = logins.clone();
@@ -563,16 +570,16 @@ fn through_ssh(logins: Arc<Logins>) -> Fallback {
     })
 }
 
-/// Opens an ssh session to a host. An error has the form in which the status shows it.
+/// Opens an ssh session to a host. Errors are converted to the form that the status displays.
 async fn log_in(inventory: &Inventory, host: &Host) -> Result<Member, Failure> {
     let mut destination = Destination::of(inventory, host);
-    // Connecting through a jump host takes longer, because it includes the login there. So use the
-    // short limit only without a jump host.
+    // Connecting through a jump host takes longer because it includes the login there, so use the
+    // short timeout only without a jump host.
     let ssh = &mut destination.ssh;
     if ssh.jump.is_empty() {
         ssh.connect_timeout = ssh.connect_timeout.min(CONNECT_WITHIN);
     }
-    // The login outlives the time limit of a reading, because the user may be typing a password.
+    // The login outlives the timeout of a poll, because the user may be typing a password.
     tokio::spawn(async move { Session::connect(&destination).await })
         .await
         .map_err(|ended| Failure::Silent(ended.to_string()))?
@@ -581,7 +588,7 @@ async fn log_in(inventory: &Inventory, host: &Host) -> Result<Member, Failure> {
 }
 
 impl Logins {
-    /// Returns the connection to a host, and logs in if necessary. A recent failure is not tried again.
+    /// Returns the connection to a host, logging in if necessary. A recent failure is not retried.
     async fn member(&self, id: u32) -> Result<Member, Failure> {
         match self.members.lock().await.get(&id) {
             Some(Ok(member)) => return Ok(member.clone()),
@@ -590,7 +597,7 @@ impl Logins {
             }
             _ => {}
         }
-        let host = self.inventory.host_by_id(id).expect("each target is a host of the inventory");
+        let host = self.inventory.host_by_id(id).expect("each target is a host in the inventory");
         let connected =
             log_in(&self.inventory, host).await.map_err(|failure| (Instant::now(), failure));
         self.members.lock().await.insert(id, connected.clone());
@@ -618,7 +625,7 @@ mod tests {
         assert_eq!(pause(1_000, 60_000), Some(1_000));
         assert_eq!(pause(1_000, 1_900), Some(1_000), "--timeout 2s");
         assert_eq!(pause(30_000, 59_900), Some(30_000), "--every 30s");
-        assert_eq!(pause(30_000, 29_800), Some(29_200), "the last reading is earlier");
+        assert_eq!(pause(30_000, 29_800), Some(29_200), "the last poll starts early");
         assert_eq!(pause(1_000, 500), None);
     }
 }

@@ -9,22 +9,23 @@ use crate::cluster;
 use crate::error::{Error, Result};
 use crate::job::Context;
 
-/// Stop nodes, and keep their data.
+/// Stop nodes and keep their data.
 ///
 /// Select nodes with -n or -l, or the whole cluster with --all. Selected nodes are stopped only if
-/// the other nodes still form a quorum. A stopped node stays down, also after a reboot, until
-/// `start` or `up` starts it. If you have selected the node, `up` asks first.
+/// the remaining nodes still form a quorum. A stopped node stays down, even across reboots, until
+/// `start` or `up` starts it. If you stopped the node by selecting it, `up` asks for confirmation
+/// first.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Stop the whole cluster, and then its gateways and its monitor.
+    /// Stop the whole cluster, followed by its gateways and its monitor.
     #[arg(long)]
     all: bool,
-    /// Stop the selected nodes even if the other nodes do not form a quorum. Then the cluster does
-    /// not serve requests.
+    /// Stop the selected nodes even if the remaining nodes do not form a quorum. The cluster then
+    /// stops serving requests.
     #[arg(long)]
     accept_quorum_loss: bool,
-    /// Skip hosts that cannot be reached, read or written to, and end with exit code 9. Without
-    /// this option, the command does nothing if a selected host has such a problem.
+    /// Skip hosts that cannot be reached, read or written to, and exit with code 9. By default, the
+    /// command does nothing if any selected host has such a problem.
     #[arg(long)]
     skip_unreachable: bool,
     #[command(flatten)]
@@ -36,7 +37,7 @@ struct Stop<'a> {
     inventory: &'a Inventory,
 }
 
-/// Stops the selected hosts, or all with `--all`, and names the command that starts them again.
+/// Stops the selected hosts, or all hosts with `--all`, and prints the command that restarts them.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     if args.all {
         cluster::refuse_selection(context, "--all cannot be limited to selected nodes")?;
@@ -47,8 +48,8 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     }
     let inventory = cluster::load_inventory(context)?;
     let selected = cluster::select_all(context, &inventory)?;
-    // The user may not know that a selection such as `-l rack=r1` contains all hosts. So a
-    // selection does not permit the loss of the quorum, unless the cluster has only one host.
+    // The user may not realize that a selection such as `-l rack=r1` matches all hosts. A selection
+    // therefore never permits losing the quorum, unless the cluster has only one host.
     let may_lose_quorum = args.all || inventory.hosts.len() == 1 || args.accept_quorum_loss;
     let quorum = if may_lose_quorum { Quorum::MayBeLost } else { Quorum::Keep };
     let request = apply::request(
@@ -89,11 +90,11 @@ impl Change for Stop<'_> {
     }
 }
 
-/// Returns one line for each host, with the state of its node and the place of its data.
+/// Returns one line per host, with the state of its node and the path of its data.
 pub fn describe(hosts: &[&Host], facts: &AllFacts) -> String {
     let line = |host: &&Host| {
         let state = match facts.get(&host.id).and_then(|facts| facts.status.as_ref()) {
-            None => "does not answer".to_owned(),
+            None => "not responding".to_owned(),
             Some(status) => {
                 let lag = status.highest_known_slot.saturating_sub(status.applied_slot);
                 format!("{}, chosen slot {}, lag {lag} slots", status.role, status.chosen_slot)

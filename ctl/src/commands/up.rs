@@ -21,53 +21,53 @@ use crate::commands::{monitor, start, user};
 use crate::error::{Error, Kind, Result};
 use crate::job::Context;
 
-/// Install, start and update all that the inventory has.
+/// Deploy or upgrade the cluster to match the inventory.
 ///
-/// The command executes only the steps that are missing, so a second run changes nothing. If
-/// running nodes must be restarted, this happens one node at a time, the leader last, and the
-/// cluster keeps its quorum.
+/// Only the missing steps are executed, so a second run changes nothing. If running nodes must be
+/// restarted, they restart one at a time, leader last, and the cluster keeps its quorum.
 ///
-/// Gateways and the monitor come after the nodes. The old process of a gateway serves its clients until
-/// they leave. If that is not possible, the command asks first (--allow disconnect).
-/// If some of these hosts fail, the others are done, and the exit code is 9.
+/// Gateways and the monitor are deployed after the nodes. An old gateway process keeps serving its
+/// clients until they disconnect. If that is not possible, the command asks for confirmation
+/// (--allow disconnect). If some of these hosts fail, the others are still deployed, and the exit
+/// code is 9.
 ///
-/// To try a change on one node first, select it with -n. Then run `up` again for the others.
+/// To try a change on one node first, select it with -n. Then run `up` again for the rest.
 ///
-/// After an update, commands behave as before, and `rollback` still works. `up --finish` switches the
-/// new behaviour on.
+/// After an upgrade, Redis commands behave as before and `rollback` still works. `up --finish`
+/// enables the new behavior.
 ///
-/// The plan names each change of settings. The command asks, even with --yes, before it locks
-/// clients out, lowers security, switches backups off, or undoes a `rollback`, a `stop -n` or the
-/// last change of another operator. It also asks before it uses storage that a reboot empties, or
-/// creates an empty cluster in the place of a lost one. Scripts answer with --allow.
+/// The plan lists every settings change. Even with --yes, the command asks before it locks clients
+/// out, weakens security, disables backups, or undoes a `rollback`, a `stop -n` or another
+/// operator's last change. It also asks before it uses storage that does not survive a reboot, or
+/// creates an empty cluster in place of a lost one. In scripts, accept these risks with --allow.
 ///
-/// With --dry-run, the command only shows its plan. If some hosts cannot be reached or read, this
-/// plan does not contain them, and the exit code is 9.
+/// With --dry-run, the command only shows its plan. Hosts that cannot be reached or read are
+/// omitted from that plan, and the exit code is then 9.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
     options: start::Options,
-    /// Execute exactly the plan that `up --dry-run --out FILE` has saved. If the inventory or a host has
-    /// changed since then, do nothing.
+    /// Execute exactly the plan saved by `up --dry-run --out FILE`. Does nothing if the inventory
+    /// or a host has changed since then.
     #[arg(long, value_name = "FILE")]
     plan: Option<PathBuf>,
-    /// With --dry-run: save the plan in a file, for `up --plan FILE`.
+    /// With --dry-run: save the plan to a file, for `up --plan FILE`.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
     /// With --dry-run: exit with code 10 if the cluster differs from the inventory. This includes
     /// differences that only a `member` command can resolve.
     #[arg(long)]
     detailed_exitcode: bool,
-    /// Only renew certificates and change access settings and backups. Each node keeps its release and
-    /// its other settings, and a stopped node stays down.
+    /// Only renew certificates and apply access and backup settings. Each node keeps its release
+    /// and its other settings, and stopped nodes stay down.
     #[arg(long, conflicts_with_all = ["plan", "out", "new_ca"])]
     no_restart: bool,
-    /// Only create a new CA for TLS, in the two new files that `tls.ca` and `tls.ca_key` name in the
-    /// inventory. No host changes. Use this if the key of the CA was lost or stolen.
+    /// Only create a new CA for TLS, in the two new files that `tls.ca` and `tls.ca_key` specify in
+    /// the inventory. No host is changed. Use this if the CA key was lost or stolen.
     #[arg(long, conflicts_with_all = ["plan", "out"])]
     new_ca: bool,
-    /// Only finish an update: switch on the new behaviour of the release that all nodes run. There is no
-    /// way back to the former release.
+    /// Only finalize an upgrade: enable the new behavior of the release that all nodes are running.
+    /// You cannot roll back to the previous release afterwards.
     #[arg(long, conflicts_with_all = ["plan", "out", "new_ca", "no_restart", "skip_unreachable", "settle"])]
     finish: bool,
 }
@@ -99,7 +99,7 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     Ok(if args.detailed_exitcode && differs { HAS_CHANGES.into() } else { ExitCode::SUCCESS })
 }
 
-/// Plain `up`, and `up --no-restart`. Returns whether the hosts differed from the inventory.
+/// Runs plain `up` or `up --no-restart`. Returns whether the hosts differed from the inventory.
 async fn with_selected_hosts(
     args: &Args,
     context: &Context,
@@ -112,13 +112,14 @@ async fn with_selected_hosts(
     converge(args, context, inventory, selected, operation, &cluster::random(16)?).await
 }
 
-/// `up --out` and `up --plan`. Returns whether the nodes differed from the inventory.
+/// Runs `up --out` or `up --plan`. Returns whether the nodes differed from the inventory.
 async fn with_saved_plan(args: &Args, context: &Context, inventory: &Inventory) -> Result<bool> {
     cluster::show_insecure(context, inventory);
     cluster::refuse_selection(context, "a saved plan cannot be limited to selected nodes")?;
     if !inventory.services.is_empty() {
         context.ui.warn(
-            "a saved plan has only the nodes; `paxosctl up` then updates gateways and monitor",
+            "a saved plan covers only the nodes; run `paxosctl up` afterwards to update the \
+             gateways and the monitor",
         );
     }
     let saved = args.plan.as_deref().map(saved::read).transpose()?;
@@ -184,15 +185,15 @@ fn say_next_steps(context: &Context, plan: &Plan, verb: Verb, has_other_nodes: b
 /// Shows how to reach the status page, and how clients connect.
 async fn introduce_new_cluster(context: &Context, inventory: &Inventory, nodes: &[&Host]) {
     monitor::page::show(context, inventory, nodes).await;
-    context.ui.hint("`paxosctl monitor page` shows the way to the status page again");
-    // Otherwise `user add` is the next step, and gives this hint.
+    context.ui.hint("`paxosctl monitor page` shows again how to open the status page");
+    // Otherwise, the next step is `user add`, which prints this hint itself.
     if !inventory.needs_login() {
         context.ui.hint(cluster::login::gateway_hint(inventory));
     }
 }
 
 impl Up<'_> {
-    /// Makes the plan again, and returns an error if it still has steps.
+    /// Recomputes the plan, and returns an error if any steps remain.
     async fn check_result(&self, fleet: &Fleet) -> Result<()> {
         let (facts, errors) = facts::survey(fleet).await;
         let remaining_plan = self.draft(self.request, &facts, &errors)?;
@@ -206,7 +207,7 @@ impl Up<'_> {
 }
 
 impl Change for Up<'_> {
-    /// Plans the steps for the nodes. `errors` are those of the hosts that could not be read.
+    /// Plans the steps for the nodes. `errors` come from the hosts that could not be read.
     fn draft(&self, request: &Request<'_>, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
         let Request { desired, selected, is_dry_run, .. } = request;
         cluster::refuse_skipped(selected, errors, self.options.skip_unreachable || *is_dry_run)?;
@@ -214,8 +215,8 @@ impl Change for Up<'_> {
             Request { desired, ..request.clone() }.draft(Group::Nodes, facts)
         };
         authority::plan(desired, facts, *is_dry_run, draft).map_err(|error| {
-            // A dry run skips hosts although the user has not asked for it. A skipped host is
-            // probably why there is no plan, so return the error of this host.
+            // A dry run skips hosts even though the user did not ask for that. A skipped host is
+            // the likely reason why planning failed, so return that host's error.
             let skipped = cluster::of_selected(selected, errors.to_vec());
             match Error::merge(skipped) {
                 Err(of_skipped_host) if *is_dry_run => of_skipped_host,
@@ -236,8 +237,8 @@ impl Change for Up<'_> {
     }
 
     fn confirm(&self, context: &Context, plan: &Plan, _facts: &AllFacts) -> Result<()> {
-        // Some nodes are down, and the plan starts them with a new release. Tell the user how to
-        // start them with their old one.
+        // If the plan starts stopped nodes with a new release, tell the user how to start them with
+        // their old one instead.
         let changes_release =
             |step: &Step| matches!(step, Step::Deploy { from: Some(from), to, .. } if from != to);
         let starts_with_new_release = |host: &&HostPlan| {
@@ -260,7 +261,7 @@ impl Change for Up<'_> {
     }
 }
 
-/// Returns the command that undoes this run, or `None` if no single command can do this.
+/// Returns the command that undoes this run, or `None` if no single command can.
 fn undo_command(plan: &Plan, context: &Context) -> Option<Command> {
     let has_step = |is_wanted: fn(&Step) -> bool| {
         plan.hosts.iter().any(|host| host.steps.iter().any(is_wanted))

@@ -26,67 +26,68 @@ use crate::error::{self, Error, Kind, Result};
 use crate::job::Context;
 use crate::ui::Cell;
 
-/// Add, change and remove the users that may connect.
+/// Manage Redis users, passwords and permissions.
 ///
-/// A change holds at once at all nodes, also at those that are down now. A majority of the nodes
-/// must work. Two hosts must confirm the change, unless you select only one with -n.
+/// A change applies immediately to all nodes, including those that are currently down. It requires
+/// a working majority of the nodes. Two hosts must confirm the change, unless you select only one
+/// with -n.
 ///
-/// Before a password is removed, the command asks if programs are connected with it, or if a node
-/// cannot count them. A script answers with `--allow lockout`.
+/// Before removing a password, the command asks for confirmation if clients are connected with it,
+/// or if a node cannot count its connections. In scripts, pass `--allow lockout`.
 ///
-/// A new password is printed to stdout, and only once. To keep it in a shell variable, run:
+/// A new password is printed to stdout only once. To capture it in a shell variable, run:
 /// PASSWORD=$(paxosctl user add app)
 #[derive(Debug, Subcommand)]
 pub enum Action {
     /// Add a user and print the new password.
     Add {
-        /// Name of the user: letters, digits, `.`, `_` and `-`.
+        /// User name: letters, digits, `.`, `_` and `-`.
         #[arg(value_parser = word)]
         name: String,
-        /// What the user may do, as ACL rules of Redis, such as '~billing:* +@all -@dangerous'.
+        /// The user's permissions, as Redis ACL rules, such as '~billing:* +@all -@dangerous'.
         #[arg(long, default_value = ALL_RIGHTS, value_parser = rules, allow_hyphen_values = true)]
         rules: String,
     },
-    /// Replace all rules of a user. The password stays.
+    /// Replace all of a user's ACL rules. The password is not changed.
     Rules {
-        /// Name of the user.
+        /// User name.
         #[arg(value_parser = word)]
         name: String,
-        /// ACL rules of Redis in one argument, such as '~* +@read +@connection -@dangerous'.
+        /// Redis ACL rules as a single argument, such as '~* +@read +@connection -@dangerous'.
         #[arg(value_parser = rules, allow_hyphen_values = true)]
         rules: String,
     },
-    /// Change the password of a user. Clients can connect during the whole change.
+    /// Change a user's password without downtime.
     ///
     /// First run the command without --finish. It adds and prints a second password, and both
-    /// passwords work. After all clients use the new password, run the command with --finish.
+    /// passwords work. Once all clients use the new password, run the command with --finish.
     Rotate {
-        /// Name of the user.
+        /// User name.
         #[arg(value_parser = word)]
         name: String,
-        /// Remove the old password, and close the connections that have logged in with it.
+        /// Remove the old password, and close the connections that authenticated with it.
         #[arg(long)]
         finish: bool,
     },
-    /// Remove a user, and close its connections.
+    /// Remove a user and close its connections.
     Remove {
-        /// Name of the user.
+        /// User name.
         #[arg(value_parser = word)]
         name: String,
     },
-    /// Show the users, the connections of their passwords, and their rules.
+    /// List the users with their connections per password and their ACL rules.
     List,
 }
 
-/// Enough time for several elections.
+/// Long enough for several elections.
 const PATIENCE: Duration = Duration::from_secs(15);
-const IS_OPEN: &str = "this cluster is open, so a client without a login has all rights";
+const IS_OPEN: &str = "this cluster is open, so unauthenticated clients have all permissions";
 
-/// The cluster before a change.
+/// The state of the cluster before a change.
 struct Found<'a, N> {
     nodes: &'a Nodes<N>,
     users: &'a Users,
-    /// The names of all nodes, also of those that are not selected.
+    /// The names of all nodes, including those that are not selected.
     members: Vec<String>,
     is_open: bool,
 }
@@ -94,11 +95,11 @@ struct Found<'a, N> {
 /// A change that is ready to be sent.
 struct PreparedChange {
     change: Change,
-    /// The new password. The nodes get only its digest.
+    /// The new password. The nodes receive only its digest.
     password: Option<String>,
 }
 
-/// Lists or changes the users. A cluster of `paxosctl run` is always open, and has no audit log.
+/// Lists or changes the users. A `paxosctl run` cluster is always open, and has no audit log.
 pub async fn run(action: Action, context: &Context) -> Result<()> {
     let (inventory, local) = discovery::load(context, cluster::load_inventory_quietly)?;
     let hosts = cluster::select(context, &inventory)?;
@@ -117,9 +118,10 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
     let (members, is_open) = (nodes.members(&users), nodes.is_open(&users));
     if is_open {
         context.ui.warn(IS_OPEN);
-        context
-            .ui
-            .hint("to close it, set clients = \"auth\" in the inventory, and run `paxosctl up`");
+        context.ui.hint(
+            "to require authentication, set clients = \"auth\" in the inventory, and run \
+                 `paxosctl up`",
+        );
     }
     let found = Found { nodes: &nodes, users: &users, members, is_open };
     let Some(prepared) = prepare(action, &found, context).await? else { return Ok(()) };
@@ -135,7 +137,7 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
     outcome
 }
 
-/// Names the next step if no client can use the cluster, because it has no user.
+/// Suggests adding a user if no client can use the cluster because it has no users yet.
 pub async fn suggest_first(context: &Context, inventory: &Inventory, fleet: &Fleet) {
     if inventory.needs_login()
         && !context.json()
@@ -146,14 +148,15 @@ pub async fn suggest_first(context: &Context, inventory: &Inventory, fleet: &Fle
     }
 }
 
-/// Returns the rules as a node lists them. The nodes check their meaning.
+/// Normalizes ACL rules to the form in which a node lists them. The nodes validate their meaning.
 fn rules(text: &str) -> Result<String, &'static str> {
-    // The answers of hosts lose their backquotes, so no list could confirm such a rule.
+    // Backquotes are stripped from host responses, so the user list could never confirm such a
+    // rule.
     if text.contains('`') {
-        return Err("a rule cannot contain a backquote; in a pattern, write ? for it");
+        return Err("a rule cannot contain a backquote; in a pattern, use ? instead");
     }
     match Vec::from_iter(text.split_whitespace()).as_slice() {
-        [] => Err("write at least one rule; -@all allows nothing"),
+        [] => Err("specify at least one rule; -@all allows nothing"),
         rules => Ok(rules.join(" ")),
     }
 }
@@ -167,7 +170,7 @@ async fn unless_interrupted<T>(reading: impl Future<Output = T>, context: &Conte
     }
 }
 
-/// Counts the connections of each password, and warns of each node that cannot count them.
+/// Counts the connections per password, and warns about each node that cannot count them.
 async fn count_connections(found: &Found<'_, impl Node>, context: &Context) -> Result<Connections> {
     let counting = found.nodes.count_connections(found.users, &found.members);
     let connections = unless_interrupted(counting, context).await?;
@@ -203,11 +206,12 @@ async fn prepare(
     let change = Change::plan(&name, edit, list)?;
     if found.is_open && list.users.is_empty() {
         context.ui.warn(context.ui.complete(&format!(
-            "with the first user, a program that logs in as `default` with any password is refused. \
-             `paxosctl user remove {name}` lets it in again"
+            "once the first user exists, a client that authenticates as `default` with any \
+             password is rejected. `paxosctl user remove {name}` undoes this"
         )));
     }
-    // An allowed risk needs no count, so an urgent removal waits for no dead host.
+    // If the risk is already allowed, skip the count, so that an urgent removal does not wait for a
+    // dead host.
     let is_lockout_allowed =
         context.global.allow.contains(&RiskKind::Lockout) && !context.global.dry_run;
     let mut risks = BTreeSet::new();
@@ -253,7 +257,7 @@ fn print_users(users: &[User], connections: &Connections, context: &Context) {
     context.print(json, context.ui.table(&["USER", "PASSWORDS", "CONNECTIONS", "RULES"], rows));
 }
 
-/// Says how many connections a user has. During `user rotate`, it has an old and a new password.
+/// Formats a user's connection count. During `user rotate`, the user has an old and a new password.
 fn describe_connections(connections_by_password: &[u64], is_count_complete: bool) -> String {
     let at_least = if is_count_complete { "" } else { "at least " };
     match connections_by_password {
@@ -263,8 +267,8 @@ fn describe_connections(connections_by_password: &[u64], is_count_complete: bool
 }
 
 impl PreparedChange {
-    /// Makes the change and reports it. Prints the password also if the outcome is unknown, because
-    /// it may be valid, and nobody else has it.
+    /// Applies the change and reports it. Prints the password even if the outcome is unknown,
+    /// because it may be valid and is not stored anywhere else.
     async fn send(
         &self,
         nodes: &Nodes<impl Node>,
@@ -318,7 +322,7 @@ fn success_message(Change { name, edit, before }: &Change) -> String {
             )
         }
         Edit::AddPassword { .. } => format!(
-            "added a second password for user {name}. When all clients use it, run \
+            "added a second password for user {name}. Once all clients use it, run \
              `paxosctl user rotate {name} --finish`"
         ),
         Edit::DropOldPassword => format!("removed the old password of user {name}"),

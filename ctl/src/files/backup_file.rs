@@ -1,4 +1,4 @@
-//! Backup files on this machine: their names, and how they are written and checked.
+//! Names, writes and verifies backup files on this machine.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -18,17 +18,17 @@ use tokio::fs::File;
 use crate::error::{Error, Kind, Result};
 use crate::error::{file_error, internal};
 
-pub const RDB_HINT: &str = "load it into a server of the same version: `redis-server --bind 127.0.0.1 \
-                            --port 6390 --save '' --dir FOLDER --dbfilename NAME`. Then run \
-                            `paxosctl import redis://127.0.0.1:6390`";
+pub const RDB_HINT: &str = "load it into a server of the same version: `redis-server --bind \
+                            127.0.0.1 --port 6390 --save '' --dir DIR --dbfilename \
+                            NAME`. Then run `paxosctl import redis://127.0.0.1:6390`";
 const ENDING: &str = ".paxos";
-/// Number of characters of a [`stamp`].
+/// The length of a [`stamp`], in characters.
 const STAMP_LEN: usize = "20261221T140211.042Z".len();
-/// Maximum memory for the check of a backup. The check keeps no keys, so only a forged file needs
+/// Memory limit for verifying a backup. Verification retains no keys, so only a forged file needs
 /// more.
 const CHECK_BYTES_MAX: u64 = 1536 << 20;
 
-/// Returns the present time for a file name, so that sorted names are in the order of their age.
+/// Returns the current time as a timestamp for file names, which then sort chronologically.
 pub fn stamp() -> String {
     let now = SystemTime::now();
     let millis = now.duration_since(UNIX_EPOCH).unwrap_or_default().subsec_millis();
@@ -40,15 +40,16 @@ pub fn name(series: &str) -> String {
     format!("{series}-{}{ENDING}", stamp())
 }
 
-/// Returns the path of an empty file beside the backup that `recover` has written. It exists from the
-/// confirmation of the user until the new cluster runs.
+/// Returns the path of the empty marker file next to a backup written by `recover`. The marker
+/// exists from the user's confirmation until the new cluster is running.
 pub fn unfinished_mark(backup: &Path) -> PathBuf {
     let mut path = backup.as_os_str().to_owned();
     path.push(".unfinished");
     path.into()
 }
 
-/// Returns the backups of a [`series`] in a folder, oldest first. They have names like [`name`].
+/// Returns the backups of a [`series`] in a directory, oldest first. Only file names in the format
+/// of [`name`] match.
 pub fn list(folder: &Path, series: &str) -> Result<Vec<PathBuf>> {
     let entries = std::fs::read_dir(folder).map_err(file_error("list", folder))?;
     let mut found = Vec::new();
@@ -69,11 +70,11 @@ fn is_in_series(file_name: &str, series: &str) -> bool {
     stamp.len() == STAMP_LEN && stamp.bytes().all(|b| b.is_ascii_digit() || b"T.Z".contains(&b))
 }
 
-/// Deletes the oldest backups of `series` beside the backup `new`, until `keep` are left. Returns the
-/// number of deleted files.
+/// Deletes the oldest backups of `series` in the directory of the backup `new` until `keep` remain.
+/// Returns the number of files deleted.
 pub fn prune(new: &Path, series: &str, keep: usize) -> Result<usize> {
-    // Without the lock, two commands could delete each other's new backup. Some network file
-    // systems cannot lock a folder.
+    // Without the lock, two commands could delete each other's new backup. Errors are ignored,
+    // because some network file systems cannot lock a directory.
     let folder = std::fs::File::open(local_file::folder_of(new));
     let _ = folder.as_ref().map(std::fs::File::lock);
     let old = surplus(new, series, keep)?;
@@ -83,9 +84,9 @@ pub fn prune(new: &Path, series: &str, keep: usize) -> Result<usize> {
     Ok(old.len())
 }
 
-/// Returns the oldest backups in the folder of the backup `new`. After the caller has deleted them,
-/// `keep` backups are left. Never returns `new` itself, even if its name is older than the others,
-/// because the clock of this machine may have been set back.
+/// Returns the oldest backups in the directory of the backup `new` that must be deleted for `keep`
+/// to remain. Never returns `new` itself, even if its name sorts first, because the local clock may
+/// have been set back.
 fn surplus(new: &Path, series: &str, keep: usize) -> Result<Vec<PathBuf>> {
     let mut old = list(local_file::folder_of(new), series)?;
     let surplus_count = old.len().saturating_sub(keep);
@@ -94,8 +95,8 @@ fn surplus(new: &Path, series: &str, keep: usize) -> Result<Vec<PathBuf>> {
     Ok(old)
 }
 
-/// Checks that a finished backup matches `expected`, and renames its file to `path`. Returns false
-/// if the backup was not checked, because `releases` has no program for this machine.
+/// Verifies that a finished backup matches `expected`, and renames it to `path`. Returns false if
+/// verification was skipped because `releases` has no binary for this machine's architecture.
 pub async fn finish(
     partial: NamedTempFile,
     file: File,
@@ -106,20 +107,21 @@ pub async fn finish(
     file.sync_all().await.map_err(file_error("write", path))?;
     drop(file);
     let found = check(releases, partial.path()).await?;
-    // The host may run another release, which reports other facts about the same file.
+    // Compare only these fields: the host may run another release, which reports different facts
+    // about the same file.
     let fingerprint = |it: &BackupFacts| (it.cluster_uuid.clone(), it.below, it.state_hash.clone());
     if found.as_ref().is_some_and(|found| fingerprint(&found.facts) != fingerprint(expected)) {
-        let doing = format!("the backup {} is damaged", path.display());
+        let doing = format!("the backup {} is corrupt", path.display());
         return Err(Error::new(Kind::Internal, doing)
             .because("its state hash differs from that of the snapshot on the host")
-            .hint("check the disk of this machine, then run the command again"));
+            .hint("check this machine's disk, then run the command again"));
     }
     local_file::persist(partial, path).map_err(file_error("write", path))?;
     Ok(found.is_some())
 }
 
-/// Like [`check`], but also returns an error if the node program is too old for the backup.
-/// Returns `None` if this machine has no node program to read the backup.
+/// Like [`check`], but also fails if the node binary is too old for the backup. Returns `None` if
+/// there is no node binary for this machine to read the backup with.
 pub async fn check_for_restore(
     releases: &BTreeMap<String, Release>,
     path: &Path,
@@ -130,34 +132,35 @@ pub async fn check_for_restore(
     if needed > newest {
         return Err(Error::usage(format!("cannot restore the backup {}", path.display()))
             .because(format!(
-                "it needs store version {needed}, but the node program supports only up to {newest}"
+                "it needs store version {needed}, but the node binary only supports up to {newest}"
             ))
-            .hint("use the release that the former cluster ran, or a newer one"));
+            .hint("use the release that the previous cluster ran, or a newer one"));
     }
     Ok(Some(found))
 }
 
-/// Returns an error with a hint if the file begins like an RDB dump of Redis or Valkey.
+/// Returns an error with a hint if the file starts with the magic bytes of a Redis or Valkey RDB
+/// dump.
 fn refuse_rdb(path: &Path) -> Result<()> {
     let mut magic = [0; 6];
-    // The check of the backup reports a file that cannot be read.
+    // Ignore errors: the backup check reports an unreadable file.
     let _ = std::fs::File::open(path).and_then(|mut file| file.read_exact(&mut magic));
     if !matches!(&magic, b"REDIS0" | b"VALKEY") {
         return Ok(());
     }
-    Err(Error::usage(format!("{} is no backup of a cluster", path.display()))
-        .because("it is an RDB file of Redis or Valkey")
+    Err(Error::usage(format!("{} is not a cluster backup", path.display()))
+        .because("it is a Redis or Valkey RDB file")
         .hint(RDB_HINT))
 }
 
-/// Reads a backup, and returns facts such as its state hash. Returns `None` if `releases` has no
-/// node program for this machine.
+/// Reads a backup and returns facts such as its state hash. Returns `None` if `releases` has no
+/// node binary for this machine's architecture.
 async fn check(releases: &BTreeMap<String, Release>, path: &Path) -> Result<Option<CheckedBackup>> {
     let Some(release) = releases.get(std::env::consts::ARCH) else { return Ok(None) };
     let mut program = tokio::process::Command::new(&release.path);
     let set_limits = || {
         let limit_of = |bytes| Rlimit { current: Some(bytes), maximum: Some(bytes) };
-        // If a limit is lower already, it stays.
+        // If the existing limit is lower, it stays in effect.
         let _ = setrlimit(Resource::Data, limit_of(CHECK_BYTES_MAX));
         Ok(setrlimit(Resource::Core, limit_of(0))?)
     };
@@ -169,7 +172,7 @@ async fn check(releases: &BTreeMap<String, Release>, path: &Path) -> Result<Opti
     if !output.status.success() {
         let stderr = String::from_utf8_lossy(&output.stderr);
         return Err(Error::usage(format!("cannot {doing}"))
-            .because("the file is damaged or incomplete, or is not a backup")
+            .because("the file is corrupt, incomplete, or not a backup")
             .because(stderr.trim().trim_start_matches("error: "))
             .hint("use another backup"));
     }
@@ -184,17 +187,17 @@ pub fn describe(facts: &BackupFacts) -> String {
     }
 }
 
-/// Says which users a new cluster gets from a backup. `facts` is `None` if this machine cannot read
-/// the backup.
+/// Describes which users a new cluster inherits from a backup. `facts` is `None` if this machine
+/// cannot read the backup.
 pub fn returning_users(facts: Option<&BackupFacts>) -> String {
     let users = match facts.map(|facts| facts.users.as_slice()) {
-        Some([]) => return "This data has no users.".to_owned(),
-        Some(names) => format!("These users come back: {}.", names.join(", ")),
-        None => "The users in this data come back.".to_owned(),
+        Some([]) => return "This data contains no users.".to_owned(),
+        Some(names) => format!("These users will be restored: {}.", names.join(", ")),
+        None => "The users in this data will be restored.".to_owned(),
     };
     users
-        + " They have their passwords and rules of that time. If you have removed or changed a \
-           user since then, do this again in the new cluster."
+        + " They keep the passwords and permissions they had at that time. If you have since \
+           removed or changed a user, repeat that change in the new cluster."
 }
 
 /// Returns the time of the last write in the backup, or `None` if it has no data.

@@ -22,7 +22,7 @@ impl Context {
         matches!(self.global.output, Format::Json | Format::WideJson)
     }
 
-    /// Prints the result of a command: `json` with the option `-o json`, otherwise `text`.
+    /// Prints a command's result: `json` with `-o json`, otherwise `text`.
     pub fn print(&self, json: Value, text: impl AsRef<str>) {
         self.ui.finish_progress();
         if !self.print_json(json) {
@@ -30,8 +30,7 @@ impl Context {
         }
     }
 
-    /// With the option `-o json`, prints the result of a command and returns true. Otherwise
-    /// returns false.
+    /// With `-o json`, prints a command's result and returns true. Otherwise returns false.
     pub fn print_json(&self, mut json: Value) -> bool {
         if self.json() {
             json["schema_version"] = 1.into();
@@ -51,7 +50,7 @@ impl Context {
         self.print(json!({ name: json }), self.ui.table(head, rows));
     }
 
-    /// With the option `-o json`, prints the final result of a long command and returns true.
+    /// With `-o json`, prints the final result of a long-running command and returns true.
     /// Otherwise returns false.
     pub fn print_result(&self, mut json: Value) -> bool {
         json["event"] = "result".into();
@@ -59,8 +58,8 @@ impl Context {
         self.print_json(json)
     }
 
-    /// Reports the end of `command`. `audit_id` is `None` if nothing was changed. `extra_json` has the
-    /// JSON fields of this command. Returns true if the caller should print what to do next.
+    /// Reports that `command` completed. `audit_id` is `None` if nothing was changed. `extra_json`
+    /// holds command-specific JSON fields. Returns true if the caller should suggest the next step.
     pub fn report(&self, command: &str, audit_id: Option<&str>, extra_json: Value) -> bool {
         let json = json!({ "result": "ok", "changed": audit_id.is_some(), "audit_id": audit_id });
         if self.print_result(merge(json, extra_json)) {
@@ -73,12 +72,12 @@ impl Context {
         audit_id.is_some()
     }
 
-    /// True if the user has typed `-n` or `-l`.
+    /// True if the user passed `-n` or `-l`.
     pub fn has_selection(&self) -> bool {
         !self.global.node.is_empty() || !self.global.label.is_empty()
     }
 
-    /// Returns `verb` with the options `-n` and `-l` that the user has typed.
+    /// Returns `verb` with the `-n` and `-l` options that the user passed.
     pub fn with_selection(&self, verb: Verb) -> Command {
         let labels = self.global.label.iter().map(|(key, value)| format!("-l {key}={value}"));
         Command { verb, hosts: self.global.node.clone(), arguments: labels.collect() }
@@ -93,7 +92,7 @@ impl Context {
     }
 }
 
-/// Adds the fields of the JSON object `more` to the object `json`. `more` may also be null.
+/// Adds the fields of the JSON object `more` to the object `json`. `more` may be null.
 pub fn merge(mut json: Value, more: Value) -> Value {
     if let (Value::Object(json), Value::Object(more)) = (&mut json, more) {
         json.extend(more);
@@ -101,8 +100,8 @@ pub fn merge(mut json: Value, more: Value) -> Value {
     json
 }
 
-/// Shows the steps of a long command, with one line for each host. After Ctrl-C, stops the command
-/// before the next step.
+/// Displays the steps of a long-running command, one line per host. After Ctrl-C, stops the command
+/// before its next step.
 pub fn progress(context: &Context) -> Progress {
     let (json, ui) = (context.json(), context.ui.clone());
     let progress = Progress::new(move |event| match event {

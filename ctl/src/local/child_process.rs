@@ -1,6 +1,6 @@
-//! Starts child processes that never outlive this program. `PR_SET_PDEATHSIG` makes the kernel kill
-//! a child when the *thread* that created it ends. So one thread, which lives as long as the
-//! process, creates all children.
+//! Spawns child processes that never outlive this process. `PR_SET_PDEATHSIG` makes the kernel kill
+//! a child when the *thread* that created it exits, so all children are spawned by one thread that
+//! lives as long as the process.
 
 use std::io;
 use std::os::unix::process::CommandExt;
@@ -14,7 +14,7 @@ pub struct ChildProcess(pub Child);
 
 impl Drop for ChildProcess {
     fn drop(&mut self) {
-        // Ignore errors, because both calls fail only if the process has already ended.
+        // Ignore errors: both calls fail only if the process has already exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -22,7 +22,7 @@ impl Drop for ChildProcess {
 
 type Order = (Command, mpsc::Sender<io::Result<Child>>);
 
-/// Starts a program in its own process group, so that Ctrl-C on the terminal does not reach it.
+/// Spawns a child in its own process group, so that Ctrl-C in the terminal does not reach it.
 pub fn spawn(mut command: Command) -> io::Result<ChildProcess> {
     static SPAWNER: OnceLock<mpsc::Sender<Order>> = OnceLock::new();
     let spawner = SPAWNER.get_or_init(start_spawner_thread);
@@ -32,8 +32,8 @@ pub fn spawn(mut command: Command) -> io::Result<ChildProcess> {
     unsafe {
         command.pre_exec(move || {
             set_parent_process_death_signal(Some(Signal::KILL))?;
-            // If the parent died before the previous line, the kernel will not kill this child. So
-            // do not execute the program.
+            // If the parent died before the previous line, the kernel will never kill this child,
+            // so abort before `exec`.
             if getppid() == Some(parent) {
                 Ok(())
             } else {
@@ -42,18 +42,18 @@ pub fn spawn(mut command: Command) -> io::Result<ChildProcess> {
         });
     }
     let (child_sender, child_receiver) = mpsc::channel();
-    spawner.send((command, child_sender)).expect("the thread runs as long as the process");
-    child_receiver.recv().expect("the thread answers every request").map(ChildProcess)
+    spawner.send((command, child_sender)).expect("the spawner thread lives as long as the process");
+    child_receiver.recv().expect("the spawner thread responds to every request").map(ChildProcess)
 }
 
-/// Starts the thread that creates all children. Returns the channel for its orders.
+/// Starts the thread that spawns all children, and returns its request channel.
 fn start_spawner_thread() -> mpsc::Sender<Order> {
     let (orders, inbox) = mpsc::channel::<Order>();
     std::thread::Builder::new()
         .name("spawner".to_owned())
         .spawn(move || {
             for (mut command, answer) in inbox {
-                // Ignore an error. It means that the caller no longer waits for the child.
+                // An error only means that the caller is no longer waiting for the child.
                 let _ = answer.send(command.spawn());
             }
         })

@@ -1,4 +1,4 @@
-//! A gateway inside this process, for `paxosctl run` and for tests.
+//! An in-process gateway, for `paxosctl run` and for tests.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use gateway::{Options, Running};
 use monitoring::exposition::metric_value;
 use redis_client::Target;
 
-/// It stops when this value is dropped.
+/// A running gateway. Dropping it stops the gateway.
 pub struct LocalGateway {
     running: Running,
     hold: Duration,
@@ -26,31 +26,31 @@ impl LocalGateway {
         self.running.address()
     }
 
-    /// Returns the target for clients of this gateway. They wait longer than the gateway holds a
-    /// command, and they follow no redirect.
+    /// Returns the target for this gateway's clients. Their timeout exceeds the time for which the
+    /// gateway holds a command, and they do not follow redirects.
     pub fn target(&self) -> Target {
         let open = Target::open(vec![self.address().to_string()]);
         Target { patience: 2 * self.hold, redirects: Some(Vec::new()), ..open }
     }
 
-    /// Returns how often a client has lost its link to a node.
+    /// Returns the number of reroutes, that is, how often a client lost its upstream connection.
     pub fn move_count(&self) -> usize {
         self.count("paxos_gateway_moves_total")
     }
 
-    /// Returns how many writes were in doubt after a move: the executed ones, and the void ones.
+    /// Returns the number of writes that were in doubt after a reroute, as `[executed, void]`.
     pub fn settled_counts(&self) -> [usize; 2] {
         ["executed", "void"]
             .map(|it| self.count(&format!("paxos_gateway_settled_total{{outcome=\"{it}\"}}")))
     }
 
-    /// Returns how many commands were sent on shared links.
+    /// Returns the number of commands sent over shared upstream connections.
     pub fn shared_count(&self) -> usize {
         self.count("paxos_gateway_shared_commands_total")
     }
 
     fn count(&self, series: &str) -> usize {
         let value = metric_value(&self.running.metrics(), series);
-        value.expect("each series exists from the start") as usize
+        value.expect("every series exists from startup") as usize
     }
 }

@@ -1,11 +1,11 @@
-//! The cluster of `make ssh_up`: all its hosts are this machine, behind a private sshd.
+//! The `make ssh_up` cluster, whose hosts are all this machine, reached through a private sshd.
 //!
-//! Only the inventory and a link are in the checkout. The keys and the hosts are in a directory of
-//! `/var/tmp`, because a node needs a path without spaces. Also, a node never runs as root, so it could not
-//! enter a checkout below `/root`.
+//! The checkout holds only the inventory and a symlink. The keys and the host directories live in a
+//! directory under `/var/tmp`, because a node needs a path without spaces. A node also never runs
+//! as root, so it could not access a checkout under `/root`.
 //!
-//! That directory records which checkout owns it. So a copy of a checkout never acts on the cluster of the
-//! original, although it has the same link.
+//! That directory records which checkout owns it, so a copy of a checkout never operates on the
+//! original's cluster even though it has the same symlink.
 
 pub mod inventory;
 mod processes;
@@ -27,28 +27,29 @@ use crate::files::write_atomically;
 
 const PARENT_DIR: &str = "/var/tmp";
 const NAME_PREFIX: &str = "paxos-ssh-";
-/// In the checkout: the inventory and [`LINK`].
+/// Holds the inventory and [`LINK`]. Relative to the checkout.
 const STATE_DIR: &str = ".run/ssh";
-/// In the checkout: a symbolic link to [`Loopback::dir`].
+/// A symlink to [`Loopback::dir`]. Relative to the checkout.
 const LINK: &str = ".run/ssh/machine";
-/// In [`Loopback::dir`]: the checkout that owns the cluster. One line has its [`identity`], and the next
-/// its path.
+/// The file in [`Loopback::dir`] that records which checkout owns the cluster: its [`identity`] on
+/// the first line and its path on the second.
 const OWNER_FILE: &str = "checkout";
-/// The conventional id of the account `nobody`.
+/// The conventional uid of the `nobody` account.
 const NOBODY: u32 = 65_534;
 
-/// The cluster of one checkout. It need not exist yet.
+/// A checkout's cluster, which may not exist yet.
 #[derive(Debug)]
 pub struct Loopback {
     checkout: PathBuf,
-    /// The directory with the keys, the files of the sshd, and the hosts.
+    /// The directory that holds the keys, the sshd's files, and the host directories.
     pub dir: PathBuf,
-    /// The directory of another checkout's cluster, if the link and the inventory were copied from there.
+    /// The cluster directory of another checkout, if the symlink and the inventory were copied from
+    /// that checkout.
     pub copied_from: Option<PathBuf>,
 }
 
 impl Loopback {
-    /// Finds the cluster of the current directory. Fails if it belongs to another account.
+    /// Finds the current directory's cluster. Fails if it belongs to another account.
     pub fn find() -> Result<Loopback> {
         let checkout = std::env::current_dir().map_err(file_error("find", Path::new(".")))?;
         Loopback::find_in(Path::new(PARENT_DIR), checkout)
@@ -58,13 +59,13 @@ impl Loopback {
         let mut copied_from = None;
         if let Ok(linked) = fs::read_link(checkout.join(LINK)) {
             let uid = uid_in_name(parent, &linked).ok_or_else(|| {
-                Error::usage(format!("{LINK} does not lead to a cluster of `make ssh_up`"))
-                    .hint("remove this link")
+                Error::usage(format!("{LINK} does not point to a `make ssh_up` cluster"))
+                    .hint("remove this symlink")
             })?;
             let is_ours = match owner(&linked, &checkout) {
-                // The cluster follows a checkout that was moved.
+                // A checkout that was moved keeps its cluster.
                 Some(owner) => is_same_dir(&owner, &checkout) || has_vanished(&owner),
-                // Release 0.3 has recorded no owner.
+                // Release 0.3 did not record an owner.
                 None => linked == derived_dir(parent, &checkout, uid, 0) || !linked.exists(),
             };
             if is_ours {
@@ -72,7 +73,8 @@ impl Loopback {
             }
             copied_from = Some(linked);
         }
-        // The name follows from the checkout, so the cluster is found again after `git clean`.
+        // The name is derived from the checkout's path, so the cluster can still be found after
+        // `git clean`.
         let uid = geteuid().as_raw();
         let mut candidates = (0..).map(|index| derived_dir(parent, &checkout, uid, index));
         let dir = candidates
@@ -81,18 +83,22 @@ impl Loopback {
         Loopback { checkout, dir, copied_from }.check_account(uid)
     }
 
-    /// Any account can create any name in `/var/tmp`.
+    /// Checks that the cluster belongs to the current account, since any account can create any
+    /// name in `/var/tmp`.
     fn check_account(self, uid_in_name: u32) -> Result<Loopback> {
         let user = geteuid().as_raw();
         if uid_in_name != user {
             return Err(Error::usage(format!(
-                "the cluster of this checkout belongs to another account (uid {uid_in_name})"
+                "this checkout's cluster belongs to another account (uid {uid_in_name})"
             ))
-            .hint("use that account, or another checkout. Under that account, `make ssh_clean` deletes the cluster"));
+            .hint(
+                "use that account or another checkout. To delete the cluster, run `make ssh_clean` \
+                 as that account",
+            ));
         }
         if self.dir.symlink_metadata().is_ok_and(|dir| dir.uid() != user) {
             return Err(Error::usage(format!(
-                "another account has created {}",
+                "{} was created by another account",
                 self.dir.display()
             ))
             .hint("ask root to remove it"));
@@ -100,12 +106,12 @@ impl Loopback {
         Ok(self)
     }
 
-    /// Returns whether this checkout has a cluster, or remains of one.
+    /// Returns whether this checkout has a cluster, or leftovers of one.
     pub fn exists(&self) -> bool {
         self.dir.exists() || (self.copied_from.is_none() && self.checkout.join(LINK).is_symlink())
     }
 
-    /// Creates the directories and the link, unless they exist. Drops the files that were copied from
+    /// Creates the directories and the symlink if they do not exist. Discards any files copied from
     /// another checkout.
     pub fn create(&mut self) -> Result<()> {
         if self.copied_from.take().is_some() {
@@ -118,14 +124,14 @@ impl Loopback {
             .and_then(|()| create_dir(&state_dir, 0o755))
             .map_err(|cause| {
                 file_error("write to", Path::new(".run"))(cause).hint(format!(
-                    "if root has worked here: `sudo chown -R --from=root {} .run`",
+                    "if root created files here, run `sudo chown -R --from=root {} .run`",
                     user.as_raw()
                 ))
             })?;
         rustix::process::umask(0o022.into());
         create_dir(&self.dir, 0o755).map_err(file_error("create", &self.dir))?;
         if self.dir.symlink_metadata().is_ok_and(|dir| dir.uid() != user.as_raw()) {
-            return Err(file_error("use", &self.dir)("another account has just created it"));
+            return Err(file_error("use", &self.dir)("another account just created it"));
         }
         let identity = identity(&self.checkout).unwrap_or_default();
         let record = [identity.as_bytes(), self.checkout.as_os_str().as_bytes()].join(&b'\n');
@@ -133,8 +139,8 @@ impl Loopback {
         let hosts = self.hosts_dir();
         create_dir(&hosts, 0o700).map_err(file_error("create", &hosts))?;
         if user.is_root() {
-            // In the directories of another account, paxosctl runs the nodes under that account, and
-            // creates no new one.
+            // When the directories belong to another account, paxosctl runs the nodes as that
+            // account instead of creating a new one.
             std::os::unix::fs::chown(&hosts, Some(NOBODY), Some(NOBODY))
                 .map_err(file_error("change the owner of", &hosts))?;
         }
@@ -149,15 +155,16 @@ impl Loopback {
         self.dir.join("hosts")
     }
 
-    /// Returns whether the sshd or a process of a host runs.
+    /// Returns whether the sshd or any host process is running.
     pub fn has_processes(&self) -> bool {
         sshd::is_running(&self.dir) || !processes::started_from(&self.hosts_dir()).is_empty()
     }
 
-    /// Stops all processes with signals. Needs neither the inventory nor ssh.
+    /// Stops all processes using signals, so it needs neither the inventory nor ssh.
     pub async fn stop_processes(&self) -> Result<()> {
         sshd::stop(&self.dir).await?;
-        // After SIGINT, a watcher stops its node and exits. The second round finds nodes without one.
+        // On SIGINT, a host agent stops its node and exits. The second pass catches nodes that have
+        // no agent.
         let hosts = self.hosts_dir();
         processes::stop(&processes::watchers_in(&hosts), Signal::INT).await?;
         processes::stop(&processes::started_from(&hosts), Signal::TERM).await
@@ -170,12 +177,12 @@ impl Loopback {
     }
 }
 
-/// What the default inventory of the current directory leads to.
+/// The state of the cluster that the current directory's default inventory refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// `make ssh_up` has created no cluster here.
+    /// `make ssh_up` has not created a cluster here.
     Absent,
-    /// The inventory describes the cluster of another checkout.
+    /// The inventory describes another checkout's cluster.
     Copied,
     Running,
     /// The sshd is stopped.
@@ -193,14 +200,14 @@ pub fn state() -> State {
     }
 }
 
-/// Returns the name of a checkout's directory. An `index` above 0 is needed if a moved checkout still
-/// owns the earlier names.
+/// Returns the path of a checkout's cluster directory. A nonzero `index` is needed if a checkout
+/// that was moved still owns the lower ones.
 fn derived_dir(parent: &Path, checkout: &Path, uid: u32, index: usize) -> PathBuf {
     let text = [checkout.as_os_str().as_bytes(), "\n".repeat(index + 1).as_bytes()].concat();
     parent.join(format!("{NAME_PREFIX}{uid}-{:.8}", deploy::digest::of_bytes(&text)))
 }
 
-/// Returns the account in a result of [`derived_dir`], and `None` for any other path.
+/// Returns the uid encoded in a path from [`derived_dir`], or `None` for any other path.
 fn uid_in_name(parent: &Path, dir: &Path) -> Option<u32> {
     let name = dir.strip_prefix(parent).ok()?.to_str()?;
     let (uid, digest) = name.strip_prefix(NAME_PREFIX)?.split_once('-')?;
@@ -210,8 +217,8 @@ fn uid_in_name(parent: &Path, dir: &Path) -> Option<u32> {
 
 /// Returns the checkout that owns the cluster in `dir`, or `None` if none is recorded.
 ///
-/// A moved checkout is found by its [`identity`], if it is the `current` one or was only renamed. So a new
-/// clone at its previous path does not take its cluster.
+/// A checkout that was moved is recognized by its [`identity`], provided that it is the `current`
+/// one or was only renamed. This prevents a new clone at the old path from taking over its cluster.
 fn owner(dir: &Path, current: &Path) -> Option<PathBuf> {
     let record = fs::read(dir.join(OWNER_FILE)).ok()?;
     let (id, path) = record.split_at(record.iter().position(|byte| *byte == b'\n')?);
@@ -225,7 +232,7 @@ fn owner(dir: &Path, current: &Path) -> Option<PathBuf> {
     Some(moved.unwrap_or_else(|| path.to_owned()))
 }
 
-/// Returns the device and the inode of a directory. `mv` keeps them, but a copy gets others.
+/// Returns a directory's device and inode numbers, which `mv` preserves but a copy does not.
 fn identity(dir: &Path) -> Option<String> {
     dir.metadata().ok().map(|dir| format!("{}:{}", dir.dev(), dir.ino()))
 }
@@ -234,7 +241,8 @@ fn is_same_dir(one: &Path, other: &Path) -> bool {
     identity(one).is_some() && identity(one) == identity(other)
 }
 
-/// A checkout that this account cannot look at may still exist.
+/// True only if `checkout` definitely does not exist. One that this account cannot access may still
+/// exist.
 fn has_vanished(checkout: &Path) -> bool {
     matches!(checkout.try_exists(), Ok(false))
 }
@@ -243,12 +251,13 @@ fn create_dir(dir: &Path, mode: u32) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(mode).create(dir)
 }
 
-/// Unlike [`fs::remove_dir_all`], this spares a volume that is mounted inside.
+/// Removes `dir` recursively. Unlike [`fs::remove_dir_all`], this leaves any volume mounted inside
+/// it untouched.
 fn remove_dir(dir: &Path) -> Result<()> {
     output(Command::new("rm").args(["-rf", "--one-file-system", "--"]).arg(dir)).map(drop)
 }
 
-/// Runs a command that must succeed, and returns its output.
+/// Runs a command and returns its trimmed stdout. Fails if the command fails.
 fn output(command: &mut Command) -> Result<String> {
     let program = Path::new(command.get_program()).to_owned();
     let output = command.stdin(Stdio::null()).output().map_err(file_error("run", &program))?;

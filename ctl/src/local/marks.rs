@@ -1,27 +1,29 @@
-//! A *mark* is a file that shows that one of our programs runs: the program holds a lock on it.
+//! Marker files that show that one of our processes is running. The process holds a lock on its
+//! marker for as long as it runs.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Creates a mark. It is held until all processes have closed the returned file.
+/// Creates and locks a marker. The lock is held until every process has closed the returned file.
 pub fn hold(path: &Path) -> io::Result<File> {
-    // The old file may belong to a colleague, or a process may still hold it.
+    // The old file may belong to another user, or may still be locked by a process.
     let _ = fs::remove_file(path);
     let mark = File::create_new(path)?;
     mark.lock()?;
     Ok(mark)
 }
 
-/// Opens a mark. Returns `None` unless a program holds it.
+/// Opens a marker. Returns `None` unless a process holds its lock.
 pub fn open_held(path: &Path) -> Option<File> {
     let mark = File::open(path).ok()?;
     matches!(mark.try_lock_shared(), Err(TryLockError::WouldBlock)).then_some(mark)
 }
 
-/// Returns the folders with a held mark of this name. To save time, searches only the open files of
-/// processes whose command line contains `word`. Only root sees the open files of other accounts.
+/// Returns the directories that contain a locked marker called `name`. For speed, searches only the
+/// open files of processes whose command line contains `word`. Only root can see other accounts'
+/// open files.
 pub fn folders(name: &str, word: &str) -> BTreeSet<PathBuf> {
     let entries = |folder: PathBuf| fs::read_dir(folder).into_iter().flatten().flatten();
     let mut folders = BTreeSet::new();

@@ -1,4 +1,4 @@
-//! One node process: start, kill, pause and resume it, and read its status.
+//! A single node process: starting, killing, pausing and resuming it, and reading its status.
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
@@ -29,7 +29,7 @@ pub struct LocalNode {
     /// See [`Spec::broken_rule`].
     broken_rule: Option<String>,
     child: Option<ChildProcess>,
-    /// Exit status of the process. `None` while the process is running, and after [`Self::kill`].
+    /// The process's exit status. `None` while it is running, and after [`Self::kill`].
     ended: Option<ExitStatus>,
     asked_to_end: bool,
 }
@@ -62,24 +62,26 @@ impl LocalNode {
         self.dir.join("stderr.log")
     }
 
-    /// Another process creates this file to ask `paxosctl run` to start the node again.
+    /// Returns the path of the file that another process creates to ask `paxosctl run` to restart
+    /// the node.
     pub fn start_request_path(&self) -> PathBuf {
         self.dir.join("start-requested")
     }
 
-    /// Runs `paxos-node` with the settings of this node and these arguments.
+    /// Runs `paxos-node` with this node's configuration and the given space-separated arguments.
     pub fn command(&self, words: &str) -> Result<String> {
         run_node_program(&self.binary, words, &self.config_path())
     }
 
-    /// Sends an admin request whose words contain no spaces, and returns the response.
+    /// Sends an admin request and returns the response. The request's arguments must not contain
+    /// spaces.
     pub fn admin(&self, request: &Request) -> Result<String> {
         self.command(&request.arguments().join(" "))
     }
 
-    /// Starts the node process, and appends its stderr to the log file.
+    /// Starts the node process, appending its stderr to the log file.
     pub fn start(&mut self) -> Result<()> {
-        assert!(self.child.is_none(), "{} runs already", self.name);
+        assert!(self.child.is_none(), "{} is already running", self.name);
         let path = self.log_path();
         let log = File::options().create(true).append(true).open(&path);
         let log = log.map_err(cannot("open", &path))?;
@@ -95,7 +97,7 @@ impl LocalNode {
         Ok(())
     }
 
-    /// Returns true from the start of the node until this program stops it, even if the process has
+    /// Returns true if the node was started and has not been told to stop, even if its process has
     /// crashed.
     pub fn is_started(&self) -> bool {
         self.child.is_some() && !self.asked_to_end
@@ -105,13 +107,13 @@ impl LocalNode {
         self.child.as_ref().map(|child| child.0.id())
     }
 
-    /// Sends SIGKILL and waits until the process has ended.
+    /// Sends SIGKILL and waits for the process to exit.
     pub fn kill(&mut self) {
         self.asked_to_end = true;
         self.child = None;
     }
 
-    /// Sends SIGTERM and does not wait.
+    /// Sends SIGTERM without waiting.
     pub fn terminate(&mut self) {
         self.asked_to_end = true;
         self.signal(Signal::TERM);
@@ -126,13 +128,13 @@ impl LocalNode {
         self.signal(Signal::CONT);
     }
 
-    /// Returns true if the process has ended, or was never started.
+    /// Returns true if the process has exited or was never started.
     pub fn has_ended(&mut self) -> bool {
         self.reap_if_ended();
         self.child.is_none()
     }
 
-    /// If the process has ended, keeps only its exit status.
+    /// Reaps the process if it has exited, keeping only its exit status.
     fn reap_if_ended(&mut self) {
         if let Some(child) = &mut self.child
             && let Ok(Some(status)) = child.0.try_wait()
@@ -142,14 +144,14 @@ impl LocalNode {
         }
     }
 
-    /// Returns the exit status of the process. `None` if it is still running, was never started, or
+    /// Returns the process's exit status, or `None` if it is still running, was never started, or
     /// was stopped with [`Self::kill`].
     pub fn exit_status(&mut self) -> Option<ExitStatus> {
         self.reap_if_ended();
         self.ended
     }
 
-    /// Returns an error if the process has exited without being stopped by this program.
+    /// Returns an error if the process exited without being told to stop.
     pub fn still_runs(&mut self) -> Result<()> {
         let Some(status) = self.exit_status() else { return Ok(()) };
         if self.asked_to_end {
@@ -157,7 +159,7 @@ impl LocalNode {
         }
         let log = self.log_path();
         let (name, path, log_tail) = (&self.name, log.display(), last_lines(&log, 12));
-        let doing = format!("{name} has exited ({status}); the end of {path}:\n{log_tail}");
+        let doing = format!("{name} exited ({status}); last lines of {path}:\n{log_tail}");
         Err(Error::new(Kind::Internal, doing))
     }
 
@@ -166,7 +168,7 @@ impl LocalNode {
     }
 
     fn signal(&mut self, signal: Signal) {
-        // Check whether the process has ended, because then its pid may belong to another process.
+        // Check for an exit first, because the pid of an exited process may have been reused.
         self.reap_if_ended();
         if let Some(child) = &self.child {
             let _ = kill_process(Pid::from_child(&child.0), signal);
@@ -178,7 +180,7 @@ pub async fn status(http: SocketAddr) -> Option<NodeStatus> {
     serde_json::from_str(&page(http, "/status").await?).ok()
 }
 
-/// Reads a metric without labels from the page `/metrics` of a node.
+/// Reads an unlabeled metric from a node's `/metrics` endpoint.
 pub async fn metric(http: SocketAddr, name: &str) -> Option<f64> {
     metric_value(&page(http, "/metrics").await?, name)
 }

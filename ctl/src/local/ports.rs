@@ -1,10 +1,10 @@
-//! Finds ports that are in use, and the processes that use them, before a cluster starts.
+//! Detects ports that are already in use, and the processes using them, before a cluster starts.
 
 use std::fs;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::PathBuf;
 
-/// Returns an error text for each address that another process uses now.
+/// Returns an error message for each address that is currently in use.
 pub fn taken(addresses: &[SocketAddr]) -> Vec<String> {
     let why_taken = |address: &SocketAddr| {
         // `bind` sets SO_REUSEADDR, so it succeeds if only closed connections (TIME_WAIT) use the
@@ -18,7 +18,7 @@ pub fn taken(addresses: &[SocketAddr]) -> Vec<String> {
     addresses.iter().filter_map(why_taken).collect()
 }
 
-/// Returns the name and the pid of the process that listens at the address.
+/// Returns the name and pid of the process listening on `address`.
 pub fn holder(address: SocketAddr) -> Option<(String, u32)> {
     let socket = PathBuf::from(format!("socket:[{}]", listening_inode(address)?));
     let entries = fs::read_dir("/proc").ok()?.flatten();
@@ -36,8 +36,8 @@ pub fn holder(address: SocketAddr) -> Option<(String, u32)> {
     Some((command.trim().to_owned(), pid))
 }
 
-/// Returns the inode of the socket that listens at this IPv4 address and port, or at this port on
-/// all addresses of the machine.
+/// Returns the inode of the socket listening on this IPv4 address and port, or on this port with a
+/// wildcard address.
 fn listening_inode(address: SocketAddr) -> Option<String> {
     // The columns of `/proc/net/tcp`.
     const LOCAL_ADDRESS: usize = 1;
@@ -46,7 +46,7 @@ fn listening_inode(address: SocketAddr) -> Option<String> {
     // The state of a listening socket.
     const LISTEN: &str = "0A";
     let IpAddr::V4(ip) = address.ip() else { return None };
-    // The kernel prints an address as hex digits, in the byte order of the machine.
+    // The kernel prints addresses in hex, in native byte order.
     let ip = format!("{:08X}", u32::from_ne_bytes(ip.octets()));
     let port = format!("{:04X}", address.port());
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"];

@@ -1,4 +1,5 @@
-//! Prepares clusters on this machine, for `run`, `cargo xtask bench`, `cargo xtask greedy` and `xtask compose`.
+//! Prepares local clusters for `run`, `cargo xtask bench`, `cargo xtask greedy` and
+//! `xtask compose`.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -12,10 +13,10 @@ use crate::files::{create_folder, folder_error};
 use crate::local::{Spec, highest_base_port, ports};
 use crate::ui::Ui;
 
-/// The option `--binary`: the `paxos-node` program that a cluster on this machine runs.
+/// The `--binary` option: the `paxos-node` binary that a local cluster runs.
 #[derive(Debug, clap::Args)]
 pub struct NodeProgram {
-    /// The `paxos-node` program to run [default: the one that comes with paxosctl].
+    /// The `paxos-node` binary to run [default: the one bundled with paxosctl].
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
 }
@@ -27,7 +28,7 @@ impl NodeProgram {
 
     pub fn path(&self) -> Result<PathBuf> {
         let Some(path) = &self.binary else { return deploy::artifacts::release::default_program() };
-        // A name without a folder must not be searched in PATH.
+        // A bare file name must not be looked up in PATH.
         Ok(std::path::absolute(path).unwrap_or(path.clone()))
     }
 }
@@ -37,8 +38,7 @@ pub fn behaviour(preset: &str) -> Result<config::Behaviour> {
         .map_err(|problems| Error::usage("cannot read the settings").because(problems))
 }
 
-/// Parses a variable of `make`, such as SERVERS. The error contains the name of the variable, which
-/// an error of clap would not contain.
+/// Parses a `make` variable such as SERVERS. Unlike a clap error, the error names the variable.
 pub fn number(variable: &str, text: &str, range: RangeInclusive<u32>) -> Result<u32> {
     text.parse().ok().filter(|number| range.contains(number)).ok_or_else(|| {
         let (low, high) = range.into_inner();
@@ -57,22 +57,22 @@ pub fn check_base_port(base_port: u16, servers: u32) -> Result<()> {
     )))
 }
 
-/// Warns of a single server, and of an even number of servers.
+/// Warns about a single server or an even number of servers.
 pub fn warn_of_size(servers: u32, ui: &Ui) {
     if servers == 1 {
-        ui.warn("a cluster of 1 server survives no failure; 3 servers survive the failure of one");
+        ui.warn("a cluster of 1 server cannot tolerate any failure; 3 servers tolerate one");
     } else if servers.is_multiple_of(2) {
         ui.warn(format!(
-            "a cluster of {servers} servers survives no more failures than a cluster of {}, \
-             because its quorum needs {} servers",
+            "a cluster of {servers} servers tolerates no more failures than a cluster of {}, \
+             because its quorum is {} servers",
             servers - 1,
             servers / 2 + 1
         ));
     }
 }
 
-/// Warns if the system also uses the ports of this cluster for outgoing connections. Then a node may
-/// find its port in use.
+/// Warns if the cluster's ports are in the ephemeral port range, where a node may find its port
+/// taken by an outgoing connection.
 pub fn warn_of_ports(spec: &Spec, ui: &Ui) {
     let outgoing_ports =
         fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
@@ -80,32 +80,34 @@ pub fn warn_of_ports(spec: &Spec, ui: &Ui) {
     let Some(first) = first else { return };
     if spec.addresses().iter().any(|address| address.port() >= first) {
         ui.warn(format!(
-            "this machine uses ports from {first} on for outgoing connections, so a node may fail \
-             with `Address already in use`: choose a lower port with `--base-port` (with `make`: \
-             BASE_PORT=17379)"
+            "this machine uses ports {first} and above for outgoing connections, so a node may \
+             fail with `Address already in use`: choose a lower port with `--base-port` (with \
+             `make`: BASE_PORT=17379)"
         ));
     }
 }
 
-/// Returns the folder for the servers of this account: `dir`, or `dir-UID` if `dir` belongs to a
-/// colleague. The data of a server is private, so this account could neither use nor remove it.
+/// Returns the directory for this account's servers: `dir`, or `dir-UID` if `dir` belongs to
+/// another user. Server data is private, so this account could neither use nor remove the other
+/// user's.
 pub fn folder_of_this_account(dir: &Path) -> PathBuf {
     let user = rustix::process::geteuid().as_raw();
     let mut name = dir.file_name().unwrap_or_default().to_owned();
     name.push(format!("-{user}"));
     let separate = dir.with_file_name(name);
     let is_taken = dir.metadata().is_ok_and(|folder| folder.uid() != user);
-    // Keep the separate folder after the colleague has removed `dir`, so that `--keep` finds the data.
+    // Keep using the separate directory even after the other user removes `dir`, so that `--keep`
+    // finds the data.
     if is_taken || separate.exists() { separate } else { dir.to_owned() }
 }
 
-/// Checks the program, the ports and the folder. Removes old data, unless `keep` is set. Returns
-/// true if it has removed data.
+/// Checks the binary, the ports and the directory. Removes old data unless `keep` is set, and
+/// returns true if there was any to remove.
 pub fn prepare(spec: &Spec, keep: bool) -> Result<bool> {
     if !spec.binary.is_file() {
         let program = spec.binary.display();
-        return Err(Error::usage(format!("the node program {program} does not exist"))
-            .hint("build it with `make compile`, or choose another program with `--binary`"));
+        return Err(Error::usage(format!("the node binary {program} does not exist"))
+            .hint("build it with `make compile`, or choose another binary with `--binary`"));
     }
     check_ports(&spec.addresses())?;
     if keep {
@@ -115,21 +117,21 @@ pub fn prepare(spec: &Spec, keep: bool) -> Result<bool> {
     remove_old_data(&spec.dir, &["members.toml", "n1/node.toml"])
 }
 
-/// Creates the folder of a run, or removes the data of a previous run from it. `marks` are files that
-/// each run creates there. If the folder contains other files but none of these, the function
-/// returns an error. Returns false if there was nothing to remove.
+/// Creates the directory for a run, or clears a previous run's data from it. `marks` are files that
+/// every run creates there; a non-empty directory with none of them is an error. Returns false if
+/// there was nothing to remove.
 pub fn remove_old_data(dir: &Path, marks: &[&str]) -> Result<bool> {
     create_folder(dir)?;
-    let mut entries = fs::read_dir(dir).map_err(file_error("read the folder", dir))?;
+    let mut entries = fs::read_dir(dir).map_err(file_error("read the directory", dir))?;
     if entries.next().is_none() {
         return Ok(false);
     }
     if !marks.iter().any(|mark| dir.join(mark).exists()) {
         return Err(Error::usage(format!(
-            "cannot use the folder {}, because it contains files that `paxosctl` has not created",
+            "cannot use the directory {}, because it contains files that `paxosctl` did not create",
             dir.display()
         ))
-        .hint("move the folder away, or choose another one with `--dir`"));
+        .hint("move the directory elsewhere, or choose another one with `--dir`"));
     }
     fs::remove_dir_all(dir).map_err(folder_error(dir))?;
     create_folder(dir)?;
@@ -142,7 +144,7 @@ pub fn check_ports(addresses: &[SocketAddr]) -> Result<()> {
         return Ok(());
     }
     Err(Error::usage(format!("some ports are in use: {}", taken.join("; "))).hint(
-        "stop the programs that use them, or choose other ports with `--base-port` (with `make`: \
+        "stop the processes using them, or choose other ports with `--base-port` (with `make`: \
          BASE_PORT=17379)",
     ))
 }
@@ -176,7 +178,7 @@ mod tests {
         remove().unwrap();
         fs::create_dir_all(dir.join("0")).unwrap();
         fs::write(dir.join("0/dump.rdb"), "data of the user").unwrap();
-        assert!(remove().unwrap_err().to_string().contains("has not created"));
+        assert!(remove().unwrap_err().to_string().contains("did not create"));
         assert!(dir.join("0/dump.rdb").exists());
         fs::write(dir.join("0/redis.log"), "").unwrap();
         remove().unwrap();

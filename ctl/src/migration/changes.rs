@@ -1,9 +1,9 @@
-//! Collects the names of the keys that change at the source or the target. One background task for
-//! each master receives them.
+//! The change feed: collects the names of keys that change on the source or the target, using one
+//! background task per master.
 //!
-//! The names come from `CLIENT TRACKING … BCAST`, or from keyspace events if a provider forbids
-//! tracking. Both miss `SWAPDB` and some changes of consumer groups, and events also miss a flush.
-//! So the *feed* also watches how often the server has executed such commands.
+//! The names come from `CLIENT TRACKING … BCAST`, or from keyspace events if the hosting provider
+//! disables tracking. Both miss `SWAPDB` and some consumer group changes, and events also miss
+//! flushes, so the feed also monitors the server's call counts for those commands.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -17,11 +17,11 @@ use crate::migration::error::{Error, Result};
 use crate::migration::replies::{self, Info};
 use crate::migration::server::Server;
 
-/// Time between two probes on a listening connection. They detect a dead connection, and keep Redis
-/// from closing an idle one (its setting `timeout`).
+/// Interval between probes on a listening connection. Probes detect a dead connection, and prevent
+/// Redis from closing an idle one (its `timeout` setting).
 const PROBE_AFTER: Duration = Duration::from_secs(1);
 const COMMANDS_ON_ALL_KEYS: [&str; 3] = ["swapdb", "flushall", "flushdb"];
-/// A program may use this command to turn keyspace events off and on again. So after it, any key
+/// A client can use this command to turn keyspace events off and back on, so after it runs, any key
 /// may have changed without an event.
 const SET_SETTING: &str = "config|set";
 const PUSHES: [&str; 3] = ["lpush", "rpush", "zadd"];
@@ -39,13 +39,13 @@ const COMMANDS_ON_GROUPS: [&str; 9] = [
 
 #[derive(Default)]
 pub(crate) struct Changes {
-    /// The names of the changed or expired keys. A name may belong to any database.
+    /// The names of changed or expired keys. A name may belong to any database.
     pub(crate) names: HashSet<Bytes>,
-    /// Whether any key may have changed.
+    /// Whether all keys must be treated as changed.
     pub(crate) are_all: bool,
-    /// Whether any stream may have changed.
+    /// Whether all streams must be treated as changed.
     pub(crate) are_all_streams: bool,
-    /// Whether a program has added to any list or sorted set of the source.
+    /// Whether a client has added to any list or sorted set on the source.
     pub(crate) has_pushes: bool,
 }
 
@@ -53,16 +53,17 @@ type ChangesSender = oneshot::Sender<Result<Changes, Lost>>;
 
 pub(crate) struct Feed {
     listeners: Vec<mpsc::Sender<ChangesSender>>,
-    /// The section `commandstats` at the last look.
+    /// The `commandstats` section as of the last poll.
     statistics: Info,
     /// False if the changes come from `CLIENT TRACKING`.
     uses_events: bool,
-    /// How often the move itself has sent `CONFIG SET` since `statistics` was read.
+    /// The number of `CONFIG SET` commands that the migration itself has sent since `statistics`
+    /// was read.
     own_setting_count: u64,
 }
 
 impl Feed {
-    /// Fails with [`Error::CannotFollow`] if this side reports no changes.
+    /// Fails with [`Error::CannotFollow`] if this side cannot report changes.
     pub(crate) async fn open(side: &mut Server<'_>) -> Result<Feed> {
         let statistics = side.info("commandstats").await?;
         let (server, uses_events) = match track(side).await {
@@ -73,7 +74,8 @@ impl Feed {
             },
             Err(other) => return Err(other),
         };
-        // Prefer `DBSIZE`, because a read makes a lagging paxos-node catch up, and `PING` does not.
+        // Prefer `DBSIZE`, because a read forces a lagging paxos-node to catch up, whereas `PING`
+        // does not.
         let probe = if uses_events { "PING" } else { "DBSIZE" };
         let mut listeners = Vec::new();
         for connection in server.into_connections() {
@@ -84,12 +86,14 @@ impl Feed {
         Ok(Feed { listeners, statistics, uses_events, own_setting_count: 0 })
     }
 
-    /// Notes a `CONFIG SET` that does not concern keyspace events.
+    /// Records that the migration itself sent a `CONFIG SET`, which does not affect keyspace
+    /// events.
     pub(crate) fn note_own_setting(&mut self) {
         self.own_setting_count += 1;
     }
 
-    /// Returns the changes since the last call. They include each write that was answered before this call.
+    /// Returns the changes since the last call, including every write acknowledged before this
+    /// call.
     pub(crate) async fn take(&mut self, side: &mut Server<'_>) -> Result<Changes> {
         let mut all = Changes::default();
         for listener in &self.listeners {
@@ -102,15 +106,15 @@ impl Feed {
         }
         if self.uses_events && !publishes_all_events(side).await? {
             return Err(side.unfit(
-                "its setting notify-keyspace-events has changed during the move, so it no longer \
-                 reports all changes; send it `CONFIG SET notify-keyspace-events KEA`",
+                "its notify-keyspace-events setting changed during the migration, so it no longer \
+                 reports all changes; run `CONFIG SET notify-keyspace-events KEA` on it",
             ));
         }
         let statistics = side.info("commandstats").await?;
         let [before, now] = [&self.statistics, &statistics].map(|it| calls(it, &[SET_SETTING]));
         let own_count = std::mem::take(&mut self.own_setting_count);
         all.are_all |= self.uses_events && now > before.saturating_add(own_count);
-        // `CONFIG RESETSTAT` clears the counts, so any command may have run unnoticed before it.
+        // `CONFIG RESETSTAT` clears the counters, so any command may have run undetected before it.
         all.are_all |= calls(&statistics, &["config|resetstat"])
             != calls(&self.statistics, &["config|resetstat"])
             || calls(&statistics, &["info"]) < calls(&self.statistics, &["info"]);
@@ -140,7 +144,7 @@ async fn publishes_all_events(side: &mut Server<'_>) -> Result<bool> {
     Ok(true)
 }
 
-/// Returns `None` unless each master publishes all events.
+/// Subscribes to keyspace events. Returns `None` unless every master publishes all events.
 async fn subscribe<'a>(side: &mut Server<'a>) -> Result<Option<Server<'a>>> {
     if !publishes_all_events(side).await? {
         return Ok(None);
@@ -154,7 +158,7 @@ async fn subscribe<'a>(side: &mut Server<'a>) -> Result<Option<Server<'a>>> {
     Ok(Some(server))
 }
 
-/// Counts the calls of these commands, with their subcommands.
+/// Counts the calls to these commands, including their subcommands.
 fn calls(statistics: &Info, names: &[&str]) -> u64 {
     let is_named = |name: &str| {
         names.contains(&name) || name.split_once('|').is_some_and(|(it, _)| names.contains(&it))
@@ -165,8 +169,8 @@ fn calls(statistics: &Info, names: &[&str]) -> u64 {
 
 struct Listener {
     connection: Connection,
-    /// A harmless command that this connection may send. Its reply shows that the connection is
-    /// alive.
+    /// A command without side effects that is allowed on this connection. Its reply shows that the
+    /// connection is alive.
     probe: &'static str,
     changes: Changes,
 }
@@ -194,8 +198,8 @@ impl Listener {
     }
 
     async fn take(&mut self) -> Result<Changes, Lost> {
-        // Two round trips are needed. Redis sends invalidations at the end of an iteration of its
-        // event loop, so they can arrive after the first reply.
+        // Two round trips are needed: Redis sends invalidations at the end of an event-loop
+        // iteration, so they can arrive after the first reply.
         self.round_trip().await?;
         self.round_trip().await?;
         Ok(std::mem::take(&mut self.changes))
@@ -211,11 +215,11 @@ impl Listener {
         }
     }
 
-    /// Records the changed keys that `reply` names. Returns true if it is the reply to the probe
+    /// Records the changed keys named in `reply`. Returns true if `reply` is the reply to the probe
     /// instead.
     fn note(&mut self, reply: Reply) -> bool {
         let Reply::Array(mut message) = reply else {
-            // After an error, the probe does not prove that all changes have arrived.
+            // An error reply to the probe does not prove that all changes have arrived.
             self.changes.are_all |= reply.error_word().is_some();
             return true;
         };

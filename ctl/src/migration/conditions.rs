@@ -1,6 +1,6 @@
-//! Checks what a move assumes about the source and the target. The same check runs before the first
-//! key, before each round, after the last comparison, and in the dry run. So the move also notices
-//! an assumption that stops being true.
+//! Checks the migration's assumptions about the source and the target. The same check runs before
+//! the first key, before each round, after the final comparison, and in the dry run, so it also
+//! catches an assumption that stops holding midway.
 
 use crate::migration::error::{Error, Result, Side};
 use crate::migration::plan::Plan;
@@ -8,15 +8,15 @@ use crate::migration::replies::{self, Info};
 use crate::migration::server::Server;
 use crate::migration::worker::Worker;
 
-/// Maximum difference between the clocks of both sides. Deadlines are copied as absolute times, so
-/// a difference changes how long keys live.
+/// Maximum clock skew between the two sides. Expiry times are copied as absolute timestamps, so
+/// skew changes how long keys live.
 const CLOCK_DIFFERENCE_MS_MAX: i64 = 2_000;
-/// A server keeps these fields of `INFO` until it restarts, or takes part in a fail-over.
+/// `INFO` fields that change only when a server restarts or takes part in a failover.
 const IDENTITY: [&str; 4] = ["run_id", "role", "master_host", "master_port"];
 
 pub(crate) struct Conditions {
-    /// Whether the source may be a replica. It may not if programs run during the move, because a
-    /// replica may lack their last writes.
+    /// Whether the source may be a replica. This is not allowed if applications run during the
+    /// migration, because a replica may be missing their latest writes.
     allows_replica: bool,
     source_at_start: Info,
     target_at_start: Info,
@@ -42,14 +42,16 @@ impl Conditions {
         let info = source.info("default").await?;
         if info.has("master_link_status", "down") {
             return Err(source.unfit(
-                "it is a replica whose link to its master is down, so it may lack any data; name \
-                 the master. If the master is lost, send the replica `REPLICAOF NO ONE`",
+                "it is a replica whose link to its master is down, so it may be missing any amount \
+                 of data; specify the master instead. If the master is lost, run \
+                 `REPLICAOF NO ONE` on the replica",
             ));
         }
         if info.has("role", "slave") && !self.allows_replica {
-            return Err(
-                source.unfit("it is a replica, which may lack the last writes; name the master")
-            );
+            return Err(source.unfit(
+                "it is a replica, which may be missing the latest writes; specify the master \
+                     instead",
+            ));
         }
         check_same_servers(source, &self.source_at_start, &info).await
     }
@@ -57,55 +59,56 @@ impl Conditions {
     async fn check_target(&self, target: &mut Server<'_>) -> Result<()> {
         let info = target.info("default").await?;
         if info.has("role", "slave") {
-            return Err(target.unfit("it is a replica; name the master"));
+            return Err(target.unfit("it is a replica; specify the master instead"));
         }
         if info.sum("evicted_keys") > self.target_at_start.sum("evicted_keys") {
-            return Err(target.unfit("it has evicted keys during the move; give it more memory"));
+            return Err(target.unfit("it evicted keys during the migration; give it more memory"));
         }
         check_same_servers(target, &self.target_at_start, &info).await
     }
 }
 
-/// Checks that the masters are the same as at the start of the move, and have the same hash slots.
+/// Checks that the masters and their hash slots have not changed since the migration started.
 async fn check_same_servers(server: &mut Server<'_>, at_start: &Info, now: &Info) -> Result<()> {
     let has_changed = |name: &&str| !at_start.values(name).eq(now.values(name));
-    // Skip this check for a Paxos cluster: its gateway may change the node at any time, and all
-    // nodes have the same data.
+    // Skip this check for a Paxos cluster: its gateway may switch nodes at any time, and all nodes
+    // have the same data.
     if !server.facts.is_paxos && IDENTITY.iter().any(has_changed) {
-        return Err(server.unfit("it has restarted or changed its role during the move"));
+        return Err(server.unfit("it restarted or changed its role during the migration"));
     }
     if !server.facts.is_redis_cluster() {
         return Ok(());
     }
-    // Each master is asked about itself, because the others learn of its changes only later.
+    // Query each master about itself, because the others see its changes only after a delay.
     let mut unmoved_count = 0;
     for master in 0..server.facts.masters.len() {
         let nodes = server.get(master, &[b"CLUSTER", b"NODES"], replies::text).await?;
         let Some(slots) = own_slots(&nodes) else {
             return Err(server.unfit(
-                "a hash slot is moving between its masters; wait for the end of the resharding, or \
-                 repair it with `redis-cli --cluster fix`",
+                "a hash slot is migrating between its masters; wait for the resharding to finish, \
+                 or repair it with `redis-cli --cluster fix`",
             ));
         };
         unmoved_count += slots.iter().filter(|it| server.facts.master_of(**it) == master).count();
     }
     if unmoved_count != usize::from(resp::HASH_SLOTS) {
         return Err(server.unfit(
-            "a hash slot has got another master during the move; wait for the end of the \
-             resharding or fail-over",
+            "a hash slot moved to another master during the migration; wait for the resharding or \
+             failover to finish",
         ));
     }
     Ok(())
 }
 
-/// Returns the slots of the node that has answered `CLUSTER NODES`, or `None` while it gives or takes one.
+/// Returns the hash slots of the node that replied to `CLUSTER NODES`, or `None` while it is
+/// migrating or importing one.
 fn own_slots(nodes: &str) -> Option<Vec<u16>> {
     const FLAGS_COLUMN: usize = 2;
     const SLOTS_COLUMN: usize = 8;
     let is_own =
         |line: &&str| line.split(' ').nth(FLAGS_COLUMN).is_some_and(|it| it.contains("myself"));
     let mut slots = Vec::new();
-    // A moving slot has a form such as `[7->-ID]`.
+    // A slot being migrated looks like `[7->-ID]`, which fails to parse.
     for range in nodes.lines().find(is_own)?.split_whitespace().skip(SLOTS_COLUMN) {
         let (first, last) = range.split_once('-').unwrap_or((range, range));
         slots.extend(first.parse::<u16>().ok()?..=last.parse().ok()?);
@@ -113,8 +116,8 @@ fn own_slots(nodes: &str) -> Option<Vec<u16>> {
     Some(slots)
 }
 
-/// Fails if the clocks of both sides differ too much. It asks the source before and after the
-/// target, so that a slow reply does not look like a wrong clock.
+/// Fails if the clock skew between the two sides is too large. Queries the source both before and
+/// after the target, so that a slow reply is not mistaken for skew.
 async fn check_clocks(Worker { source, target }: &mut Worker<'_>) -> Result<()> {
     let (_, before_ms) = clocks(source).await?;
     let (earliest_ms, latest_ms) = clocks(target).await?;
@@ -124,8 +127,8 @@ async fn check_clocks(Worker { source, target }: &mut Worker<'_>) -> Result<()> 
         return Ok(());
     }
     let why = format!(
-        "the clocks of source and target differ by {} s, so keys would expire at wrong times; set \
-         both with NTP",
+        "the source and target clocks differ by {} s, so keys would expire at the wrong time; \
+         synchronize both with NTP",
         difference_ms / 1000
     );
     Err(Error::Unfit(Side::Source, why))

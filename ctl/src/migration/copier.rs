@@ -1,4 +1,4 @@
-//! Finds the keys that need a task, and runs rounds with several workers.
+//! Finds the keys that need to be copied or compared, and runs rounds on several parallel workers.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, HashSet};
@@ -18,8 +18,7 @@ use crate::migration::server::Server;
 use crate::migration::worker::Worker;
 use crate::migration::{reading, replies};
 
-/// The number of parallel workers. While one waits for the disks of the target, the others can
-/// read.
+/// The number of parallel workers. While one waits for the target's disks, the others can read.
 const WORKERS: usize = 4;
 const BATCH_KEYS_MAX: usize = 1_000;
 
@@ -28,26 +27,26 @@ pub(crate) struct Copier<'a> {
     operator: &'a dyn Operator,
     workers: Vec<Worker<'a>>,
     pub(crate) ledger: Ledger,
-    /// The databases in which either side has had keys.
+    /// The databases in which either side has had keys at any point.
     databases: BTreeSet<u32>,
-    /// Reports the changes at the target. `None` during the first copy, and if the target cannot
-    /// report them.
+    /// The target's change feed. `None` during the initial copy, or if the target cannot report
+    /// changes.
     target_feed: Option<Feed>,
-    /// The keys that the move has found at the target, and leaves unchanged.
+    /// The keys found on the target that the migration leaves unchanged.
     pub(crate) kept: HashSet<Key>,
-    /// The mark of another move, if the source has one.
+    /// The marker key of another migration, if the source has one.
     pub(crate) mark_at_source: Option<Key>,
 }
 
-/// The keys of both sides that match the database and the pattern of the plan.
+/// The keys on each side that match the plan's database and pattern.
 #[derive(Default)]
 pub(crate) struct Listing {
-    /// A key can be in this list twice, because `SCAN` may repeat keys.
+    /// May contain duplicates, because `SCAN` can return a key more than once.
     pub(crate) source: Vec<Key>,
     pub(crate) target: HashSet<Key>,
 }
 
-/// Sorts the keys, and divides them into batches that each have one database.
+/// Sorts the keys and splits them into batches, each within a single database.
 fn batches(keys: &mut [Key]) -> impl Iterator<Item = &[Key]> {
     keys.sort_by_key(|key| key.db);
     keys.chunk_by(|one, other| one.db == other.db).flat_map(|keys| keys.chunks(BATCH_KEYS_MAX))
@@ -58,7 +57,7 @@ impl<'a> Copier<'a> {
         let source = Server::discover(Side::Source, &plan.source).await?;
         let target = Server::discover(Side::Target, &plan.target).await?;
         if !target.facts.has_expire_time {
-            let why = "it is older than Redis 7.0; use a newer one".to_owned();
+            let why = "it is older than Redis 7.0; use a newer version".to_owned();
             return Err(Error::Unfit(Side::Target, why));
         }
         let mut workers = Vec::new();
@@ -78,7 +77,7 @@ impl<'a> Copier<'a> {
         })
     }
 
-    /// Returns connections to both sides, for single commands between the rounds.
+    /// Returns connections to both sides, for individual commands between rounds.
     pub(crate) fn sides(&mut self) -> &mut Worker<'a> {
         &mut self.workers[0]
     }
@@ -113,7 +112,7 @@ impl<'a> Copier<'a> {
         Ok(listing)
     }
 
-    /// Returns a key for each name in each used database. Leaves out marks, and names that do not
+    /// Returns one key per name for each database in use. Omits marker keys and names that do not
     /// match the pattern.
     async fn keys_named(&mut self, names: &HashSet<Bytes>) -> Result<Vec<Key>> {
         self.find_databases(Side::Source).await?;
@@ -139,8 +138,8 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
-    /// Lets each later round look for changes at the target. Returns false if the target cannot
-    /// report changes.
+    /// Opens the target's change feed, which every later round checks. Returns false if the target
+    /// cannot report changes.
     pub(crate) async fn follow_target(&mut self) -> Result<bool> {
         self.target_feed = match Feed::open(&mut self.sides().target).await {
             Ok(feed) => Some(feed),
@@ -154,8 +153,8 @@ impl<'a> Copier<'a> {
         self.target_feed.is_some()
     }
 
-    /// Passes the changes at the target since the last call to the ledger. `done` has the tasks
-    /// since that call, because the target reports the move's own writes too.
+    /// Passes the target's changes since the last call to the ledger. `done` lists the tasks
+    /// completed since then, because the target also reports the migration's own writes.
     pub(crate) async fn note_target_changes(&mut self, done: &[(Task, Key)]) -> Result<()> {
         let Some(feed) = &mut self.target_feed else { return Ok(()) };
         let changes = match feed.take(&mut self.workers[0].target).await {
@@ -176,8 +175,8 @@ impl<'a> Copier<'a> {
         let mut foreign = Vec::new();
         for key in self.keys_named(&changes.names).await? {
             if written.contains(&*key.name) {
-                // The move has written this name itself, but perhaps in another database. The
-                // report names no database, so compare the key.
+                // The migration wrote this name itself, but possibly in another database. The
+                // notification does not identify the database, so compare the key.
                 self.ledger.doubt(key);
             } else if self.ledger.contains(&key) || self.plan.existing != Existing::Replace {
                 foreign.push(key);
@@ -186,7 +185,7 @@ impl<'a> Copier<'a> {
         self.look_at_target(foreign).await
     }
 
-    /// Reads these keys at the target, and notes what programs have done to them.
+    /// Reads these keys on the target, and records any changes that applications made to them.
     async fn look_at_target(&mut self, mut keys: Vec<Key>) -> Result<()> {
         let worker = &mut self.workers[0];
         for batch in batches(&mut keys) {
@@ -206,8 +205,8 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
-    /// Returns a key that a program has changed at the source since the last task for this key. It
-    /// does not read the target, because programs may use the target already.
+    /// Returns a key that an application changed on the source after that key's last task. Does not
+    /// read the target, which applications may already be using.
     pub(crate) async fn find_write(
         &mut self,
         changes: &Changes,
@@ -229,18 +228,19 @@ impl<'a> Copier<'a> {
                 }
             }
         }
-        // A queue can be in use although it is always empty when read. So after a push, a reported
-        // key that the ledger lacks counts as written. A partial move skips this rule, because the
-        // push may have gone to a key that stays behind.
+        // A queue can be active even though it is empty whenever it is read, so after a push, a
+        // reported key that is not in the ledger counts as written. A partial migration skips this
+        // rule, because the push may have gone to a key that is not being migrated.
         let was_queue_used = changes.has_pushes && !changes.are_all && !is_partial;
         Ok(keys.into_iter().find(|key| was_queue_used && !self.ledger.contains(key)))
     }
 
-    /// Does all tasks that are due, and returns their number. If `doing` is set, reports the
-    /// progress under this label.
+    /// Runs all tasks that are due, and returns how many there were. If `doing` is set, reports
+    /// progress under that label.
     pub(crate) async fn round(&mut self, doing: Option<&'static str>) -> Result<usize> {
-        // Read these copies before this round replaces them. A program may have popped from one of
-        // them, and the target's report of this looks like that of the move's own write.
+        // Read these copies before this round overwrites them. An application may have popped from
+        // one of them, and the target's notification for that is indistinguishable from the one for
+        // the migration's own write.
         let uncompared = self.ledger.take_uncompared();
         self.look_at_target(uncompared).await?;
         let mut tasks = self.ledger.take_tasks(Instant::now());
@@ -265,8 +265,8 @@ impl<'a> Copier<'a> {
                 let (db, task) = kind(&batch[0]);
                 let names: Vec<&[u8]> = batch.iter().map(|(_, key)| &*key.name).collect();
                 let outcomes = worker.work(task, db, &names).await?;
-                // The workers run in parallel. So each batch counts only the time since the
-                // previous batch has ended, and no time counts twice.
+                // Workers run in parallel, so charge each batch only for the time since the
+                // previous batch finished. This avoids counting any time twice.
                 let took = last_end.replace(Instant::now()).elapsed();
                 ledger.borrow_mut().record_batch(batch, outcomes, took);
                 advance(batch.len());
@@ -278,7 +278,8 @@ impl<'a> Copier<'a> {
         Ok(tasks.len())
     }
 
-    /// Deletes the keys at the target that cannot be copied. Returns how many of them the target had.
+    /// Deletes the target's versions of the keys that cannot be copied. Returns how many of them
+    /// existed.
     pub(crate) async fn delete_left_out(&mut self) -> Result<usize> {
         let target = &mut self.workers[0].target;
         let mut keys = Vec::from_iter(self.ledger.unsupported_keys().cloned());
@@ -299,7 +300,8 @@ impl<'a> Copier<'a> {
         Ok(deleted_count)
     }
 
-    /// Runs rounds until each key is done or given up, or has changed at the target. No key may be postponed.
+    /// Runs rounds until every key is done or has failed permanently, or until a key changes on the
+    /// target. There must be no postponed keys.
     pub(crate) async fn drain(&mut self) -> Result<()> {
         while self.ledger.task_count() > 0 && self.ledger.changed_at_target().is_none() {
             self.round(None).await?;

@@ -1,13 +1,13 @@
-//! The *digest* of a value: its hashes and times. The move uses digests to compare the source with
-//! the target, and to find later changes at the source.
+//! The *digest* of a value: its hashes and timestamps. The migration uses digests to compare the
+//! source with the target, and to detect later changes on the source.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 
 use crate::migration::value::{Content, Deadline, Element, Scanned, Value};
 
-/// Two times count as equal if they differ by at most this much. Times are inexact: Redis shows
-/// idle times only as durations, Redis 6 also deadlines, and a paxos-node converts deadlines
-/// between two clocks.
+/// Two timestamps are considered equal if they differ by at most this much. Timestamps are
+/// imprecise: Redis reports idle times only as durations, Redis 6 does the same for expiry times,
+/// and a paxos-node converts expiry times between two clocks.
 const TOLERANCE_MS: i64 = 1_000;
 
 /// The default is the digest of a key that does not exist.
@@ -16,7 +16,7 @@ pub(crate) struct Digest {
     /// The hash of all parts that are not in `timed`. `None` if there are no such parts.
     lasting: Option<u64>,
     deadline: Deadline,
-    /// The fields that expire, or the pending entries of a stream. Sorted by their hashes.
+    /// The fields with an expiry time, or a stream's pending entries. Sorted by hash.
     timed: Box<[Timed]>,
     pub(crate) is_stream: bool,
 }
@@ -32,7 +32,7 @@ fn hash(value: impl Hash) -> u64 {
 }
 
 fn hash_element(kind: Scanned, Element { name, value, .. }: &Element) -> u64 {
-    // Versions of Redis print the same score with different digits. The addition turns -0 into 0.
+    // Different Redis versions format the same score differently. Adding 0 turns -0 into 0.
     if kind == Scanned::SortedSet
         && let Ok(score) = String::from_utf8_lossy(value).parse::<f64>()
     {
@@ -47,7 +47,8 @@ impl Digest {
         let lasting = match content {
             Content::Absent | Content::Foreign(_) => None,
             Content::String(bytes) => Some(hash(("string", bytes))),
-            // A list is empty if it was deleted between its type and its first page.
+            // A list is empty if it was deleted between reading its type and reading its first
+            // page.
             Content::List(items) => (!items.is_empty()).then(|| hash(("list", items))),
             Content::Scanned(kind, elements) => {
                 let mut hashes = Vec::new();
@@ -82,8 +83,8 @@ impl Digest {
         self.deadline.is_some() || self.has_expiring_fields()
     }
 
-    /// Whether clients see the same data in both values. Keys and fields that have expired at
-    /// `now_ms` are ignored, because the two values were read at different moments.
+    /// Whether clients see the same data in both values. Keys and fields that have expired by
+    /// `now_ms` are ignored, because the two values were read at different times.
     pub(crate) fn matches(&self, other: &Digest, now_ms: i64) -> bool {
         if self.is_gone(now_ms) && other.is_gone(now_ms) {
             return true;
@@ -94,9 +95,9 @@ impl Digest {
             && other.live_parts(now_ms).all(|part| self.contains(part))
     }
 
-    /// Whether this value is `before`, except for parts that have expired. Both values come from
-    /// the same server. `is_exact` says that this server always shows the same deadline for an
-    /// unchanged key.
+    /// Whether this value equals `before`, except for parts that have expired. Both values come
+    /// from the same server. `is_exact` means that this server always reports the same expiry time
+    /// for an unchanged key.
     pub(crate) fn follows_by_expiry(&self, before: &Digest, now_ms: i64, is_exact: bool) -> bool {
         if self.lasting.is_none() && self.timed.is_empty() {
             return before.is_gone(now_ms);
@@ -107,20 +108,20 @@ impl Digest {
             && self.timed.iter().all(|part| before.contains(part))
     }
 
-    /// Whether both values are equal, ignoring the deadline of the key and all parts in `timed`.
+    /// Whether both values are equal, ignoring the key's expiry time and all parts in `timed`.
     pub(crate) fn has_content_of(&self, other: &Digest) -> bool {
         self.lasting == other.lasting
     }
 
-    /// Whether a write must have changed `before` into this value. Expiry and inexact times do not
-    /// count.
+    /// Whether only a write can explain the difference between `before` and this value. Expiry and
+    /// imprecise timestamps do not count.
     pub(crate) fn shows_write_since(&self, before: &Digest, now_ms: i64) -> bool {
-        /// This margin exceeds the allowed difference between the clocks, because a false alarm
-        /// would end the move.
+        /// This margin exceeds the allowed clock skew, because a false positive would abort the
+        /// migration.
         const MARGIN_MS: i64 = 5_000;
         let may_have_expired = before.deadline.is_some_and(|ms| is_due(ms, now_ms + MARGIN_MS));
-        // Two values that are about to expire count as equal. So the target may still have an older
-        // value, and `before` may never have been copied.
+        // Two values that are about to expire compare as equal, so the target may still hold an
+        // older value and `before` may never have been copied.
         let are_both_gone = [self, before].iter().all(|it| it.is_gone(now_ms + MARGIN_MS));
         !self.has_content_of(before) && !may_have_expired && !are_both_gone
     }

@@ -1,5 +1,5 @@
-//! The reasons why a move ends early. Their texts and key names come from the servers, and are not
-//! trusted.
+//! The errors that abort a migration. Their messages and key names come from the servers and are
+//! untrusted.
 
 use std::collections::BTreeMap;
 
@@ -16,34 +16,35 @@ pub enum Side {
 #[derive(Debug)]
 pub enum Error {
     Lost(Side, Lost),
-    /// The first connection has ended before its first reply, for example because of wrong TLS
+    /// The first connection failed before its first reply, for example because of wrong TLS
     /// settings.
     Rejected(Side, Lost),
     /// An error reply that does not concern a single key, such as `OOM …`.
     Refused(Side, String),
-    /// This server cannot take part in the move. The text says why, and what to do.
+    /// This server cannot take part in the migration. The message explains why and what to do.
     Unfit(Side, String),
-    /// The source cannot report its changes. The text is its error reply.
+    /// The source cannot report its changes. Contains its error reply.
     CannotFollow(String),
     TargetHasKeys(usize),
     SameServer,
-    /// Another move has begun to write to the target, or the target was flushed.
+    /// Another migration has started writing to the target, or the target was flushed.
     MarkChanged,
     Unsupported(Unsupported),
-    /// The key has not changed at the source, but its copy is still wrong after several attempts.
+    /// The key has not changed on the source, but its copy still differs after several attempts.
     Differs {
         key: String,
         reason: String,
     },
-    /// A program has changed this key at the target after the move had written it.
+    /// An application changed this key on the target after the migration wrote it.
     TargetIsBusy(String),
-    /// Programs write to the source, for example to this key.
+    /// Applications are writing to the source, for example to this key.
     SourceIsBusy(String),
-    /// The operator has answered no, or cannot answer.
+    /// The operator answered no, or cannot be prompted.
     Declined,
 }
 
-/// For each reason why the target cannot hold something: the number of such keys, and one of them.
+/// The items that the target cannot store, grouped by reason, with a count and one example for
+/// each.
 #[derive(Debug, Default)]
 pub struct Unsupported(BTreeMap<String, (usize, String)>);
 

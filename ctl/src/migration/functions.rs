@@ -1,4 +1,5 @@
-//! Copies the libraries of `FUNCTION LOAD`. They belong to no database, and their changes are not reported.
+//! Copies function libraries (`FUNCTION LOAD`). They do not belong to a database, and the change
+//! feed does not cover them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,10 +12,11 @@ use crate::migration::replies::{self, Parsed, field};
 use crate::migration::server::Server;
 use crate::migration::worker::Worker;
 
-/// The code of each library, by its name.
+/// Each library's code, by name.
 type Libraries = BTreeMap<String, Bytes>;
 
-/// Reads the libraries of one master. The inner error says why the server does not show them.
+/// Reads the libraries of one master. The inner error is the reason why the server would not list
+/// them.
 async fn read(server: &mut Server<'_>, master: usize) -> Result<Parsed<Libraries>> {
     let library = |reply| {
         let pairs = replies::array(reply)?;
@@ -28,13 +30,13 @@ async fn read(server: &mut Server<'_>, master: usize) -> Result<Parsed<Libraries
     })
 }
 
-/// The libraries of all masters of one side. Redis Cluster does not share them.
+/// The libraries on all masters of one side. Redis Cluster does not propagate them between masters.
 #[derive(Default)]
 pub(crate) struct Found {
     pub(crate) libraries: Libraries,
     /// The names of the libraries whose code differs between the masters.
     ambiguous: BTreeSet<String>,
-    /// The error of a master that does not show its libraries.
+    /// The error from a master that would not list its libraries.
     refusal: Option<String>,
 }
 
@@ -55,26 +57,27 @@ impl Found {
         Ok(found)
     }
 
-    /// Returns the libraries of the source that can be copied, and adds the others to `unsupported`.
+    /// Returns the source's libraries that can be copied, and adds the others to `unsupported`.
     pub(crate) fn into_supported(mut self, unsupported: &mut Unsupported) -> Libraries {
         if let Some(said) = self.refusal {
-            unsupported.add(&format!("the source answers: {said}"), "the functions");
+            unsupported.add(&format!("the source replied: {said}"), "the functions");
         }
         for name in self.ambiguous {
             self.libraries.remove(&name);
-            let reason = "the masters of the source have different versions of it";
+            let reason = "the source's masters have different versions of it";
             unsupported.add(reason, format!("the library {name}"));
         }
         self.libraries
     }
 }
 
-/// The libraries that only the target has.
+/// The libraries that exist only on the target.
 #[derive(Default)]
 pub(crate) struct Surplus {
     names: Vec<String>,
     is_to_delete: bool,
-    /// The error of a target that should lose such libraries, but does not show them.
+    /// The error from a target that would not list its libraries, if the plan is to delete the
+    /// extra ones.
     refusal: Option<String>,
 }
 
@@ -88,7 +91,7 @@ impl Surplus {
         let names = target.libraries.into_keys().filter(|it| !source.libraries.contains_key(it));
         Ok(Surplus {
             names: names.collect(),
-            // A source that hides its libraries may have these too.
+            // If the source would not list its libraries, it may have these too.
             is_to_delete: plan.deletes_functions() && source.refusal.is_none(),
             refusal: target.refusal.filter(|_| plan.deletes_functions()),
         })
@@ -98,28 +101,28 @@ impl Surplus {
         if self.is_to_delete { &self.names } else { &[] }
     }
 
-    /// Returns the warning for the case that these libraries stay.
+    /// Returns the warning to show if these libraries are kept.
     pub(crate) fn warning(&self) -> Option<String> {
         if let Some(said) = &self.refusal {
-            return Some(format!("the target keeps its functions, because it answers: {said}"));
+            return Some(format!("the target keeps its functions, because it replied: {said}"));
         }
         let names = self.names.join(", ");
         (!names.is_empty()).then(|| {
             format!(
-                "the target keeps its own libraries of functions: {names}; `FUNCTION DELETE` \
-                 removes one"
+                "the target keeps its own function libraries: {names}; use `FUNCTION DELETE` to \
+                 remove them"
             )
         })
     }
 }
 
-/// The state of the libraries during a move.
+/// The state of the function libraries during a migration.
 #[derive(Default)]
 pub(crate) struct Functions {
-    /// The libraries that the last [`Functions::copy`] has copied.
+    /// The libraries copied by the last [`Functions::copy`].
     copied: Libraries,
-    /// The names that the move may delete at the target: the source has had them, or the operator
-    /// has agreed.
+    /// The libraries that the migration may delete on the target, because they existed on the
+    /// source or the operator agreed.
     claimed: BTreeSet<String>,
 }
 
@@ -132,19 +135,20 @@ impl Functions {
         self.copied.len()
     }
 
-    /// Copies the libraries of the source to the target, and compares them. Deletes the claimed
-    /// libraries that the source lacks.
+    /// Copies the source's libraries to the target and verifies them. Deletes claimed libraries
+    /// that the source does not have.
     pub(crate) async fn copy(
         &mut self,
         Worker { source, target }: &mut Worker<'_>,
         unsupported: &mut Unsupported,
     ) -> Result<()> {
         let found = Found::at(source).await?;
-        // Delete first, because a function may have moved to a library with another name.
+        // Delete first, because a function may have moved to a different library.
         self.delete_all_but(&found.libraries, target).await?;
         self.claimed = found.libraries.keys().cloned().collect();
         self.copied.clear();
-        // A target that refuses a library may have it already. It must then not count as left out.
+        // A target that rejects a library may already have it, in which case it must not count as
+        // skipped.
         let present = Found::at(target).await?.into_supported(&mut Unsupported::default());
         for (name, code) in found.into_supported(unsupported) {
             match target.tell_all(&[b"FUNCTION", b"LOAD", b"REPLACE", &code]).await {
@@ -154,7 +158,7 @@ impl Functions {
                 }
                 Err(Error::Refused(_, said)) => {
                     unsupported
-                        .add(&format!("the target answers: {said}"), format!("the library {name}"));
+                        .add(&format!("the target replied: {said}"), format!("the library {name}"));
                 }
                 Err(other) => return Err(other),
             }
@@ -179,12 +183,14 @@ impl Functions {
         Ok(())
     }
 
-    /// Deletes the target's versions of the libraries that could not be copied. Returns their number.
+    /// Deletes the target's versions of the libraries that could not be copied. Returns how many
+    /// were deleted.
     pub(crate) async fn delete_left_out(&self, target: &mut Server<'_>) -> Result<usize> {
         self.delete_all_but(&self.copied, target).await
     }
 
-    /// Deletes the claimed libraries that are not `wanted`. Returns how many of them the target had.
+    /// Deletes the claimed libraries that are not `wanted`. Returns how many of them existed on the
+    /// target.
     async fn delete_all_but(&self, wanted: &Libraries, target: &mut Server<'_>) -> Result<usize> {
         let mut deleted = BTreeSet::new();
         for master in 0..target.facts.masters.len() {

@@ -1,4 +1,4 @@
-//! The state of each key of a move. This module has no I/O.
+//! Tracks the state of each key during a migration. This module does no I/O.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -9,11 +9,11 @@ use crate::migration::digest::Digest;
 use crate::migration::error::Unsupported;
 use crate::migration::server::Facts;
 
-/// The move gives up a key after this many failures, unless the source reports a change of the key
-/// in between.
+/// The migration stops retrying a key after this many failures. A change reported by the source
+/// resets the count.
 const FAILURES_MAX: u8 = 3;
-/// A larger key is copied again only after `QUIET_FOR` without a change, or in the last rounds.
-/// Otherwise the move would copy a long, busy queue again and again.
+/// A key above this size is recopied only after it has been unchanged for `QUIET_FOR`, or in the
+/// final rounds. Otherwise the migration would keep recopying a long, busy queue.
 const LARGE_BYTES: usize = 64 << 10;
 const QUIET_FOR: Duration = Duration::from_secs(10);
 
@@ -38,27 +38,27 @@ impl fmt::Display for Key {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Task {
-    /// Write the value of the source to the target. If the source lacks the key, delete it at the
-    /// target.
+    /// Write the source's value to the target. If the key does not exist on the source, delete it
+    /// on the target.
     Copy,
-    /// Like `Copy`, but never delete. The move has not written this key, so a key with this name at
-    /// the target is not a copy.
+    /// Like `Copy`, but never delete. The migration has not written this key, so a key of the same
+    /// name on the target is not a copy.
     CopyIfPresent,
     Compare,
-    /// Create the key at the target in one atomic step, unless the target has it.
+    /// Create the key on the target atomically, unless it already exists.
     Add,
     /// Only read the source.
     Inspect,
 }
 
-/// The facts about a key from its last read at the source.
+/// What was observed when a key was last read on the source.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Seen {
     pub(crate) weight_bytes: usize,
-    /// The memory that the key will need at the target. Only [`Task::Inspect`] estimates it.
+    /// The memory that the key will need on the target. Only [`Task::Inspect`] estimates it.
     pub(crate) memory_bytes: usize,
     pub(crate) digest: Digest,
-    /// Whether a copy of this value is sure to have `digest`. It is false if a change during the
+    /// Whether a copy of this value is guaranteed to have `digest`. False if a change during the
     /// read may have produced a value that no server can hold.
     pub(crate) is_consistent: bool,
 }
@@ -66,16 +66,16 @@ pub(crate) struct Seen {
 /// The result of a task.
 #[derive(Debug)]
 pub(crate) enum Outcome {
-    /// The target was written. `None` if its key was deleted.
+    /// The key was written to the target, or deleted there if `None`.
     Copied(Option<Seen>),
-    /// Nothing is left to do. `None` if the key is no longer a part of the move.
+    /// Nothing is left to do. `None` if the key is no longer part of the migration.
     Done(Option<Seen>),
     Unsupported(String),
     Differs(Box<Difference>),
     Failed(String),
 }
 
-/// The values of a key at both sides, if they do not match.
+/// A key's digests on both sides, when they do not match.
 #[derive(Debug)]
 pub(crate) struct Difference {
     pub(crate) original: Digest,
@@ -90,12 +90,13 @@ struct Entry {
     is_at_target: bool,
     task: Option<Task>,
     failure_count: u8,
-    /// How long the last copy of this key took: its share of the time of its batch.
+    /// The duration of this key's last copy in microseconds, computed as its share of the batch's
+    /// time.
     copy_us: u32,
 }
 
 impl Entry {
-    /// Returns the digest that the key must have at the target, or `None` if it is not known.
+    /// Returns the digest that the key should have on the target, or `None` if it is unknown.
     fn expected(&self) -> Option<Digest> {
         self.is_at_target.then(|| self.seen.clone().unwrap_or_default().digest)
     }
@@ -108,24 +109,24 @@ impl Entry {
 #[derive(Default)]
 pub(crate) struct Ledger {
     entries: HashMap<Key, Entry>,
-    /// The keys that have a task, each once.
+    /// The keys that have a task, without duplicates.
     queue: Vec<Key>,
-    /// The large keys that need a copy, with the time of their last change.
+    /// The large keys waiting to be copied, with the time of their last change.
     postponed: HashMap<Key, Instant>,
-    /// The streams, with the time that their last task took.
+    /// The streams, with the duration of their last task.
     streams: HashMap<Key, Duration>,
     unsupported: HashMap<Key, String>,
-    /// The keys that were given up, with the last reason.
+    /// The keys that are no longer retried, with the reason for their last failure.
     failed: HashMap<Key, String>,
-    /// A key that a program has changed at the target. The move must then end, because another copy
-    /// could bring back a popped job.
+    /// A key that an application changed on the target. The migration must abort, because recopying
+    /// the key could bring back a job that was already popped.
     changed_at_target: Option<Key>,
-    /// The keys that have changed again before their last copy was compared.
+    /// The keys that changed again before their last copy was compared.
     uncompared: Vec<Key>,
 }
 
 impl Ledger {
-    /// Gives a task to a key. It replaces any earlier task of this key.
+    /// Assigns a task to a key, replacing any previous one.
     pub(crate) fn assign(&mut self, key: Key, task: Task) {
         self.postponed.remove(&key);
         self.failed.remove(&key);
@@ -139,7 +140,7 @@ impl Ledger {
         }
     }
 
-    /// Notes that the source has reported a change of this key.
+    /// Records that the source reported a change to this key.
     pub(crate) fn note_change(&mut self, key: Key, now: Instant) {
         match self.entries.get(&key) {
             Some(Entry { seen: Some(seen), .. }) if seen.weight_bytes > LARGE_BYTES => {
@@ -153,8 +154,8 @@ impl Ledger {
         }
     }
 
-    /// Schedules a comparison of all keys of the move. Call this if any key may have changed at the
-    /// source.
+    /// Schedules a comparison of all keys in the migration. Call this when any key may have changed
+    /// on the source.
     pub(crate) fn compare_all(&mut self) {
         let written = self.entries.iter().filter(|(_, it)| it.task != Some(Task::CopyIfPresent));
         for key in Vec::from_iter(written.map(|(key, _)| key.clone())) {
@@ -162,8 +163,8 @@ impl Ledger {
         }
     }
 
-    /// Schedules a comparison of a key that may have changed at the target. A key with a task needs
-    /// none, because each task ends with a comparison.
+    /// Schedules a comparison of a key that may have changed on the target. Keys that already have
+    /// a task are skipped, because every task ends with a comparison.
     pub(crate) fn doubt(&mut self, key: Key) {
         if self.entries.get(&key).is_some_and(|it| it.is_at_target && it.task.is_none()) {
             self.assign(key, Task::Compare);
@@ -176,7 +177,7 @@ impl Ledger {
         }
     }
 
-    /// Checks the value that was just read at the target. Notes if a program has changed it.
+    /// Checks a value just read from the target, and records whether an application changed it.
     pub(crate) fn note_copy(&mut self, key: &Key, copy: &Digest, now_ms: i64) {
         let Some(expected) = self.entries.get(key).and_then(Entry::expected) else { return };
         if copy.shows_write_since(&expected, now_ms) {
@@ -186,7 +187,7 @@ impl Ledger {
         }
     }
 
-    /// Returns the keys that the caller must read at the target and pass to [`Ledger::note_copy`],
+    /// Returns the keys that the caller must read from the target and pass to [`Ledger::note_copy`]
     /// before the next round overwrites them.
     pub(crate) fn take_uncompared(&mut self) -> Vec<Key> {
         std::mem::take(&mut self.uncompared)
@@ -196,8 +197,8 @@ impl Ledger {
         self.changed_at_target.as_ref()
     }
 
-    /// Makes all postponed tasks due, and tries failed keys again. Also compares each stream,
-    /// because the source does not report changes of consumer groups.
+    /// Makes all postponed tasks due, and retries failed keys. Also schedules a comparison of every
+    /// stream, because the source does not report consumer group changes.
     pub(crate) fn begin_last_rounds(&mut self) {
         self.postponed.clear();
         for key in Vec::from_iter(self.streams.keys().chain(self.failed.keys()).cloned()) {
@@ -217,7 +218,7 @@ impl Ledger {
         due.map(with_task).collect()
     }
 
-    /// Records the outcomes of a batch. Divides its time `took` among its keys, by their sizes.
+    /// Records the outcomes of a batch, and apportions its duration `took` among its keys by size.
     pub(crate) fn record_batch(
         &mut self,
         batch: &[(Task, Key)],
@@ -238,8 +239,8 @@ impl Ledger {
     fn record(&mut self, task: Task, key: &Key, outcome: Outcome, took: Duration) {
         let entry = self.entries.get_mut(key).expect("a key with a task has an entry");
         self.unsupported.remove(key);
-        // A copy that differs from the expected value shows a write at the target. But the expected
-        // value must be reliable: it is consistent, or the source still has it.
+        // A copy that differs from the expected value indicates a write on the target, provided
+        // that the expected value is reliable: either it is consistent, or the source still has it.
         if let Outcome::Differs(found) = &outcome
             && let Some(expected) = entry.expected()
             && (entry.is_consistent() || found.original.has_content_of(&expected))
@@ -288,7 +289,7 @@ impl Ledger {
         self.queue.len()
     }
 
-    /// Estimates the time of the tasks that wait for the last rounds.
+    /// Estimates the duration of the tasks postponed to the final rounds.
     pub(crate) fn postponed_time(&self) -> Duration {
         let copy_us = self.postponed.keys().map(|key| u64::from(self.entries[key].copy_us)).sum();
         let other_streams =
@@ -298,8 +299,8 @@ impl Ledger {
             + other_streams.map(|(_, took)| took).sum::<Duration>()
     }
 
-    /// Returns a key that was given up, and the reason. Ignores streams while programs run, because
-    /// a stream can change without a report.
+    /// Returns a key that failed permanently, and the reason. Ignores streams while applications
+    /// are running, because a stream can change without a notification.
     pub(crate) fn failure(&self, do_programs_run: bool) -> Option<(&Key, &String)> {
         self.failed.iter().find(|(key, _)| !(do_programs_run && self.streams.contains_key(key)))
     }
@@ -308,7 +309,8 @@ impl Ledger {
         self.entries.contains_key(key)
     }
 
-    /// Whether the outcome of [`Task::Inspect`] shows a change since the last read. Expiry is no change.
+    /// Whether the outcome of [`Task::Inspect`] shows a change since the last read. Expiry does not
+    /// count as a change.
     pub(crate) fn was_written(&self, key: &Key, outcome: Outcome, source: &Facts) -> bool {
         match outcome {
             Outcome::Done(now) | Outcome::Copied(now) => {
@@ -318,7 +320,7 @@ impl Ledger {
                 !now.follows_by_expiry(&before, source.now_ms(), is_exact)
             }
             Outcome::Unsupported(_) => !self.unsupported.contains_key(key),
-            // The key has changed between its pages.
+            // The key changed between two pages of the read.
             Outcome::Differs(_) | Outcome::Failed(_) => true,
         }
     }

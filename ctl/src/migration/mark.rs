@@ -1,6 +1,6 @@
-//! The *mark* is a key at the target that names an unfinished move. It lets the same move continue
-//! after an interruption. A finished move removes its mark, so that a repeated command cannot
-//! overwrite data that programs now use.
+//! The *marker* is a key on the target that identifies an unfinished migration, so that it can be
+//! resumed after an interruption. A finished migration removes its marker, so that rerunning the
+//! command cannot overwrite data that applications are now using.
 
 use std::hash::{BuildHasher, RandomState};
 
@@ -11,7 +11,7 @@ use crate::migration::plan::Plan;
 use crate::migration::replies;
 use crate::migration::server::Server;
 
-/// The key of each mark begins with this name.
+/// The prefix of every marker key.
 const NAME: &str = "paxosctl:move";
 
 pub(crate) fn is_mark(key: &[u8]) -> bool {
@@ -19,13 +19,13 @@ pub(crate) fn is_mark(key: &[u8]) -> bool {
 }
 
 pub(crate) struct Mark {
-    /// The name of the mark's key. It contains the pattern, so that moves of different keys can run
-    /// at the same time.
+    /// The marker's key name. It includes the pattern, so that migrations of different keys can run
+    /// concurrently.
     key: String,
-    /// The start of the mark's value. It is the same in each run with the same plan.
+    /// The prefix of the marker's value, which is the same for every run with the same plan.
     description: String,
-    /// The value that this run has written. `None` before that, and if the user may not write this
-    /// key.
+    /// The value written by this run. `None` until then, or if the user is not permitted to write
+    /// this key.
     written: Option<String>,
 }
 
@@ -42,12 +42,12 @@ impl Mark {
         Ok(replies::text(server.ask_about_key(&[b"GET", self.key.as_bytes()]).await?).ok())
     }
 
-    /// Whether an earlier run with the same plan has left its mark.
+    /// Whether an earlier run with the same plan left its marker behind.
     pub(crate) async fn was_left(&self, target: &mut Server<'_>) -> Result<bool> {
         Ok(self.read(target).await?.is_some_and(|value| value.starts_with(&self.description)))
     }
 
-    /// Returns false if the user may not write the mark.
+    /// Writes the marker. Returns false if the user is not permitted to.
     pub(crate) async fn write(&mut self, target: &mut Server<'_>) -> Result<bool> {
         let value = format!("{}run {:x}", self.description, RandomState::new().hash_one(()));
         target.select(0).await?;
@@ -59,12 +59,12 @@ impl Mark {
         Ok(self.written.is_some())
     }
 
-    /// Whether this server has the mark of this run.
+    /// Whether this server has this run's marker.
     pub(crate) async fn is_at(&self, server: &mut Server<'_>) -> Result<bool> {
         Ok(self.written.is_some() && self.read(server).await? == self.written)
     }
 
-    /// Fails if the target has lost the mark of this run.
+    /// Fails if the target no longer has this run's marker.
     pub(crate) async fn check(&self, target: &mut Server<'_>) -> Result<()> {
         if self.written.is_some() && !self.is_at(target).await? {
             return Err(Error::MarkChanged);

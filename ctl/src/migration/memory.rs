@@ -1,19 +1,20 @@
-//! Estimates the memory that a value takes at the target. The estimate must not be too low, because the dry
-//! run promises that the data fits. A test compares it with the counts of real servers.
+//! Estimates how much memory a value will use on the target. The estimate must not be too low,
+//! because the dry run relies on it to report that the data fits. A test compares it with the usage
+//! reported by real servers.
 
 use bytes::Bytes;
 
 use crate::migration::stream::Stream;
 use crate::migration::value::{Content, Element, Scanned, Value};
 
-/// Returns the memory that an allocation of `bytes` takes. The allocators of Redis and of
-/// paxos-node round up to one of four sizes between two powers of two.
+/// Returns the memory used by an allocation of `bytes`. The Redis and paxos-node allocators round
+/// up to one of four size classes per power of two.
 fn allocated(bytes: usize) -> usize {
     bytes.next_multiple_of((bytes.next_power_of_two() / 8).max(16))
 }
 
-/// Returns the memory of a key in a Paxos cluster. It follows `node/store/src/keyspace`, where each
-/// type except the string is one collection of elements.
+/// Returns the memory used by a key in a Paxos cluster. This mirrors `node/store/src/keyspace`,
+/// where every type except strings is a single collection of elements.
 pub(crate) fn in_cluster(key: &[u8], value: &Value) -> usize {
     const SHORT_RECORD_BYTES_MAX: usize = 4 << 10;
     const SHORT_HEADER_BYTES: usize = 11;
@@ -41,7 +42,7 @@ pub(crate) fn in_cluster(key: &[u8], value: &Value) -> usize {
     record_bytes + ENTRY_BYTES * (1 + deadline_count + usize::from(collection.has_deadlines))
 }
 
-/// The memory of an entry in a tree of the store.
+/// The memory used by one entry in a tree of the store.
 const ENTRY_BYTES: usize = 24;
 const DEADLINE_BYTES: usize = 8;
 
@@ -67,7 +68,7 @@ impl Collection {
         self.tree_bytes += allocated(HEADER_BYTES + name_bytes + value_bytes) + ENTRY_BYTES;
     }
 
-    /// Adds a list. Each element of the collection is a list chunk, which holds neighbouring items.
+    /// Adds a list. Each element of the collection is a list chunk, which holds adjacent items.
     fn add_list(&mut self, items: &[Bytes]) {
         const LABEL_BYTES: usize = 8;
         let (mut count, mut bytes) = (0, 0);
@@ -104,7 +105,7 @@ impl Collection {
         }
     }
 
-    /// The sizes are those of the sections in `node/store/src/commands/stream/layout.rs`.
+    /// Adds a stream, using the section sizes from `node/store/src/commands/stream/layout.rs`.
     fn add_stream(&mut self, stream: &Stream) {
         self.add(1, 72);
         self.add_entries(stream);
@@ -122,8 +123,8 @@ impl Collection {
         }
     }
 
-    /// Adds the entries of a stream. Each element of the collection is a block of entries. An entry
-    /// stores no field names if they are those of the first entry in its block.
+    /// Adds a stream's entries. Each element of the collection is a block of entries. An entry
+    /// omits its field names if they match those of the first entry in its block.
     fn add_entries(&mut self, stream: &Stream) {
         const NAME_BYTES: usize = 17;
         let number_bytes = |number: u64| 1 + number.max(1).ilog2() as usize / 7;
@@ -157,13 +158,13 @@ fn is_integer(element: &Element) -> bool {
     text.parse::<i64>().is_ok_and(|number| number.to_string() == text)
 }
 
-/// Returns the memory of a key in Redis. It is an upper bound for Redis 7.0 with its default
-/// settings. Later versions and Valkey need less.
+/// Returns the memory used by a key in Redis. This is an upper bound for Redis 7.0 with default
+/// settings; later versions and Valkey use less.
 pub(crate) fn in_redis(key: &[u8], value: &Value) -> usize {
-    /// An entry of a hash table, and its share of the buckets while the table grows.
+    /// A hash table entry, plus its share of the buckets while the table is growing.
     const SLOT_BYTES: usize = 56;
     let string = |bytes: usize| allocated(bytes + if bytes < 256 { 4 } else { 10 });
-    // A quarter of the allocation for a listpack can be unused.
+    // Up to a quarter of a listpack's allocation can be unused.
     let packed = |bytes: usize| (bytes + if bytes < 64 { 2 } else { 10 }) * 4 / 3 + 1;
     let content_bytes = match &value.content {
         Content::Absent | Content::Foreign(_) => return 0,

@@ -1,5 +1,5 @@
-//! Lists the things at the source that a move does not copy. The dry run and the move show the same
-//! list.
+//! Lists what a migration does not copy from the source. The dry run and the migration show the
+//! same list.
 
 use crate::migration::copier::Copier;
 use crate::migration::error::Result;
@@ -8,16 +8,16 @@ use crate::migration::plan::Plan;
 use crate::migration::replies;
 use crate::migration::worker::Worker;
 
-/// A kind of server.
+/// A Redis-compatible server product.
 struct Product {
     name: &'static str,
-    /// The field of `INFO` with its version.
+    /// The `INFO` field that holds its version.
     field: &'static str,
-    /// The major and minor number of the newest version in the tests (`ctl/xtask/scripts/servers`).
+    /// The newest major and minor version covered by the tests (`ctl/xtask/scripts/servers`).
     tested: (u32, u32),
 }
 
-/// Valkey comes first, because it also has the field of Redis.
+/// Valkey comes first, because it also reports the Redis version field.
 const PRODUCTS: [Product; 2] = [
     Product { name: "Valkey", field: "valkey_version", tested: (9, 1) },
     Product { name: "Redis", field: "redis_version", tested: (8, 8) },
@@ -28,7 +28,7 @@ pub(crate) struct Omission {
     pub(crate) text: String,
 }
 
-/// Returns the databases that have keys, and that the plan leaves out.
+/// Returns the non-empty databases that the plan excludes.
 pub(crate) async fn other_databases(plan: &Plan, copier: &mut Copier<'_>) -> Result<Vec<String>> {
     let Some(only) = plan.source.database else { return Ok(Vec::new()) };
     let used = copier.sides().source.used_databases().await?;
@@ -40,18 +40,18 @@ pub(crate) async fn list(plan: &Plan, copier: &mut Copier<'_>) -> Result<Vec<Omi
     let mut add = |topic, text: String| all.push(Omission { topic, text });
     let databases = other_databases(plan, copier).await?.join(", ");
     if !databases.is_empty() {
-        let cause = "the URL ends with a number";
-        add("databases", format!("{cause}, so these databases stay behind: {databases}"));
+        let cause = "the URL ends with a database number";
+        add("databases", format!("{cause}, so these databases are not copied: {databases}"));
     }
     if let Some(pattern) = &plan.pattern {
-        add("keys", format!("the keys that do not match {pattern} stay behind"));
+        add("keys", format!("keys that do not match {pattern} are not copied"));
     }
     if let Some(key) = &copier.mark_at_source {
-        add("keys", format!("{key} stays behind; it says that the source is an unfinished copy"));
+        add("keys", format!("{key} is not copied; it marks the source as an unfinished copy"));
     }
     if copier.ledger.streams().next().is_some() {
-        let parts = "the idle times of consumers, and the ids of XADD IDMP";
-        add("streams", format!("these parts of streams stay behind: {parts}"));
+        let parts = "consumer idle times and XADD IDMP IDs";
+        add("streams", format!("these parts of streams are not copied: {parts}"));
     }
 
     let Worker { source, target } = copier.sides();
@@ -59,7 +59,7 @@ pub(crate) async fn list(plan: &Plan, copier: &mut Copier<'_>) -> Result<Vec<Omi
         let libraries = Found::at(source).await?.libraries;
         let names = Vec::from_iter(libraries.into_keys()).join(", ");
         if !names.is_empty() {
-            add("functions", format!("these libraries of functions stay behind: {names}"));
+            add("functions", format!("these function libraries are not copied: {names}"));
         }
     }
     let info = source.info("default").await?;
@@ -67,39 +67,39 @@ pub(crate) async fn list(plan: &Plan, copier: &mut Copier<'_>) -> Result<Vec<Omi
         add("version", text);
     }
     if info.has("role", "slave") {
-        let text = "the source is a replica, so the writes that have not reached it stay behind";
+        let text = "the source is a replica, so writes that have not reached it are not copied";
         add("source", text.to_owned());
     }
     if info.sum("number_of_cached_scripts") > 0 {
-        let text = "the cached scripts stay behind; programs must load them again after NOSCRIPT";
+        let text = "cached scripts are not copied; applications must reload them after NOSCRIPT";
         add("scripts", text.to_owned());
     }
     let modules = modules(&info).join(", ");
     if !modules.is_empty() {
-        add("modules", format!("these modules stay behind: {modules}"));
+        add("modules", format!("these modules are not copied: {modules}"));
     }
 
-    // A provider may forbid this command.
+    // A hosting provider may disable this command.
     let users = |reply| replies::strings(reply).unwrap_or_default();
     let known = users(target.ask(0, &[b"ACL", b"USERS"]).await?);
     let mut missing = users(source.ask(0, &[b"ACL", b"USERS"]).await?);
     missing.retain(|name| name != "default" && !known.contains(name));
     if !missing.is_empty() {
         let names = Vec::from_iter(missing.iter().map(|it| String::from_utf8_lossy(it))).join(", ");
-        add("users", format!("these users stay behind: {names}"));
+        add("users", format!("these users are not copied: {names}"));
     }
 
     const EVENTS: &str = "notify-keyspace-events";
     let flags = source.setting(0, EVENTS).await?.unwrap_or_default();
     if !flags.is_empty() && target.setting(0, EVENTS).await?.as_ref() != Some(&flags) {
-        let remedy = "set it at the target with CONFIG SET";
+        let remedy = "set it on the target with CONFIG SET";
         add("settings", format!("the source has {EVENTS} {flags}; {remedy}"));
     }
     Ok(all)
 }
 
-/// Returns a warning if a master is newer than all tested versions. The comparison cannot find a new
-/// property of keys, because it reads keys in the same way as the copy.
+/// Returns a warning if a master is newer than every tested version. The comparison cannot detect a
+/// new key property, because it reads keys the same way as the copy does.
 fn untested_version(info: &replies::Info) -> Option<String> {
     let numbers = |version: &str| {
         let mut parts = version.split('.');
@@ -109,17 +109,17 @@ fn untested_version(info: &replies::Info) -> Option<String> {
         let version = info.values(field).find(|it| numbers(it).is_none_or(|it| it > tested))?;
         let (major, minor) = tested;
         Some(format!(
-            "the source is {name} {version}, but moves are tested only up to {major}.{minor}, so \
-             newer properties of keys may stay behind unnoticed; check in its release notes that \
-             your programs use none"
+            "the source is {name} {version}, but migration is only tested up to {major}.{minor}, \
+             so newer key properties may be silently dropped; check its release notes to confirm \
+             that your applications use none"
         ))
     })
 }
 
 fn modules(info: &replies::Info) -> Vec<&str> {
     let names = info.values("module").filter_map(|it| it.strip_prefix("name=")?.split(',').next());
-    // Ignore the two modules that are built into Redis 8 or Valkey 9. If programs use them, the
-    // checks of commands and keys show it.
+    // Ignore the two modules that are built into Redis 8 or Valkey 9. If applications use them, the
+    // command and key checks report it.
     let mut names: Vec<&str> = names.filter(|name| !["vectorset", "lua"].contains(name)).collect();
     names.sort_unstable();
     names.dedup();

@@ -1,23 +1,23 @@
-//! A list of encoded commands, each with the hash slot that decides its server in a Redis Cluster.
+//! A list of encoded commands, each tagged with the hash slot that routes it in a Redis Cluster.
 
 use bytes::BytesMut;
 
-/// A command that adds elements has about this many bytes at most, so that it does not delay other
+/// Approximate size limit for a command that adds elements, so that it does not delay other
 /// clients.
 const PART_BYTES: usize = 64 << 10;
-/// The bytes that RESP adds to a word, approximately.
+/// Approximate RESP framing overhead per argument.
 const WORD_BYTES: usize = 8;
 
 #[derive(Default)]
 pub(crate) struct Pipeline {
     bytes: BytesMut,
-    /// For each command: its hash slot, and its end in `bytes`.
+    /// For each command: its hash slot and its end offset in `bytes`.
     ends: Vec<(u16, usize)>,
     slot: u16,
 }
 
 impl Pipeline {
-    /// Sends the following commands to the master that has this key.
+    /// Routes the following commands to the master that owns this key.
     pub(crate) fn at(&mut self, key: &[u8]) -> &mut Pipeline {
         self.slot = resp::hash_slot(key);
         self
@@ -28,7 +28,7 @@ impl Pipeline {
         self.ends.push((self.slot, self.bytes.len()));
     }
 
-    /// Adds as many commands `name key element…` as the elements need.
+    /// Appends `name key element…`, split into as many commands as the elements require.
     pub(crate) fn push_in_parts<'a, const N: usize>(
         &mut self,
         head: [&'a [u8]; 2],
@@ -64,7 +64,7 @@ impl Pipeline {
     }
 }
 
-/// Returns a number or an id as the word of a command.
+/// Formats a number or an ID as a command argument.
 pub(crate) fn word(value: impl ToString) -> Vec<u8> {
     value.to_string().into_bytes()
 }

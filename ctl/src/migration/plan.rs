@@ -1,4 +1,5 @@
-//! The interface of a move: its plan, its questions and events for the operator, and its summary.
+//! The public interface of a migration: its plan, the prompts and events for the operator, and its
+//! summary.
 
 use std::time::Duration;
 
@@ -9,11 +10,12 @@ use crate::migration::error::Unsupported;
 pub struct Plan {
     pub source: Endpoint,
     pub target: Endpoint,
-    /// Limits the move to the keys with such names, as in `SCAN … MATCH`. Functions are then left out.
+    /// Limits the migration to keys that match this pattern, as in `SCAN … MATCH`. If set,
+    /// functions are not copied.
     pub pattern: Option<String>,
     pub existing: Existing,
     pub skips_unsupported: bool,
-    /// Whether programs keep using the source during the copy, until [`Event::StopPrograms`].
+    /// Whether applications keep using the source during the copy, until [`Event::StopPrograms`].
     pub follows: bool,
 }
 
@@ -22,7 +24,8 @@ impl Plan {
         self.pattern.is_none() && self.existing != Existing::Keep
     }
 
-    /// A move of one database deletes no libraries, because the programs of other databases may call them.
+    /// A single-database migration never deletes libraries, because applications that use other
+    /// databases may call them.
     pub(crate) fn deletes_functions(&self) -> bool {
         self.copies_functions()
             && self.existing == Existing::Delete
@@ -32,38 +35,40 @@ impl Plan {
 
 /// A Redis server, a node of a Redis Cluster, or a gateway.
 pub struct Endpoint {
-    /// Identifies this server in the mark of a move, so it must be the same in each run.
+    /// Identifies this server in the migration's marker, so it must be the same in every run.
     pub name: String,
     /// `host:port`, or the absolute path of a Unix socket.
     pub address: String,
     pub tls: Option<Tls>,
-    /// The name that TLS uses for all masters, instead of their hosts.
+    /// The TLS server name to use for all masters, instead of their host names.
     pub tls_name: Option<String>,
-    /// The arguments of `AUTH`. Empty for no login.
+    /// The arguments to `AUTH`. Empty for no authentication.
     pub login: Vec<Vec<u8>>,
-    /// If set, the move uses only this database. It is set for both endpoints, or for neither.
+    /// If set, the migration uses only this database. It is set on both endpoints or on neither.
     pub database: Option<u32>,
 }
 
-/// What happens if the target has keys already.
+/// What to do if the target already has keys. The variant names are part of the marker's value on
+/// the target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Existing {
     Refuse,
-    /// Keys with the same name are replaced, and the others stay.
+    /// Replace keys with the same name, and keep the others.
     Replace,
-    /// Keys with the same name are replaced, and the others are deleted.
+    /// Replace keys with the same name, and delete the others.
     Delete,
-    /// Existing keys stay unchanged. Each missing key is added atomically, so programs may use the
-    /// target meanwhile.
+    /// Leave existing keys unchanged. Each missing key is added atomically, so applications may use
+    /// the target in the meantime.
     Keep,
 }
 
-/// The person or the script that runs a move, and answers its questions.
+/// The person or script that runs a migration and answers its prompts.
 pub trait Operator {
     fn tell(&self, event: Event<'_>);
 
-    /// Whether the move may replace `replaced` keys of the target, and delete `deleted` keys and the
-    /// `libraries`. `is_resumed` is true if the target has an unfinished move with the same plan.
+    /// Whether the migration may replace `replaced` keys on the target, and delete `deleted` keys
+    /// and the `libraries`. `is_resumed` is true if the target has an unfinished migration with the
+    /// same plan.
     fn allows_overwrite(
         &self,
         is_resumed: bool,
@@ -72,21 +77,23 @@ pub trait Operator {
         libraries: &[String],
     ) -> bool;
 
-    /// Whether the source should refuse all writes once the programs have stopped. The move asks
-    /// this before the copy. `is_partial` is true if some keys stay behind, which other programs
-    /// may use.
+    /// Whether the source should reject all writes once the applications have stopped. Called
+    /// before the copy. `is_partial` is true if some keys are not migrated, and so may still be in
+    /// use by other applications.
     fn wants_source_blocked(&self, is_partial: bool) -> bool;
 
-    /// Whether the programs have stopped since [`Event::StopPrograms`]. `None` if no answer can come.
+    /// Whether the applications have stopped since [`Event::StopPrograms`]. `None` if the operator
+    /// can no longer answer.
     fn has_stopped_programs(&self) -> Option<bool>;
 
-    /// Whether the move should still look for late writes, after [`Event::StartPrograms`].
+    /// Whether to keep watching for late writes after [`Event::StartPrograms`].
     fn wants_to_watch(&self) -> bool;
 }
 
 #[derive(Debug)]
 pub enum Event<'a> {
-    /// A pass over all keys, such as `copying`. Its first event has `done == 0`.
+    /// Progress of a pass over all keys, such as `copying`. The first event of a pass has
+    /// `done == 0`.
     Progress {
         doing: &'static str,
         done: usize,
@@ -99,15 +106,15 @@ pub enum Event<'a> {
     StopPrograms {
         expected_pause: Duration,
     },
-    /// This master of the source now refuses writes. The command `undo` allows them again.
+    /// This master of the source now rejects writes. The command `undo` allows them again.
     Blocked {
         address: &'a str,
         undo: &'a str,
     },
-    /// All keys are compared. Now the source must stay unchanged for a moment.
+    /// All keys have been compared. The source must now remain unchanged for a short time.
     LastCheck,
     StartPrograms {
-        /// The number of keys and libraries that the target lacks, because they cannot be copied.
+        /// The number of keys and libraries missing from the target because they cannot be copied.
         skipped: usize,
     },
     Warning(&'a str),
@@ -115,22 +122,22 @@ pub enum Event<'a> {
 
 #[derive(Debug, Default)]
 pub struct Summary {
-    /// The keys that were found equal on both sides.
+    /// The number of keys verified to be equal on both sides.
     pub keys: usize,
     /// How many of `keys` expire, or have fields that expire.
     pub expiring: usize,
-    /// The keys of the target that the move has not touched.
+    /// The number of keys on the target that the migration left untouched.
     pub kept: usize,
     pub libraries: usize,
     pub skipped: Unsupported,
-    /// One sentence for each thing besides `skipped` that the move has not copied.
+    /// One sentence for each thing that was not copied, other than `skipped`.
     pub left_behind: Vec<String>,
     pub first_copy_keys: usize,
-    /// The time for listing all keys, and for their first copy.
+    /// The time spent listing all keys and making the initial copy.
     pub first_copy: Duration,
-    /// The time of the last rounds.
+    /// The duration of the final rounds.
     pub pause: Duration,
-    /// A key that a program has written at the source after the last round. The target lacks this
-    /// write.
+    /// A key that an application wrote on the source after the final round. The target is missing
+    /// this write.
     pub late_write: Option<String>,
 }

@@ -1,4 +1,5 @@
-//! The steps of a move, in their order.
+//! The steps of a migration, in order: initial copy, following changes, cutover, and watching for
+//! late writes.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -14,12 +15,13 @@ use crate::migration::plan::{Event, Existing, Operator, Plan, Summary};
 use crate::migration::worker::Worker;
 use crate::migration::{omissions, replies};
 
-/// The pause between two rounds. A key that changes many times in it is copied only once.
+/// The delay between rounds. A key that changes many times during it is copied only once.
 const REST: Duration = Duration::from_millis(100);
 const SHORT_ROUND: Duration = Duration::from_millis(500);
-/// The source must not change for this long after the last round. This finds most programs that still run.
+/// The source must remain unchanged for this long after the final round. This detects most
+/// applications that are still running.
 const QUIET_FOR: Duration = Duration::from_millis(300);
-/// A master refuses writes while it has fewer replicas than this setting says.
+/// A master rejects writes while it has fewer replicas than this setting requires.
 const BLOCKING_SETTING: &str = "min-replicas-to-write";
 const LAG_SETTING: &str = "min-replicas-max-lag";
 const BLOCKING_VALUE: &str = "99";
@@ -28,13 +30,13 @@ struct Move<'a> {
     plan: &'a Plan,
     operator: &'a dyn Operator,
     copier: Copier<'a>,
-    /// Whether some keys of the source stay behind.
+    /// Whether some of the source's keys are excluded from the migration.
     is_partial: bool,
-    /// `None` if the source reports no changes.
+    /// `None` if the source cannot report changes.
     feed: Option<Feed>,
     mark: Mark,
     conditions: Conditions,
-    /// The indexes of the masters of the source that the move has blocked.
+    /// The indexes of the source masters on which the migration has blocked writes.
     blocked: Vec<usize>,
     functions: Functions,
     summary: Summary,
@@ -87,7 +89,7 @@ impl Move<'_> {
             }
             match self.last_rounds().await {
                 Err(Error::SourceIsBusy(key)) => {
-                    self.warn(format!("a program still writes to {key}"))
+                    self.warn(format!("an application is still writing to {key}"))
                 }
                 result => break result?,
             }
@@ -95,15 +97,15 @@ impl Move<'_> {
         self.check_block().await?;
         self.finish().await?;
         self.operator.tell(Event::StartPrograms { skipped: self.summary.skipped.count() });
-        // The move is complete, and the operator may already have stopped the source.
+        // Errors are only warnings here: the migration is complete, and the operator may already
+        // have stopped the source.
         match self.watch().await {
             Ok(()) => {}
             Err(Error::Unfit(_, why)) => {
-                self.warn(format!("cannot look for late writes at the source, because {why}"));
+                self.warn(format!("cannot watch the source for late writes, because {why}"));
             }
-            Err(_) => {
-                self.warn("cannot look for late writes, because the source no longer answers")
-            }
+            Err(_) => self
+                .warn("cannot watch for late writes, because the source is no longer responding"),
         }
         Ok(())
     }
@@ -113,7 +115,8 @@ impl Move<'_> {
             Ok(feed) => self.feed = Some(feed),
             Err(Error::CannotFollow(_)) => {
                 self.warn(
-                    "the source reports no changes, so make sure that no program writes to it",
+                    "the source cannot report changes, so make sure that no application writes to \
+                     it",
                 );
             }
             Err(other) => return Err(other),
@@ -138,7 +141,7 @@ impl Move<'_> {
         self.finish().await
     }
 
-    /// Warns of all remaining differences between both sides, and removes the mark.
+    /// Warns about all remaining differences between the two sides, and removes the marker.
     async fn finish(&mut self) -> Result<()> {
         self.name_omissions().await?;
         if let Some(text) = Surplus::find(self.plan, self.copier.sides()).await?.warning() {
@@ -150,13 +153,14 @@ impl Move<'_> {
         if let (Existing::Refuse | Existing::Delete, Some(key)) = (self.plan.existing, kept.first())
         {
             self.warn(format!(
-                "a program has created keys at the target during the move, such as {key}; they stay"
+                "an application created keys on the target during the migration, such as {key}; \
+                 they are kept"
             ));
         }
         self.mark.remove(&mut self.copier.sides().target).await
     }
 
-    /// Warns of each thing that stays behind, unless an earlier call has named it.
+    /// Warns about everything that is not copied, unless an earlier call already reported it.
     async fn name_omissions(&mut self) -> Result<()> {
         let omissions = omissions::list(self.plan, &mut self.copier).await?;
         let texts = Vec::from_iter(omissions.into_iter().map(|it| it.text));
@@ -188,8 +192,8 @@ impl Move<'_> {
         self.name_omissions().await?;
         if !self.copier.follow_target().await? && self.plan.follows {
             self.warn(
-                "the target reports no changes, so the switch compares all keys again, and its \
-                 pause is longer than expected",
+                "the target cannot report changes, so the cutover compares all keys again and will \
+                 take longer than estimated",
             );
         }
         self.collect_changes().await?;
@@ -197,7 +201,8 @@ impl Move<'_> {
         Ok(())
     }
 
-    /// Gives a task to each key of the source. Returns the keys of the target that are no part of the move.
+    /// Assigns a task to each key on the source. Returns the target's keys that are not part of the
+    /// migration.
     fn assign_all(&mut self, Listing { source, mut target }: Listing) -> HashSet<Key> {
         let ledger = &mut self.copier.ledger;
         ledger.compare_all();
@@ -214,14 +219,14 @@ impl Move<'_> {
             self.copier.kept = keys;
             return;
         }
-        // The source lacks these keys, so `Copy` deletes them at the target.
+        // These keys do not exist on the source, so `Copy` deletes them on the target.
         for key in keys {
             self.copier.ledger.assign(key, Task::Copy);
         }
     }
 
-    /// Checks that the move may change the keys of the target, and writes the mark. `common` is the
-    /// number of keys that both sides have. `own` is the number of keys that only the target has.
+    /// Checks that the migration may change the target's keys, and writes the marker. `common` is
+    /// the number of keys on both sides, and `own` the number only on the target.
     async fn claim_target(&mut self, common: usize, own: usize) -> Result<()> {
         let is_resumed = self.mark.was_left(&mut self.copier.sides().target).await?;
         let surplus = Surplus::find(self.plan, self.copier.sides()).await?;
@@ -230,16 +235,21 @@ impl Move<'_> {
             _ if common + own + libraries.len() == 0 => {}
             Existing::Refuse if !is_resumed => return Err(Error::TargetHasKeys(common + own)),
             Existing::Replace if is_resumed && own > 0 => self.warn(format!(
-                "{own} keys stay that only the target has. Some may be from the interrupted run, and \
-                 deleted at the source since then"
+                "keeping {own} keys that exist only on the target. Some may have been copied by \
+                 the interrupted run and deleted on the source since then"
             )),
             Existing::Replace => {}
-            _ if self.operator.allows_overwrite(is_resumed, common, own, libraries) => self.functions.claim(libraries),
+            _ if self.operator.allows_overwrite(is_resumed, common, own, libraries) => {
+                self.functions.claim(libraries)
+            }
             _ => return Err(Error::Declined),
         }
         let Worker { source, target } = self.copier.sides();
         if !self.mark.write(target).await? {
-            self.warn("this user may not mark the target, so an interrupted run needs --delete");
+            self.warn(
+                "this user is not permitted to write the marker key on the target, so resuming an \
+                 interrupted run will require --delete",
+            );
         } else if self.mark.is_at(source).await? {
             self.mark.remove(target).await?;
             return Err(Error::SameServer);
@@ -259,7 +269,7 @@ impl Move<'_> {
         self.assign_changes(changes).await
     }
 
-    /// Fails if an assumption of the move no longer holds. It runs before each round, and at the
+    /// Fails if an assumption of the migration no longer holds. Runs before each round and at the
     /// end.
     async fn check(&mut self) -> Result<()> {
         self.copier.note_target_changes(&[]).await?;
@@ -275,7 +285,8 @@ impl Move<'_> {
         self.check().await?;
         if changes.are_all {
             self.warn(
-                "any key may have changed, as after a flush or a fail-over; comparing all again",
+                "any key may have changed, for example after a flush or a failover; comparing all \
+                 keys again",
             );
             self.list_again().await?;
         }
@@ -285,13 +296,13 @@ impl Move<'_> {
     async fn list_again(&mut self) -> Result<()> {
         let listing = self.copier.list().await?;
         let only_target = self.assign_all(listing);
-        // Keep these keys. Programs may have created them during the move, and the operator has not
-        // agreed to delete them.
+        // Keep these keys. Applications may have created them during the migration, and the
+        // operator has not agreed to delete them.
         self.copier.kept = only_target;
         Ok(())
     }
 
-    /// Runs one round while the programs run. Returns its time.
+    /// Runs one round while the applications are running, and returns its duration.
     async fn follow_round(&mut self) -> Result<Duration> {
         let began = Instant::now();
         self.collect_changes().await?;
@@ -300,7 +311,8 @@ impl Move<'_> {
         Ok(began.elapsed())
     }
 
-    /// Runs rounds until they are short, or no longer get shorter. Returns the time of the last one.
+    /// Runs rounds until they are short or stop getting shorter. Returns the duration of the last
+    /// one.
     async fn catch_up(&mut self) -> Result<Duration> {
         let mut former = Duration::MAX;
         loop {
@@ -312,8 +324,9 @@ impl Move<'_> {
         }
     }
 
-    /// Does the tasks of the last rounds once in advance, to estimate the pause of the programs.
-    /// Their times from the first copy are inexact, because other keys were copied in parallel.
+    /// Runs the tasks of the final rounds once in advance, to estimate the applications' downtime.
+    /// Their timings from the initial copy are inaccurate, because other keys were being copied in
+    /// parallel.
     async fn rehearse(&mut self) -> Result<()> {
         self.catch_up().await?;
         self.copier.ledger.begin_last_rounds();
@@ -322,8 +335,8 @@ impl Move<'_> {
     }
 
     fn expected_pause(&self, round: Duration) -> Duration {
-        // The current round must end first. Then one round copies and one compares, which together
-        // take about as long as a normal round.
+        // The current round must finish first. One round then copies and another compares, which
+        // together take about as long as a normal round.
         REST + 2 * round + self.copier.ledger.postponed_time() + QUIET_FOR
     }
 
@@ -348,14 +361,14 @@ impl Move<'_> {
         for (master, address) in source.facts.clone().masters.iter().enumerate() {
             if source.setting(master, LAG_SETTING).await?.as_deref() == Some("0") {
                 let text = format!(
-                    "cannot block {address}, so it still accepts writes: its setting {LAG_SETTING} \
-                     is 0, which turns {BLOCKING_SETTING} off"
+                    "cannot block writes on {address}, so it still accepts them: its {LAG_SETTING} \
+                     setting is 0, which disables {BLOCKING_SETTING}"
                 );
                 self.operator.tell(Event::Warning(&text));
                 continue;
             }
-            // An interrupted run may have blocked this master already. Then the former value is
-            // lost, and `undo` sets 0.
+            // An interrupted run may already have blocked this master. In that case the previous
+            // value is lost, and `undo` sets 0.
             let former = source.setting(master, BLOCKING_SETTING).await?;
             let former = former.filter(|value| value != BLOCKING_VALUE);
             let former: u32 = former.and_then(|value| value.parse().ok()).unwrap_or(0);
@@ -370,8 +383,9 @@ impl Move<'_> {
                     self.operator.tell(Event::Blocked { address, undo: &undo });
                 }
                 Err(said) => {
-                    let text =
-                        format!("cannot block {address}, so it still accepts writes: {said}");
+                    let text = format!(
+                        "cannot block writes on {address}, so it still accepts them: {said}"
+                    );
                     self.operator.tell(Event::Warning(&text));
                 }
             }
@@ -388,14 +402,15 @@ impl Move<'_> {
             {
                 let address = source.facts.masters[master].clone();
                 self.warn(format!(
-                    "{address} accepts writes again, because its settings have changed"
+                    "{address} accepts writes again, because its settings were changed"
                 ));
             }
         }
         Ok(())
     }
 
-    /// Makes both sides equal. Fails with [`Error::SourceIsBusy`] if a program writes meanwhile.
+    /// Runs the final rounds, which make both sides equal. Fails with [`Error::SourceIsBusy`] if an
+    /// application writes in the meantime.
     async fn last_rounds(&mut self) -> Result<()> {
         let began = Instant::now();
         if self.feed.is_none() {
@@ -432,21 +447,21 @@ impl Move<'_> {
         Ok(())
     }
 
-    /// Deletes the target's versions of the skipped keys and libraries. Programs would take them for
-    /// the current ones.
+    /// Deletes the target's versions of the skipped keys and libraries, which applications would
+    /// otherwise mistake for current ones.
     async fn delete_left_out(&mut self) -> Result<()> {
         let count = self.copier.delete_left_out().await?
             + self.functions.delete_left_out(&mut self.copier.sides().target).await?;
         if count > 0 {
             self.warn(format!(
-                "deleted the target's old versions of the keys and libraries that are left out: {count}"
+                "deleted the target's old versions of skipped keys and libraries: {count}"
             ));
         }
         Ok(())
     }
 
-    /// Copies the libraries of functions. Then fails if libraries or keys cannot be copied, so that
-    /// the operator sees all of them in one error.
+    /// Copies the function libraries. Only then fails if any libraries or keys cannot be copied, so
+    /// that the operator sees all of them in one error.
     async fn copy_functions(&mut self) -> Result<()> {
         self.summary.skipped = self.copier.ledger.unsupported();
         if self.plan.copies_functions() {
@@ -471,7 +486,8 @@ impl Move<'_> {
         }
     }
 
-    /// Watches the source after the move, to find a program that still writes to it.
+    /// Watches the source after the migration, to detect an application that is still writing to
+    /// it.
     async fn watch(&mut self) -> Result<()> {
         while self.summary.late_write.is_none() && self.operator.wants_to_watch() {
             tokio::time::sleep(REST).await;

@@ -1,6 +1,6 @@
-//! Reads many keys at the same time: each pipeline asks for the next page of each unfinished key.
+//! Reads many keys concurrently. Each pipeline requests the next page of every unfinished key.
 //!
-//! A key can change between its pages. The source then reports it, and it is read again.
+//! A key can change between pages. The source reports that change, and the key is read again.
 
 use bytes::Bytes;
 use redis_client::resp::Reply;
@@ -11,18 +11,18 @@ use crate::migration::replies::{self, Parsed, UNKNOWN_FORM};
 use crate::migration::server::{Facts, Server};
 use crate::migration::value::{Content, Element, Scanned, Value};
 
-/// The intended size of a page. A larger one would delay the other clients of the server.
+/// The target size of a page. A larger one would delay the server's other clients.
 const PAGE_BYTES: usize = 512 << 10;
 const PAGE_ELEMENTS_MAX: usize = 2_000;
-/// The assumed memory of a key if the server does not tell it.
+/// The assumed memory usage of a key if the server does not report it.
 const UNKNOWN_BYTES: usize = 16 << 10;
 
 pub(crate) struct Reader<'a> {
     pub(crate) key: &'a [u8],
-    /// The value as far as it is read. It begins with the type and the deadline, and each page adds
+    /// The value read so far. It starts with just the type and the expiry time, and each page adds
     /// elements.
     value: Parsed<Value>,
-    /// The memory of the key, as the server estimates it with `MEMORY USAGE`.
+    /// The key's memory usage, as estimated by `MEMORY USAGE`.
     pub(crate) memory_bytes: usize,
     page_elements: usize,
     next: Next,
@@ -33,8 +33,8 @@ enum Next {
     Page {
         cursor: Bytes,
     },
-    /// Read the deadlines of the fields from the last page. `from` is the index of the first such
-    /// field, and `then` is the cursor of the next page.
+    /// Read the expiry times of the fields on the last page. `from` is the index of the first such
+    /// field, and `then` is the cursor for the next page.
     Deadlines {
         from: usize,
         then: Option<Bytes>,
@@ -48,7 +48,7 @@ impl Next {
     }
 }
 
-/// Reads the type, the deadline and the size of each key.
+/// Reads the type, expiry time and size of each key.
 pub(crate) async fn begin<'a>(
     server: &mut Server<'_>,
     keys: &[&'a [u8]],
@@ -131,7 +131,7 @@ pub(crate) async fn finish(
     }
 }
 
-/// Reads whole keys.
+/// Reads the complete value of each key.
 pub(crate) async fn read(server: &mut Server<'_>, keys: &[&[u8]]) -> Result<Vec<Parsed<Value>>> {
     let readers = begin(server, keys).await?;
     finish(server, readers).await
@@ -164,15 +164,16 @@ impl Reader<'_> {
                 out.push(&words);
             }
             (Ok(Content::Stream(stream)), _) => stream.ask(key, count, out),
-            _ => unreachable!("a finished reader asks nothing"),
+            _ => unreachable!("a finished reader sends no commands"),
         }
     }
 
-    /// Adds the replies to the commands of [`Reader::ask`] to the value, and chooses the next step.
+    /// Adds the replies to the commands from [`Reader::ask`] to the value, and chooses the next
+    /// step.
     fn add(&mut self, mut replies: Vec<Reply>, facts: &Facts) -> Parsed<()> {
         let count = self.page_elements;
         if let Next::Page { .. } = self.next {
-            // The pages of a large key grow step by step, because its elements may be large too.
+            // The page size for a large key grows gradually, because its elements may be large too.
             let fitting = count * PAGE_BYTES / replies[0].memory_bytes();
             self.page_elements = fitting.clamp(1, PAGE_ELEMENTS_MAX).min(8 * count);
         }
@@ -217,8 +218,8 @@ impl Reader<'_> {
     }
 }
 
-/// Adds a page of a scan to `elements`. Returns the cursor of the next page, or `None` after the
-/// last one.
+/// Adds one page of scan results to `elements`. Returns the cursor for the next page, or `None`
+/// after the last one.
 fn add_page(kind: Scanned, elements: &mut Vec<Element>, reply: Reply) -> Parsed<Option<Bytes>> {
     let (cursor, words) = replies::page(reply)?;
     let mut words = words.into_iter();
@@ -232,12 +233,12 @@ fn add_page(kind: Scanned, elements: &mut Vec<Element>, reply: Reply) -> Parsed<
     Ok(cursor)
 }
 
-/// Sets the deadlines of `fields[from..]` from the reply to `HPEXPIRETIME` or `SPEXPIRETIME`.
+/// Sets the expiry times of `fields[from..]` from the reply to `HPEXPIRETIME` or `SPEXPIRETIME`.
 fn add_deadlines(fields: &mut Vec<Element>, from: usize, reply: Reply) -> Parsed<()> {
     let mut deadlines = replies::array(reply)?.into_iter();
     for field in fields.split_off(from) {
         match replies::integer(deadlines.next().ok_or(UNKNOWN_FORM)?)? {
-            // The field is gone since its page was read.
+            // The field was removed after its page was read.
             -2 => {}
             -1 => fields.push(field),
             ms => fields.push(Element { deadline: Some(ms), ..field }),

@@ -5,11 +5,11 @@ use std::str::FromStr;
 use bytes::Bytes;
 use redis_client::resp::Reply;
 
-/// The result of parsing a reply. The error is the server's error text, or says that the reply has
-/// an unknown form.
+/// The result of parsing a reply. The error is either the server's error message or
+/// [`UNKNOWN_FORM`].
 pub(crate) type Parsed<T> = Result<T, String>;
 
-pub(crate) const UNKNOWN_FORM: &str = "a reply has an unknown form";
+pub(crate) const UNKNOWN_FORM: &str = "unexpected reply format";
 
 fn unexpected(reply: Reply) -> String {
     match reply {
@@ -37,7 +37,7 @@ pub(crate) fn text(reply: Reply) -> Parsed<String> {
     Ok(String::from_utf8_lossy(&string(reply)?).into_owned())
 }
 
-/// Reads a string that holds a number or an id.
+/// Parses a string that holds a number or an ID.
 pub(crate) fn parse<T: FromStr>(reply: Reply) -> Parsed<T> {
     text(reply)?.parse().map_err(|_| UNKNOWN_FORM.to_owned())
 }
@@ -60,37 +60,38 @@ pub(crate) fn strings(reply: Reply) -> Parsed<Vec<Bytes>> {
     array(reply)?.into_iter().map(string).collect()
 }
 
-/// Returns the first `N` items of a list, and ignores the rest. Later versions of Redis often add
-/// items.
+/// Returns the first `N` items of a list and ignores the rest, because later Redis versions often
+/// append items.
 pub(crate) fn first<const N: usize>(mut items: Vec<Reply>) -> Parsed<[Reply; N]> {
     items.truncate(N);
     items.try_into().map_err(|_| UNKNOWN_FORM.to_owned())
 }
 
-/// Returns a value from a list of names and values, or null.
+/// Looks up `name` in a flat list of name-value pairs. Returns nil if it is absent.
 pub(crate) fn field(pairs: &[Reply], name: &str) -> Reply {
     let is_named = |pair: &&[Reply]| matches!(&pair[0], Reply::Bulk(it) if it == name.as_bytes());
     pairs.chunks_exact(2).find(is_named).map_or(Reply::Nil, |pair| pair[1].clone())
 }
 
-/// Reads the reply to `TIME`.
+/// Parses the reply to `TIME` into Unix milliseconds.
 pub(crate) fn unix_ms(reply: Reply) -> Parsed<i64> {
     let [seconds, micros] = first(array(reply)?)?;
     Ok(i64::from(parse::<u32>(seconds)?) * 1000 + i64::from(parse::<u32>(micros)?) / 1000)
 }
 
-/// Reads the reply to a command such as `SCAN`. The cursor is `None` after the last page.
+/// Parses the reply to a command such as `SCAN`. The cursor is `None` after the last page.
 pub(crate) fn page(reply: Reply) -> Parsed<(Option<Bytes>, Vec<Bytes>)> {
     let [cursor, items] = first(array(reply)?)?;
     let cursor = string(cursor)?;
     Ok(((cursor != "0").then_some(cursor), strings(items)?))
 }
 
-/// The replies to `INFO` of all servers of one side, one after the other.
+/// The concatenated `INFO` replies of all servers on one side.
 pub(crate) struct Info(pub(crate) String);
 
 impl Info {
-    /// For each line `name:value` whose name begins with `prefix`: the rest of the name, and the value.
+    /// For each `name:value` line whose name starts with `prefix`, returns the rest of the name and
+    /// the value.
     pub(crate) fn lines<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
         self.0.lines().filter_map(move |line| line.strip_prefix(prefix)?.split_once(':'))
     }
@@ -107,7 +108,7 @@ impl Info {
         self.values(name).filter_map(|value| value.parse().ok()).fold(0, u64::saturating_add)
     }
 
-    /// Returns the name and the number of calls from each line of the section `commandstats`.
+    /// Returns the command name and call count from each line of the `commandstats` section.
     pub(crate) fn calls(&self) -> impl Iterator<Item = (&str, u64)> {
         self.lines("cmdstat_").filter_map(|(name, value)| {
             Some((name, value.strip_prefix("calls=")?.split(',').next()?.parse().ok()?))

@@ -1,4 +1,5 @@
-//! One side of a move, with a connection to each of its *masters*. Only a Redis Cluster has several.
+//! One side of a migration, with a connection to each of its masters. Only a Redis Cluster has more
+//! than one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -14,19 +15,20 @@ use crate::migration::plan::Endpoint;
 use crate::migration::replies::{self, Info, Parsed};
 
 const CONNECT_WITHIN: Duration = Duration::from_secs(10);
-/// The time limit for a reply. It is longer than the time for which a gateway waits for a node.
+/// The reply timeout. It exceeds the time that a gateway waits for a node.
 const REPLY_WITHIN: Duration = Duration::from_secs(60);
-/// Maximum length of a reply: twice the longest string of Redis.
+/// Maximum reply size: twice the maximum string length in Redis.
 const REPLY_BYTES_MAX: usize = 1 << 30;
-/// Maximum bytes of unanswered commands. A server may stop reading while its replies wait, so a longer
-/// pipeline could block both ends.
+/// Maximum total size of in-flight commands. A server may stop reading while its replies are
+/// unread, so a longer pipeline could deadlock.
 const WINDOW_BYTES: usize = 512 << 10;
-/// The default limit of Redis for one word of a command.
+/// The default Redis limit on the size of one command argument.
 const WORD_BYTES_MAX: usize = 512 << 20;
-/// These errors concern only one key, which may just have changed. Any other error ends the move.
+/// These errors concern only one key, which may simply have changed. Any other error aborts the
+/// migration.
 const ERRORS_OF_KEYS: [&str; 4] = ["ERR", "WRONGTYPE", "NOGROUP", "BUSYGROUP"];
 
-/// The masters and the abilities of one side. The first connection finds them out.
+/// The masters and capabilities of one side, discovered over the first connection.
 #[derive(Default)]
 pub(crate) struct Facts {
     /// The `host:port` of each master.
@@ -34,10 +36,10 @@ pub(crate) struct Facts {
     /// Maps the first hash slot of each range to the index of its master in `masters`.
     slots: BTreeMap<u16, usize>,
     pub(crate) is_paxos: bool,
-    /// Whether the server has `PEXPIRETIME`, which came with Redis 7.0.
+    /// Whether the server supports `PEXPIRETIME`, added in Redis 7.0.
     pub(crate) has_expire_time: bool,
     pub(crate) has_field_expiry: bool,
-    /// Whether the members of sets can expire.
+    /// Whether set members can expire.
     pub(crate) has_member_expiry: bool,
     pub(crate) has_memory_usage: bool,
     pub(crate) word_bytes_max: usize,
@@ -58,7 +60,7 @@ impl Facts {
         self.slots.range(..=slot).next_back().map_or(0, |(_, master)| *master)
     }
 
-    /// Reads the reply to `CLUSTER SLOTS` from the node at `address`.
+    /// Parses the reply to `CLUSTER SLOTS` from the node at `address`.
     fn read_slots(&mut self, reply: Reply, address: &str) -> Parsed<()> {
         self.masters.clear();
         let mut slot_count = 0;
@@ -66,8 +68,8 @@ impl Facts {
             let [first, last, master] = replies::first(replies::array(range)?)?;
             let [host, port] = replies::first(replies::array(master)?)?;
             let host = match replies::text(host).unwrap_or_default() {
-                // An empty host means the host that was asked. If `address` is a Unix socket, that
-                // is this machine.
+                // An empty host means the host that was queried, which is this machine if `address`
+                // is a Unix socket.
                 host if host.is_empty() => {
                     address.rsplit_once(':').map_or("127.0.0.1", |(host, _)| host).to_owned()
                 }
@@ -102,13 +104,13 @@ pub(crate) struct Server<'a> {
     pub(crate) facts: Rc<Facts>,
     connections: Vec<Connection>,
     selected: u32,
-    /// Whether a closed connection may be replaced. False for listening connections, because a new
-    /// one gets only the login and the database.
+    /// Whether a closed connection may be replaced. False for listening connections, because
+    /// reconnecting restores only authentication and the selected database.
     may_reconnect: bool,
 }
 
 impl<'a> Server<'a> {
-    /// Finds the masters behind an endpoint, and what they can do.
+    /// Discovers the masters behind an endpoint, and their capabilities.
     pub(crate) async fn discover(side: Side, endpoint: &'a Endpoint) -> Result<Server<'a>> {
         let only_endpoint =
             || Facts { masters: vec![endpoint.address.clone()], ..Facts::default() };
@@ -123,7 +125,10 @@ impl<'a> Server<'a> {
             other => other,
         })?;
         if info.has("redis_mode", "sentinel") || info.has("server_mode", "sentinel") {
-            return Err(Error::Unfit(side, "it is a Sentinel; name the master instead".to_owned()));
+            return Err(Error::Unfit(
+                side,
+                "it is a Sentinel; specify the master instead".to_owned(),
+            ));
         }
         let bulk_max = first.setting(0, "proto-max-bulk-len").await?;
         let memory_usage = first.ask(0, &[b"MEMORY", b"USAGE", b""]).await?;
@@ -163,8 +168,8 @@ impl<'a> Server<'a> {
         let lost = |lost| Error::Lost(self.side, lost);
         let Endpoint { tls, tls_name, login, .. } = self.endpoint;
         let address = &self.facts.masters[master];
-        // Use a Unix socket only if the operator has named it. A server must not be able to direct
-        // the move to a local socket.
+        // Use a Unix socket only if the operator specified it. A server must not be able to
+        // redirect the migration to a local socket.
         let opened = if address.starts_with('/') && *address == self.endpoint.address {
             Connection::open_unix(address, CONNECT_WITHIN).await
         } else {
@@ -179,7 +184,7 @@ impl<'a> Server<'a> {
             let mut words: Vec<&[u8]> = vec![b"AUTH"];
             words.extend(login.iter().map(Vec::as_slice));
             let reply = connection.call(&words).await.map_err(lost)?;
-            // A server without a password answers `AUTH` with `ERR`. Ignore this error, as
+            // A server without a password replies to `AUTH` with `ERR`. Ignore this error, as
             // redis-cli does.
             if reply.error_word() != Some("ERR") {
                 replies::no_error(reply).map_err(refused)?;
@@ -192,8 +197,8 @@ impl<'a> Server<'a> {
         Ok(connection)
     }
 
-    /// Reconnects if Redis has closed an idle connection (its setting `timeout`). No reply is
-    /// outstanding here, so no command is sent twice.
+    /// Reconnects if Redis closed an idle connection (its `timeout` setting). No reply is
+    /// outstanding at this point, so no command is sent twice.
     async fn reconnect_if_closed(&mut self, master: usize) -> Result<()> {
         if self.may_reconnect && !self.connections[master].is_open() {
             self.connections[master] = self.connect(master).await?;
@@ -206,7 +211,8 @@ impl<'a> Server<'a> {
         Server::open(self.side, self.endpoint, Rc::clone(&self.facts)).await
     }
 
-    /// Like [`Server::open_another`], for connections that will get invalidations or messages.
+    /// Like [`Server::open_another`], for connections that will receive invalidations or Pub/Sub
+    /// messages.
     pub(crate) async fn open_for_listening(&self) -> Result<Server<'a>> {
         Ok(Server { may_reconnect: false, ..self.open_another().await? })
     }
@@ -244,7 +250,7 @@ impl<'a> Server<'a> {
         self.ask(self.facts.master_of(resp::hash_slot(words[1])), words).await
     }
 
-    /// Sends one command to each master. Fails at the first error reply.
+    /// Sends one command to every master. Fails on the first error reply.
     pub(crate) async fn tell_all(&mut self, words: &[&[u8]]) -> Result<()> {
         for master in 0..self.connections.len() {
             self.get(master, words, replies::no_error).await?;
@@ -252,15 +258,15 @@ impl<'a> Server<'a> {
         Ok(())
     }
 
-    /// Whether the server has this command. It calls the command without arguments, because the
-    /// user may lack the right to `COMMAND`.
+    /// Whether the server supports this command. Probes it by calling it without arguments, because
+    /// the user may not have permission to run `COMMAND`.
     async fn knows(&mut self, command: &[u8]) -> Result<bool> {
         let reply = self.ask(0, &[command]).await?;
         Ok(!matches!(reply, Reply::Error(said) if said.starts_with("ERR unknown command")))
     }
 
-    /// Returns a setting of a master, or `None` if it does not show it. Most providers forbid
-    /// `CONFIG GET`.
+    /// Returns a master's setting, or `None` if the master does not expose it. Most hosting
+    /// providers disable `CONFIG GET`.
     pub(crate) async fn setting(&mut self, master: usize, name: &str) -> Result<Option<String>> {
         let pairs = replies::array(self.ask(master, &[b"CONFIG", b"GET", name.as_bytes()]).await?);
         Ok(pairs.and_then(|pairs| replies::text(replies::field(&pairs, name))).ok())
@@ -274,7 +280,7 @@ impl<'a> Server<'a> {
         Ok(Info(text))
     }
 
-    /// Returns the numbers of all databases that have keys.
+    /// Returns the numbers of all non-empty databases.
     pub(crate) async fn used_databases(&mut self) -> Result<BTreeSet<u32>> {
         // A paxos-node may lag. It catches up before a read such as `DBSIZE`, but not before
         // `INFO`.
@@ -283,7 +289,7 @@ impl<'a> Server<'a> {
         Ok(info.lines("db").filter_map(|(number, _)| number.parse().ok()).collect())
     }
 
-    /// Selects the database `db`. If the endpoint names a database, selects that one instead.
+    /// Selects database `db`, or the endpoint's database if it specifies one.
     pub(crate) async fn select(&mut self, db: u32) -> Result<()> {
         let db = self.endpoint.database.unwrap_or(db);
         if db == self.selected {
@@ -291,7 +297,7 @@ impl<'a> Server<'a> {
         }
         self.tell_all(&[b"SELECT", &word(db)]).await.map_err(|error| match error {
             Error::Refused(side, said) => {
-                let advice = "a URL that ends with /N moves only database N";
+                let advice = "a URL ending in /N migrates only database N";
                 Error::Unfit(side, format!("it has no database {db} ({said}); {advice}"))
             }
             other => other,
@@ -300,7 +306,7 @@ impl<'a> Server<'a> {
         Ok(())
     }
 
-    /// Calls `found` for each key of the selected database, perhaps more than once.
+    /// Calls `found` for each key in the selected database, possibly more than once.
     pub(crate) async fn scan(&mut self, pattern: &str, found: &mut dyn FnMut(&[u8])) -> Result<()> {
         for master in 0..self.connections.len() {
             let mut next = Some(Bytes::from("0"));
@@ -317,7 +323,8 @@ impl<'a> Server<'a> {
         Ok(())
     }
 
-    /// Returns a reply for each command, in their order. The only errors among them are [`ERRORS_OF_KEYS`].
+    /// Executes the pipeline and returns one reply per command, in order. The only error replies it
+    /// returns are [`ERRORS_OF_KEYS`].
     pub(crate) async fn call(&mut self, pipeline: &Pipeline) -> Result<Vec<Reply>> {
         for master in 0..self.connections.len() {
             self.reconnect_if_closed(master).await?;

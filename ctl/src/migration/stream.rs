@@ -1,6 +1,7 @@
-//! A stream with its consumer groups. It is copied by commands, because `DUMP` differs between versions.
+//! A stream and its consumer groups. It is copied with ordinary commands, because the `DUMP` format
+//! differs between versions.
 //!
-//! No command sets the time at which a consumer was last seen. So all consumers of the copy look new.
+//! No command can set a consumer's last-seen time, so all consumers in the copy appear new.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -15,8 +16,7 @@ use crate::migration::replies::{self, Parsed, array, field, first, integer, pars
 
 const PENDING_PER_PAGE: usize = 1_000;
 
-/// The id of a stream entry. The upper 64 bits are its time, and the lower ones its sequence
-/// number.
+/// A stream entry ID. The upper 64 bits are its timestamp and the lower 64 its sequence number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Id(u128);
 
@@ -45,15 +45,15 @@ impl FromStr for Id {
     }
 }
 
-/// Returns the id after the highest one in `map`, where the next page begins. `None` if there is no
-/// such id.
+/// Returns the ID after the highest one in `map`, where the next page starts. `None` if there is no
+/// such ID.
 fn id_after<T>(map: &BTreeMap<Id, T>) -> Option<Id> {
     map.last_key_value()?.0.0.checked_add(1).map(Id)
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Stream {
-    /// The names and values of each entry.
+    /// The field names and values of each entry.
     entries: BTreeMap<Id, Vec<Bytes>>,
     groups: Vec<Group>,
     last_id: Id,
@@ -78,8 +78,8 @@ struct Delivery {
     count: i64,
 }
 
-/// The part of a stream that is read next. The header comes last, so that its `last_id` is at least
-/// as high as each id that was read.
+/// The part of a stream to read next. The header is read last, so that its `last_id` is at least as
+/// high as every ID read before it.
 #[derive(Clone, Copy, Debug)]
 enum Step {
     Entries { from: Id },
@@ -96,7 +96,7 @@ impl Default for Step {
 }
 
 impl Stream {
-    /// Adds the commands for the next part. `count` is the length of a page of entries.
+    /// Appends the commands that read the next part. `count` is the number of entries per page.
     pub(crate) fn ask(&self, key: &[u8], count: usize, out: &mut Pipeline) {
         match self.next {
             Step::Entries { from } => {
@@ -115,7 +115,8 @@ impl Stream {
         }
     }
 
-    /// Adds the replies to the commands of [`Stream::ask`]. Returns true if the stream is complete.
+    /// Adds the replies to the commands from [`Stream::ask`]. Returns true if the stream is
+    /// complete.
     pub(crate) fn add(&mut self, mut replies: Vec<Reply>, count: usize) -> Parsed<bool> {
         let items = array(replies.remove(0))?;
         let item_count = items.len();
@@ -157,8 +158,8 @@ impl Stream {
         if group < self.groups.len() { Step::Consumers { group } } else { Step::Header }
     }
 
-    /// Reads the reply to `XINFO STREAM`. Fills in the counters that Redis 6 lacks, and corrects
-    /// values that no command could set at the target.
+    /// Parses the reply to `XINFO STREAM`. Fills in the counters that Redis 6 does not have, and
+    /// corrects values that no command could set on the target.
     fn add_header(&mut self, header: &[Reply]) -> Parsed<()> {
         self.last_id = parse(field(header, "last-generated-id"))?;
         let length = self.entries.len() as i64;
@@ -172,7 +173,7 @@ impl Stream {
         Ok(())
     }
 
-    /// Returns the ids that are pending, although their entries were deleted or trimmed.
+    /// Returns the IDs that are still pending although their entries were deleted or trimmed.
     fn deleted_pending(&self) -> BTreeSet<Id> {
         let pending = self.groups.iter().flat_map(|group| group.pending.keys().copied());
         pending.filter(|id| !self.entries.contains_key(id)).collect()
@@ -189,7 +190,7 @@ impl Stream {
         entries.chain(deliveries.map(|it| size_of::<Delivery>() + it.consumer.len()))
     }
 
-    /// Returns the id of each entry, and its words: name, value, name, value and so on.
+    /// Returns each entry's ID and its alternating field names and values.
     pub(crate) fn entries(&self) -> impl Iterator<Item = (Id, &[Bytes])> {
         self.entries.iter().map(|(id, words)| (*id, &words[..]))
     }
@@ -202,7 +203,7 @@ impl Stream {
         self.groups.iter().flat_map(|group| &group.consumers)
     }
 
-    /// Returns each pending entry, and the time of its delivery.
+    /// Returns each pending entry and its delivery time.
     pub(crate) fn deliveries(&self) -> impl Iterator<Item = (impl Hash, i64)> {
         self.groups.iter().flat_map(|Group { name, pending, .. }| {
             pending.iter().map(move |(id, it)| ((name, id, &it.consumer, it.count), it.unix_ms))
@@ -222,9 +223,9 @@ impl Stream {
         )
     }
 
-    /// Adds the commands that create this stream. The key must not exist.
+    /// Appends the commands that create this stream. The key must not exist.
     pub(crate) fn write(&self, key: &[u8], out: &mut Pipeline) {
-        // Some ids need a placeholder entry, which is removed below. Only an existing entry can
+        // Some IDs need a placeholder entry, which is removed below. Only an existing entry can
         // become pending, and `XADD` needs an entry to create an empty stream.
         let mut placeholders = self.deleted_pending();
         if self.entries.is_empty() {
@@ -242,8 +243,8 @@ impl Stream {
         for group in &self.groups {
             group.write(key, out);
         }
-        // Remove the placeholders, with `XTRIM` where possible. `XDEL` raises the highest deleted
-        // id, and no command can reset this id to 0.
+        // Remove the placeholders, using `XTRIM` where possible. `XDEL` raises the maximum deleted
+        // ID, which no command can reset to 0.
         for id in placeholders.iter().filter(|id| self.is_behind_first(**id)) {
             out.push(&[b"XDEL", key, &word(id)]);
         }
@@ -268,7 +269,7 @@ impl Stream {
 }
 
 impl Group {
-    /// Reads one item of `XINFO GROUPS`.
+    /// Parses one item of `XINFO GROUPS`.
     fn new(item: Reply) -> Parsed<Group> {
         let pairs = array(item)?;
         Ok(Group {
@@ -283,8 +284,9 @@ impl Group {
     fn add_pending(&mut self, items: Vec<Reply>, now_ms: i64) -> Parsed<()> {
         for item in items {
             let [id, consumer, idle_ms, count] = first(array(item)?)?;
-            // After `XNACK` of Redis 8.8, an entry has no consumer and no idle time. Its copy belongs to a
-            // consumer with an empty name, and has been idle for so long that anyone can claim it.
+            // After `XNACK` (Redis 8.8), an entry has no consumer and no idle time. Its copy is
+            // assigned to a consumer with an empty name, with an idle time so long that any
+            // consumer can claim it.
             let consumer = string(consumer)?;
             let idle_ms = integer(idle_ms)?;
             let unix_ms = if idle_ms < 0 { 0 } else { (now_ms - idle_ms).max(0) };

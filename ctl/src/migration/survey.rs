@@ -1,4 +1,4 @@
-//! The dry run: will the data and the programs of the source work at the target?
+//! The dry run: checks whether the source's data and applications will work on the target.
 
 use std::collections::BTreeMap;
 
@@ -17,16 +17,16 @@ use crate::migration::replies::{self, Info};
 use crate::migration::server::Server;
 use crate::migration::worker::Worker;
 
-/// The memory that an empty Paxos cluster reports as used.
+/// The memory usage that an empty Paxos cluster reports.
 const EMPTY_CLUSTER_BYTES: u64 = 1 << 20;
-/// A command without any of these flags only describes or administers a server.
+/// A command with none of these flags is purely informational or administrative.
 const FLAGS_OF_DATA: [&str; 4] = ["write", "readonly", "pubsub", "module"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Level {
     Ok,
     Warning,
-    /// The move would fail, or programs would fail after it.
+    /// The migration would fail, or applications would fail after it.
     Problem,
 }
 
@@ -54,7 +54,7 @@ pub async fn run(plan: &Plan, operator: &dyn Operator) -> Result<Vec<Finding>> {
     findings.check_eviction(&source, &target);
     let omissions = omissions::list(plan, &mut copier).await?;
     if !omissions.iter().any(|it| it.topic == "modules") {
-        findings.add(Level::Ok, "modules", "the source has loaded none");
+        findings.add(Level::Ok, "modules", "none are loaded on the source");
     }
     for omission in omissions {
         findings.add(Level::Warning, omission.topic, omission.text);
@@ -63,7 +63,7 @@ pub async fn run(plan: &Plan, operator: &dyn Operator) -> Result<Vec<Finding>> {
     Ok(findings.0)
 }
 
-/// Returns the flags of a command, or `None` if the server does not know it.
+/// Returns a command's flags, or `None` if the server does not know the command.
 async fn flags_of(server: &mut Server<'_>, command: &str) -> Result<Option<Vec<String>>> {
     let parse = |reply| match replies::first(replies::array(reply)?)? {
         [Reply::Nil] => Ok(None),
@@ -79,7 +79,7 @@ async fn flags_of(server: &mut Server<'_>, command: &str) -> Result<Option<Vec<S
     server.get(0, &[b"COMMAND", b"INFO", command.as_bytes()], parse).await
 }
 
-/// Formats a number of bytes. It rounds up, so that needed memory never looks smaller than it is.
+/// Formats a byte count, rounding up so that required memory is never understated.
 fn size(bytes: u64) -> String {
     match bytes.div_ceil(1 << 10) {
         kibibytes @ ..1_024 => format!("{kibibytes} KiB"),
@@ -116,7 +116,8 @@ impl Findings {
                 continue;
             }
             let words = name.replace('|', " ").to_uppercase();
-            let text = format!("the target lacks {words} (calls at the source: {count})");
+            let text =
+                format!("the target does not support {words} (calls on the source: {count})");
             match flags_of(source, name).await {
                 Ok(Some(flags)) if !FLAGS_OF_DATA.iter().any(|flag| has(&flags, flag)) => {
                     of_tools.push(words);
@@ -125,26 +126,31 @@ impl Findings {
             }
         }
         let text = format!(
-            "the target has {working_count} of the {} commands that the source has executed since its start",
+            "the target supports {working_count} of the {} commands that the source has executed \
+             since startup",
             used.len()
         );
         self.add(Level::Ok, "commands", text);
-        // No server says which commands its scripts have called.
+        // Servers do not report which commands their scripts have called.
         let runs_scripts = used.keys().any(|it| it.starts_with("eval") || it.starts_with("fcall"));
         if runs_scripts && target.facts.is_paxos {
-            let text = "here a script can call commands on data, PING, ECHO, TIME, SELECT, and an INFO \
-                        with few fields; the source does not show whether its scripts need more";
+            let text = "on the target, scripts can call data commands, PING, ECHO, TIME, SELECT, \
+                        and a reduced INFO; the source does not report whether its scripts need \
+                        more";
             self.add(Level::Warning, "scripts", text);
         }
         if !of_tools.is_empty() {
-            let text =
-                format!("the target lacks these, which mostly tools use: {}", of_tools.join(", "));
+            let text = format!(
+                "the target does not support these commands, which are mostly used by tools: \
+                     {}",
+                of_tools.join(", ")
+            );
             self.add(Level::Warning, "commands", text);
         }
         Ok(())
     }
 
-    /// Returns an estimate of the memory that the keys need.
+    /// Checks the keys, and returns an estimate of the memory they need.
     async fn check_keys(&mut self, plan: &Plan, copier: &mut Copier<'_>) -> Result<u64> {
         let Listing { source, target } = copier.list().await?;
         for key in source {
@@ -157,14 +163,14 @@ impl Findings {
         let is_resumed = Mark::of(plan).was_left(&mut copier.sides().target).await?;
         let (level, text) = match plan.existing {
             _ if target.is_empty() => (Level::Ok, "it has no keys".to_owned()),
-            Existing::Keep => (Level::Ok, format!("its {own} keys stay")),
+            Existing::Keep => (Level::Ok, format!("its {own} keys will be kept")),
             Existing::Replace => {
-                (Level::Warning, format!("{common} keys are replaced, and {own} stay"))
+                (Level::Warning, format!("{common} keys will be replaced, and {own} kept"))
             }
             Existing::Refuse if !is_resumed => {
                 (Level::Problem, format!("it has {} keys; add --replace or --delete", target.len()))
             }
-            _ => (Level::Warning, format!("{common} keys are replaced, and {own} are deleted")),
+            _ => (Level::Warning, format!("{common} keys will be replaced, and {own} deleted")),
         };
         self.add(level, "target", text);
 
@@ -173,7 +179,7 @@ impl Findings {
         let ledger = &copier.ledger;
         let mut text = format!("{} can be copied", ledger.all_seen().count());
         if let Some((key, seen)) = ledger.all_seen().max_by_key(|(_, seen)| seen.memory_bytes) {
-            text += &format!("; {key} is the largest, with {}", size(seen.memory_bytes as u64));
+            text += &format!("; {key} is the largest, at {}", size(seen.memory_bytes as u64));
         }
         self.add(Level::Ok, "keys", text);
         let mut needed_bytes = ledger.all_seen().map(|(_, seen)| seen.memory_bytes as u64).sum();
@@ -181,7 +187,7 @@ impl Findings {
         if plan.copies_functions() {
             let source = &mut copier.sides().source;
             for code in Found::at(source).await?.into_supported(&mut unsupported).values() {
-                // A server keeps more than the text of a library.
+                // A server stores more than just a library's source code.
                 needed_bytes += 1_024 + 2 * code.len() as u64;
             }
         }
@@ -192,7 +198,8 @@ impl Findings {
         let old_count = copier.ledger.unsupported_keys().filter(|key| target.contains(key)).count();
         if old_count > 0 {
             let text = format!(
-                "it has {old_count} of the keys that cannot be copied; --skip-unsupported deletes them there"
+                "it has {old_count} of the keys that cannot be copied; --skip-unsupported deletes \
+                 them from the target"
             );
             self.add(Level::Warning, "target", text);
         }
@@ -205,7 +212,7 @@ impl Findings {
     fn check_surplus(&mut self, surplus: &Surplus) {
         let names = surplus.names_to_delete().join(", ");
         if !names.is_empty() {
-            let text = format!("these libraries are deleted at the target: {names}");
+            let text = format!("these libraries will be deleted on the target: {names}");
             self.add(Level::Warning, "functions", text);
         } else if let Some(text) = surplus.warning() {
             self.add(Level::Warning, "functions", text);
@@ -229,10 +236,10 @@ impl Findings {
         let level = if needed_bytes <= free_bytes / 2 {
             Level::Ok
         } else if needed_bytes <= free_bytes {
-            text += "; little is left for their growth";
+            text += "; this leaves little room for growth";
             Level::Warning
         } else if replaces_all && needed_bytes + empty_bytes <= limit {
-            text += "; they fit only if its present keys are replaced early enough";
+            text += "; they fit only if its existing keys are replaced early enough";
             Level::Warning
         } else {
             Level::Problem
@@ -243,10 +250,10 @@ impl Findings {
     fn check_eviction(&mut self, source: &Info, target: &Info) {
         let evicts =
             |it: &Info| it.sum("maxmemory") > 0 && !it.has("maxmemory_policy", "noeviction");
-        let refuses = "but a full target refuses writes instead";
+        let refuses = "but the target rejects writes instead when it is full";
         let (level, text) = match source.sum("evicted_keys") {
             _ if evicts(target) => {
-                (Level::Warning, "the target deletes keys when it is full".to_owned())
+                (Level::Warning, "the target evicts keys when it is full".to_owned())
             }
             _ if !evicts(source) => (Level::Ok, "neither side evicts keys".to_owned()),
             0 => (Level::Warning, format!("the source may evict keys, {refuses}")),
@@ -257,12 +264,18 @@ impl Findings {
 
     async fn check_feed(&mut self, plan: &Plan, source: &mut Server<'_>) -> Result<()> {
         match Feed::open(source).await {
-            Ok(_) => {
-                self.add(Level::Ok, "follow", "programs may run during the copy, with --follow")
-            }
+            Ok(_) => self.add(
+                Level::Ok,
+                "follow",
+                "with --follow, applications can keep running during the copy",
+            ),
             Err(Error::CannotFollow(said)) => {
                 let level = if plan.follows { Level::Problem } else { Level::Warning };
-                self.add(level, "follow", format!("programs must stop before the copy: {said}"));
+                self.add(
+                    level,
+                    "follow",
+                    format!("applications must be stopped before the copy: {said}"),
+                );
             }
             Err(other) => return Err(other),
         }

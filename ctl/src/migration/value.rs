@@ -1,4 +1,4 @@
-//! The content of one key in memory, and the commands that create it.
+//! The in-memory value of one key, and the commands that recreate it.
 
 use std::collections::HashSet;
 
@@ -7,12 +7,12 @@ use bytes::Bytes;
 use crate::migration::pipeline::{Pipeline, word};
 use crate::migration::stream::Stream;
 
-/// The fixed amounts that each key and each element add to [`Size::weight_bytes`], besides their
-/// own length.
+/// Fixed overheads that each key and each element add to [`Size::weight_bytes`], on top of their
+/// length.
 const KEY_BYTES: usize = 48;
 const ELEMENT_BYTES: usize = 24;
 
-/// A Unix time in milliseconds, or `None` for never.
+/// An expiry time in Unix milliseconds, or `None` for no expiry.
 pub(crate) type Deadline = Option<i64>;
 
 #[derive(Debug)]
@@ -26,11 +26,11 @@ pub(crate) enum Content {
     Absent,
     String(Bytes),
     List(Vec<Bytes>),
-    /// A hash, a set or a sorted set. An element can be in the list twice, because a scan may
-    /// repeat it.
+    /// A hash, set or sorted set. The list may contain duplicates, because a scan can return an
+    /// element more than once.
     Scanned(Scanned, Vec<Element>),
     Stream(Box<Stream>),
-    /// A value of a module's type, which cannot be copied. The text is the name of the type.
+    /// A value of a module-defined type, which cannot be copied. Contains the type's name.
     Foreign(String),
 }
 
@@ -44,14 +44,14 @@ pub(crate) enum Scanned {
 #[derive(Debug)]
 pub(crate) struct Element {
     pub(crate) name: Bytes,
-    /// The value of a field, or a score. Empty in a set.
+    /// A field's value or a member's score. Empty in a set.
     pub(crate) value: Bytes,
     pub(crate) deadline: Deadline,
 }
 
 #[derive(Default)]
 pub(crate) struct Size {
-    /// An estimate of the work to copy the key: its bytes, plus a fixed amount for each element.
+    /// An estimate of the cost of copying the key: its size plus a fixed overhead per element.
     pub(crate) weight_bytes: usize,
     /// The length of the longest element, string or key name. It must fit into one command.
     pub(crate) element_bytes_max: usize,
@@ -76,9 +76,9 @@ impl Value {
         size
     }
 
-    /// Whether a server is sure to hold exactly this value after [`Value::write`]. A key may change
-    /// between two pages of its read. Then a scan can return one name with two values, and the
-    /// parts of a stream may not fit together.
+    /// Whether a server is guaranteed to hold exactly this value after [`Value::write`]. If a key
+    /// changes between two pages of a read, a scan can return one name with two values, and the
+    /// parts of a stream may be inconsistent.
     pub(crate) fn is_consistent(&self) -> bool {
         match &self.content {
             Content::Scanned(Scanned::Hash | Scanned::SortedSet, elements) => {
@@ -90,7 +90,7 @@ impl Value {
         }
     }
 
-    /// Adds the commands that give `key` this value, whatever it holds now.
+    /// Appends the commands that set `key` to this value, regardless of its current contents.
     pub(crate) fn write(&self, key: &[u8], out: &mut Pipeline) {
         out.at(key);
         if let Content::String(bytes) = &self.content {
@@ -121,7 +121,8 @@ impl Value {
             }
             Content::Stream(stream) => stream.write(key, out),
         }
-        // The deadline comes last. Otherwise the key could expire, and a later part would create it again.
+        // Set the expiry time last. Otherwise the key could expire midway and be recreated by a
+        // later command.
         if let Some(ms) = self.deadline {
             out.push(&[b"PEXPIREAT", key, &word(ms)]);
         }

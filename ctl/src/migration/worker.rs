@@ -1,4 +1,4 @@
-//! Does one task for a batch of keys, with its own connections to both sides.
+//! Runs one task on a batch of keys, over dedicated connections to both sides.
 
 use futures_util::future::try_join;
 use redis_client::resp::Reply;
@@ -13,10 +13,10 @@ use crate::migration::replies::{self, Parsed};
 use crate::migration::server::Server;
 use crate::migration::value::{Content, Scanned, Value};
 
-/// A worker holds about this much data at a time, or one larger key.
+/// A worker holds about this much data at a time, unless a single key is larger.
 const GROUP_BYTES: usize = 4 << 20;
 /// [`Task::Add`] builds a key under a temporary name: the key's name with this suffix. A prefix
-/// could be outside the key patterns that the user may write.
+/// could be outside the key patterns that the user is permitted to write.
 const UNFINISHED: &[u8] = b":paxosctl:part";
 
 pub(crate) struct Worker<'a> {
@@ -24,8 +24,7 @@ pub(crate) struct Worker<'a> {
     pub(crate) target: Server<'a>,
 }
 
-/// A value of the source that the target can hold, or the outcome with which the task for this key
-/// ends.
+/// A source value that the target can store, or the outcome that ends the task for this key.
 type Checked = Result<(Value, Option<Seen>), Outcome>;
 
 impl Worker<'_> {
@@ -76,7 +75,7 @@ impl Worker<'_> {
     }
 
     fn check(&self, task: Task, key: &[u8], value: Parsed<Value>) -> Checked {
-        let value = value.map_err(|said| Outcome::Failed(format!("the source answers: {said}")))?;
+        let value = value.map_err(|said| Outcome::Failed(format!("the source replied: {said}")))?;
         let (size, digest) = (value.size(key), Digest::of(&value));
         let bytes_max = self.target.facts.word_bytes_max;
         let reason = match &value.content {
@@ -86,14 +85,17 @@ impl Worker<'_> {
             Content::Absent => return Err(Outcome::Done(None)),
             Content::Foreign(name) => format!("the type {name} belongs to a module"),
             _ if size.element_bytes_max > bytes_max => {
-                format!("the target accepts no string or element above {bytes_max} bytes")
+                format!(
+                    "the target does not accept strings or elements larger than {bytes_max} bytes"
+                )
             }
             Content::Scanned(Scanned::Set, _) if digest.has_expiring_fields() => {
-                "the target has no expiry of set members".to_owned()
+                "the target does not support set member expiry".to_owned()
             }
             _ if digest.has_expiring_fields() && !self.target.facts.has_field_expiry => {
-                "the target has no expiry of hash fields, which needs Redis 7.4 or Valkey 9"
-                    .to_owned()
+                "the target does not support hash field expiry, which requires Redis 7.4 or Valkey \
+                 9"
+                .to_owned()
             }
             _ => {
                 let memory_bytes = match task {
@@ -130,7 +132,8 @@ impl Worker<'_> {
         Ok(())
     }
 
-    /// Returns the current Unix time by the clock of the source or the target, whichever is later.
+    /// Returns the current Unix time according to the source's or the target's clock, whichever is
+    /// later.
     pub(crate) fn now_ms(&self) -> i64 {
         self.source.facts.now_ms().max(self.target.facts.now_ms())
     }
@@ -152,8 +155,9 @@ impl Worker<'_> {
         }
     }
 
-    /// Writes and compares each value under a temporary name, and then renames it with `RENAMENX`.
-    /// So programs never see an incomplete key, and a key that they create meanwhile stays.
+    /// Writes and verifies each value under a temporary name, then renames it with `RENAMENX`. This
+    /// way, applications never see an incomplete key, and a key that they create in the meantime is
+    /// preserved.
     async fn add(&mut self, keys: &[&[u8]], values: &mut [Checked]) -> Result<()> {
         let names: Vec<Vec<u8>> = keys.iter().map(|key| [key, UNFINISHED].concat()).collect();
         let names: Vec<&[u8]> = names.iter().map(Vec::as_slice).collect();
@@ -182,5 +186,5 @@ impl Worker<'_> {
 }
 
 fn failed_at_target(said: &str) -> Outcome {
-    Outcome::Failed(format!("the target answers: {said}"))
+    Outcome::Failed(format!("the target replied: {said}"))
 }

@@ -8,8 +8,8 @@ use hosts::Host;
 use super::repeats;
 use crate::error::{Error, code_and_word, word};
 
-/// Returns the text of an error. Equal errors and hints of several `hosts` appear once. `complete` adds
-/// missing options to the commands in the hints.
+/// Formats an error. Errors and hints that are identical across several `hosts` appear once.
+/// `complete` adds missing options to the commands in hints.
 pub(super) fn describe(error: &Error, hosts: &[Host], complete: impl Fn(&str) -> String) -> String {
     let errors = with_others(error);
     let comparable_text =
@@ -20,7 +20,7 @@ pub(super) fn describe(error: &Error, hosts: &[Host], complete: impl Fn(&str) ->
     {
         let error = errors[group.first];
         let head = format!("error[{}] {}", code_and_word(error.kind).1, group.names.join(", "));
-        // Indent all further lines, so that a quoted text cannot pass for an error or a hint.
+        // Indent continuation lines, so that quoted text cannot be mistaken for an error or a hint.
         let doing = group.for_all(&*error.doing).replace('\n', "\n  ");
         let _ = writeln!(text, "{}: {doing}", head.trim_end());
         for cause in repeats::sentences(hosts, &error.causes) {

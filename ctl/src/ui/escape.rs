@@ -1,29 +1,28 @@
-//! Escapes the characters that control a terminal. Most texts contain words from hosts, and an
-//! attacker may control a host. On the terminal, such words could hide or forge output, or write to
-//! the clipboard.
+//! Escapes terminal control characters. Most output includes text from hosts, and an attacker may
+//! control a host. Unescaped, such text could hide or forge output, or write to the clipboard.
 
 use std::io::{self, Write};
 use std::sync::LazyLock;
 
 use serde_json::ser::{Formatter, Serializer};
 
-/// The character that begins each terminal code.
+/// The character that starts every terminal escape sequence.
 const ESCAPE: &str = "\x1b";
 
-/// Stands for the escape character in the colour codes of this program, until a text is printed. It is
-/// random, so a host cannot send it.
+/// Stands in for the escape character in our own color codes until the text is printed. It is
+/// random, so a host cannot forge it.
 static OWN_ESCAPE: LazyLock<String> = LazyLock::new(|| {
-    format!("<{}>", deploy::digest::random(16).expect("the system has random bytes"))
+    format!("<{}>", deploy::digest::random(16).expect("the system provides random bytes"))
 });
 
-/// Adds the terminal codes for `style` before and after `text`.
+/// Wraps `text` in the escape sequences for `style`.
 pub(super) fn styled(text: &str, style: anstyle::Style) -> String {
     let own = |code: String| code.replace(ESCAPE, &OWN_ESCAPE);
     format!("{}{text}{}", own(style.render().to_string()), own(style.render_reset().to_string()))
 }
 
 /// Returns whether `c` is a control character, a line separator, or a character that changes the
-/// direction of the text.
+/// text direction.
 fn is_control(c: char) -> bool {
     let is_format = matches!(
         c,
@@ -32,21 +31,21 @@ fn is_control(c: char) -> bool {
     c.is_control() || is_format
 }
 
-/// Escapes all control characters, also line breaks.
+/// Escapes all control characters, including line breaks.
 pub(super) fn line(text: &str) -> String {
     escape(text, |c| c.escape_default().to_string())
 }
 
-/// Escapes the control characters in a text of several lines, except line breaks and tabs. Turns the
-/// results of [`styled`] into terminal codes.
+/// Escapes the control characters in multi-line text, except line breaks and tabs. Converts the
+/// placeholders from [`styled`] into real escape sequences.
 pub(super) fn lines(text: &str) -> String {
     let is_kept = |c| matches!(c, '\n' | '\t');
     let text = escape(text, |c| if is_kept(c) { c.into() } else { c.escape_default().collect() });
     text.replace(&*OWN_ESCAPE, ESCAPE)
 }
 
-/// Writes `value` as JSON without control characters. It keeps no copy in memory, because escapes can
-/// make the answer of a host six times as long.
+/// Writes `value` as JSON with no raw control characters. It streams the output, because escaping
+/// can make a host's response six times as long.
 pub(super) fn write_json(out: impl Write, value: &impl serde::Serialize) -> io::Result<()> {
     Ok(value.serialize(&mut Serializer::with_formatter(out, EscapedJson))?)
 }
@@ -67,7 +66,7 @@ impl Formatter for EscapedJson {
     }
 }
 
-/// Replaces each control character by the result of `replace`.
+/// Replaces each control character with the result of `replace`.
 fn escape(text: &str, replace: impl Fn(char) -> String) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
@@ -80,8 +79,8 @@ fn escape(text: &str, replace: impl Fn(char) -> String) -> String {
 mod tests {
     use super::*;
 
-    /// Writes to the clipboard, returns to the start of the line, begins a terminal code with one
-    /// character, and reverses the text.
+    /// Writes to the clipboard, returns to the start of the line, starts an escape sequence with a
+    /// single character, and reverses the text direction.
     const HOSTILE: &str = "\x1b]52;c;cm0gLXJm\x07\rok\u{9b}2J\u{202e}é";
 
     #[test]

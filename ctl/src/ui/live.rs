@@ -1,5 +1,6 @@
-//! Output that changes in place, below all messages: the steps and bars of hosts, and the views of
-//! `run` and `status --watch`. Each of them is an item with a name, and is a bar of `indicatif`.
+//! Live output, which is redrawn in place below all messages: the hosts' steps and progress bars,
+//! and the views of `run` and `status --watch`. Each is a named item, implemented as an `indicatif`
+//! progress bar.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -15,10 +16,10 @@ use super::escape;
 use super::screen::Screen;
 use super::view::View;
 
-/// Each item is laid out again at this interval, so that it follows a resize.
+/// How often each item's layout is recomputed, so that it adapts when the terminal is resized.
 const LAY_OUT_EVERY: Duration = Duration::from_millis(200);
 
-/// A process has one terminal. The value is `None` while there is no live output.
+/// Global, because a process has only one terminal. `None` while there is no live output.
 static LIVE: Mutex<Option<Live>> = Mutex::new(None);
 
 struct Live {
@@ -27,7 +28,7 @@ struct Live {
     items: BTreeMap<String, ProgressBar>,
 }
 
-/// What a bar counts.
+/// The unit that a progress bar counts.
 #[derive(Clone, Copy, Debug)]
 pub enum Unit {
     Bytes,
@@ -36,7 +37,7 @@ pub enum Unit {
 }
 
 fn live() -> MutexGuard<'static, Option<Live>> {
-    LIVE.lock().expect("no holder of this lock panics")
+    LIVE.lock().expect("the lock is never poisoned")
 }
 
 /// Applies `change` to the item `name` of the live output, and draws it. A new item appears below the
@@ -71,7 +72,7 @@ pub(super) fn show(stream: fn() -> Term, name: &str, view: View, rows_max: usize
     });
 }
 
-/// Shows a bar on stderr as the item `name`. `label` is the text before the bar.
+/// Shows a progress bar on stderr as the item `name`. `label` is the text before the bar.
 pub(super) fn bar(name: &str, label: &str, done: u64, total: u64, unit: Unit) {
     let template = match unit {
         Unit::Bytes => "{msg} [{wide_bar}] {percent:>3}% of {total_bytes} {speed:>12}",
@@ -97,9 +98,9 @@ fn style(template: &str) -> ProgressStyle {
     ProgressStyle::with_template(template).expect("all templates are valid")
 }
 
-/// Removes the live output while `write` writes to the terminal, then draws it again.
+/// Hides the live output while `write` writes to the terminal, then redraws it.
 pub(super) fn suspend<T>(write: impl FnOnce() -> T) -> T {
-    // Do not hold the lock during `write`, which may wait for a pipe.
+    // Do not hold the lock during `write`, which may block on a pipe.
     let bars = live().as_ref().map(|live| live.bars.clone());
     match bars {
         Some(bars) => bars.suspend(write),

@@ -1,8 +1,10 @@
-//! The frame and the common style of a report: one HTML file without scripts and without other files.
+//! The skeleton and shared style of HTML reports. A report is a single self-contained file without
+//! scripts.
 
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
-/// `class` is that of the body. `style` is the CSS that only this report needs.
+/// Renders a report. `class` is the CSS class of the body, and `style` is CSS specific to this
+/// report.
 pub fn page(title: &str, class: &str, style: &'static str, content: Markup) -> String {
     let page = html! {
         (DOCTYPE)

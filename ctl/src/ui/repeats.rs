@@ -1,26 +1,27 @@
-//! Merges messages that say the same about several hosts. Two messages are the same if they differ only
-//! in the names, addresses and HTTP ports of their hosts. So no host can hide a message about another.
+//! Merges messages that say the same thing about several hosts. Messages are merged only if they
+//! differ in nothing but their hosts' names, addresses and HTTP ports, so one host cannot suppress
+//! a message about another.
 
 mod host_words;
 
 use api::messages::{Message, Part};
 use hosts::Host;
 
-/// Stands for the subject in the commands of a pattern. No host has this name.
+/// Placeholder for the subject host in a pattern's commands. No host can have this name.
 const ANY_HOST: &str = "*";
 
 /// One message about one or more hosts.
 #[derive(Debug)]
 pub struct Group<'a> {
-    /// The position of the first of the merged messages.
+    /// The index of the first merged message.
     pub first: usize,
     pub names: Vec<&'a str>,
     pattern: Vec<Part>,
     hosts: Vec<&'a Host>,
 }
 
-/// Groups the messages that are equal except for their host. Each message comes with the name of its
-/// host, if it has one. The groups keep the order of the messages.
+/// Groups messages that are identical apart from their host. Each message is paired with its host's
+/// name, if it has one. The groups preserve the order of the messages.
 pub fn group<'a>(
     hosts: &'a [Host],
     messages: impl IntoIterator<Item = (Option<&'a str>, Message)>,
@@ -29,7 +30,8 @@ pub fn group<'a>(
     for (index, (name, mut message)) in messages.into_iter().enumerate() {
         let host = hosts.iter().find(|host| Some(&*host.name) == name);
         if let Some(host) = host {
-            // Replace the host by placeholders, so that messages about different hosts can be equal.
+            // Replace the host with placeholders, so that messages about different hosts can
+            // compare equal.
             message = retarget_commands(message, &host.name, &[ANY_HOST]);
             message = map_texts(message, |text| host_words::pattern(text, host));
         }
@@ -53,7 +55,8 @@ pub fn group<'a>(
 }
 
 impl Group<'_> {
-    /// Rewrites a part of the first message for all hosts. The caller shows their names beside it.
+    /// Rewrites part of the first message so that it applies to all the group's hosts. The caller
+    /// prints their names next to it.
     pub fn for_all(&self, message: impl Into<Message>) -> String {
         let message = map_texts(message.into(), |text| host_words::generalize(text, &self.hosts));
         match self.hosts.first() {
@@ -63,8 +66,8 @@ impl Group<'_> {
     }
 }
 
-/// Merges the messages that are equal except for their host. The merged message names the other hosts
-/// itself: in its commands, or with "(the same for …)".
+/// Merges messages that are identical apart from their host. The merged message itself names the
+/// other hosts, either in its commands or with "(same for …)".
 pub fn sentences(hosts: &[Host], messages: &[Message]) -> Vec<Message> {
     let mut merged = Vec::new();
     for group in group(hosts, messages.iter().map(|it| (shown_subject(it), it.clone()))) {
@@ -73,7 +76,7 @@ pub fn sentences(hosts: &[Host], messages: &[Message]) -> Vec<Message> {
             && !others.is_empty()
         {
             if mentions(&message, name) {
-                message = message.and(format!(" (the same for {})", others.join(", ")));
+                message = message.and(format!(" (same for {})", others.join(", ")));
             }
             message = retarget_commands(message, name, &group.names);
         }
@@ -82,15 +85,15 @@ pub fn sentences(hosts: &[Host], messages: &[Message]) -> Vec<Message> {
     merged
 }
 
-/// Returns the host that `message` is about, if its text or a command in it names this host.
-/// Otherwise a merged message could not name the other hosts.
+/// Returns the host that `message` is about, but only if its text or one of its commands names that
+/// host. Otherwise a merged message would have no way to name the other hosts.
 fn shown_subject(message: &Message) -> Option<&str> {
     let name = message.subject.as_deref()?;
     let selects = |part: &Part| matches!(part, Part::Command(command) if command.hosts == [name]);
     (message.parts.iter().any(selects) || mentions(message, name)).then_some(name)
 }
 
-/// True if `message` has the name at a place that cannot take a list of hosts.
+/// True if `message` contains the name in a position that cannot take a list of hosts.
 fn mentions(message: &Message, name: &str) -> bool {
     message.parts.iter().any(|part| match part {
         Part::Text(text) => host_words::has_name(text, name),
@@ -98,7 +101,7 @@ fn mentions(message: &Message, name: &str) -> bool {
     })
 }
 
-/// Lets the commands that select only `subject` select `names` instead.
+/// Rewrites commands that select only `subject` to select `names` instead.
 fn retarget_commands(mut message: Message, subject: &str, names: &[&str]) -> Message {
     for part in &mut message.parts {
         if let Part::Command(command) = part
@@ -110,7 +113,7 @@ fn retarget_commands(mut message: Message, subject: &str, names: &[&str]) -> Mes
     message
 }
 
-/// Applies `change` to each text of `message`, and to each argument of its commands.
+/// Applies `change` to each text part of `message`, and to each argument of its commands.
 fn map_texts(mut message: Message, change: impl Fn(&str) -> String) -> Message {
     for part in &mut message.parts {
         match part {
@@ -146,17 +149,14 @@ pub(crate) mod tests {
             |id| message!("n{id} is down (10.0.0.{id}:7381): ", Verb::Start.on(&format!("n{id}")));
         assert_eq!(
             merged(&[down(1), "no leader".into(), down(10), down(1)]),
-            [
-                "n1 is down (10.0.0.1:7381): `paxosctl start -n n1,n10` (the same for n10)",
-                "no leader"
-            ]
+            ["n1 is down (10.0.0.1:7381): `paxosctl start -n n1,n10` (same for n10)", "no leader"]
         );
     }
 
     #[test]
     fn quoted_text_does_not_become_a_command_for_all_hosts() {
         let quoted = |name| message!("run 'stop -n {name}'").about(name);
-        assert_eq!(merged(&["n1", "n2"].map(quoted)), ["run 'stop -n n1' (the same for n2)"]);
+        assert_eq!(merged(&["n1", "n2"].map(quoted)), ["run 'stop -n n1' (same for n2)"]);
     }
 
     #[test]

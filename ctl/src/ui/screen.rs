@@ -1,13 +1,14 @@
-//! The part of the terminal on which `indicatif` draws the live output.
+//! The region of the terminal where `indicatif` draws the live output.
 //!
-//! By itself, `indicatif` leaves the cursor below its rows, and counts them to get back to the first
-//! one. This count is wrong after a resize, because most terminals then wrap their rows again. So the
-//! cursor waits in the first row here, and each frame replaces everything below it.
+//! By default, `indicatif` leaves the cursor below its rows, and counts them to return to the first
+//! one. That count is wrong after a resize, because most terminals reflow their rows. Here, the
+//! cursor instead rests on the first row, and each frame replaces everything below it.
 //!
-//! The size that the terminal reports may be outdated, and the terminal may be resized in the middle of
-//! a frame. So the way back to the first row must not depend on the width: see [`codes`].
+//! The size that the terminal reports may be outdated, and the terminal may be resized in the
+//! middle of a frame, so returning to the first row must not depend on the width: see [`codes`].
 //!
-//! No code reaches the history of a terminal. So rows stay there if a resize has pushed them off the top.
+//! Escape sequences cannot reach the scrollback, so rows that a resize pushes off the top remain
+//! there.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -19,13 +20,14 @@ use super::view::Space;
 
 const ERASE_ROW: &str = "\r\x1b[2K";
 const ERASE_BELOW: &str = "\x1b[J";
-/// Moves down, and scrolls if necessary. With `\n`, a frame would arrive in pieces, and flicker.
+/// Moves the cursor down, scrolling if necessary. With `\n`, a frame would arrive in pieces and
+/// flicker.
 const DOWN: &str = "\x1bD";
 const UP: &str = "\x1b[A";
 const WRAP_OFF: &str = "\x1b[?7l";
 const WRAP_ON: &str = "\x1b[?7h";
 
-/// All clones share the state.
+/// All clones share the same state.
 #[derive(Clone, Debug)]
 pub(super) struct Screen {
     term: Term,
@@ -34,9 +36,9 @@ pub(super) struct Screen {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The rows and columns of the terminal, when `indicatif` last asked for them.
+    /// The terminal's rows and columns when `indicatif` last queried them.
     size: (u16, u16),
-    /// The row that `indicatif` is writing, and the rows of the same frame before it.
+    /// The row that `indicatif` is writing, and the preceding rows of the same frame.
     row: String,
     rows: Vec<String>,
     /// The last complete frame.
@@ -53,19 +55,20 @@ impl Screen {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no holder of this lock panics")
+        self.state.lock().expect("the lock is never poisoned")
     }
 
-    /// Returns the room for a frame. After the live output has ended, the rows have no limit.
+    /// Returns the space available for a frame. Once the live output has ended, the number of rows
+    /// is unlimited.
     pub(super) fn space(&self) -> Space {
         let state = self.state();
         let (rows, columns) = state.size;
-        // The cursor needs the last row to erase what is below a frame.
+        // The last row is reserved for the cursor, to erase whatever is below a frame.
         let rows = usize::from(rows).saturating_sub(1).max(1);
         Space { columns: columns.into(), rows: (!state.has_ended).then_some(rows) }
     }
 
-    /// Replaces the live output by a last frame of any size, which is printed as ordinary text.
+    /// Replaces the live output with a final frame of any size, printed as ordinary text.
     pub(super) fn end(&self, make_last_frame: impl FnOnce()) {
         self.state().has_ended = true;
         make_last_frame();
@@ -85,14 +88,14 @@ impl Screen {
     }
 }
 
-/// Returns the codes that replace everything from the cursor on by `rows`, and return the cursor to its
-/// place.
+/// Returns the escape sequences that replace everything from the cursor onward with `rows`, and
+/// then restore the cursor position.
 ///
-/// The terminal cuts a row that is too long, so each row takes one line. The rows are drawn from the last
-/// to the first. So the cursor moves only across empty lines, which no resize can wrap.
+/// The terminal truncates overlong rows, so each row takes exactly one line. Rows are drawn from
+/// last to first, so that the cursor only moves across empty lines, which a resize cannot reflow.
 fn codes(rows: &[String], columns: usize) -> String {
-    // Erase the first row by itself. If one code erases the whole screen, tmux first copies the screen
-    // to its history.
+    // Erase the first row separately. If a single sequence erases the whole screen, tmux first
+    // copies the screen to its scrollback.
     let mut codes = format!("{ERASE_ROW}{DOWN}{ERASE_BELOW}{UP}{WRAP_OFF}");
     codes += &DOWN.repeat(rows.len());
     for row in rows.iter().rev() {
@@ -101,7 +104,7 @@ fn codes(rows: &[String], columns: usize) -> String {
     codes + WRAP_ON
 }
 
-/// Collects a frame, and draws it in `flush`. So the movements of the cursor need no action.
+/// Buffers a frame and draws it in `flush`, so cursor movements are no-ops.
 impl TermLike for Screen {
     fn width(&self) -> u16 {
         let (rows, columns) = self.term.size();
@@ -114,7 +117,7 @@ impl TermLike for Screen {
     }
 
     /// Appends `text` to the current row. The row is complete when it reaches the edge of the
-    /// terminal, because `indicatif` ends a row by filling it with spaces.
+    /// terminal, because `indicatif` ends a row by padding it with spaces.
     fn write_str(&self, text: &str) -> io::Result<()> {
         let mut state = self.state();
         state.row += text;
@@ -132,8 +135,8 @@ impl TermLike for Screen {
         Ok(())
     }
 
-    /// Draws the collected rows, if they or the size of the terminal have changed. Never fails,
-    /// because `indicatif` would panic, and a command must outlive its terminal.
+    /// Draws the buffered rows if they or the terminal size have changed. Never fails, because
+    /// `indicatif` would panic, and a command must survive the loss of its terminal.
     fn flush(&self) -> io::Result<()> {
         let mut state = self.state();
         state.row.clear();

@@ -1,31 +1,33 @@
-//! Lays out facts, tables and sentences for the size of a terminal. This module does no I/O.
+//! Lays out short status items (*facts*), tables and sentences to fit the terminal. This module
+//! does no I/O.
 //!
-//! In a narrow terminal, sentences and facts wrap, and tables lose their optional columns. A table that
-//! is still too wide continues below. In a low terminal, a live view loses its tips and notes first.
+//! In a narrow terminal, sentences and facts wrap, and tables drop their optional columns. A table
+//! that is still too wide continues below. In a terminal with few rows, a live view drops its tips
+//! and notes first.
 
 use console::measure_text_width;
 
 use super::{Cell, Style, paint};
 
-/// A longer cell does not widen its column. Otherwise one long word of a host would be repeated as
-/// spaces in every row.
+/// A longer cell does not widen its column. Otherwise one long string from a host would add padding
+/// to every row.
 const COLUMN_CHARS_MAX: usize = 200;
 const COLUMN_GAP: usize = 2;
 /// The width of `hint: `.
 const WRAP_INDENT: usize = 6;
 const FACT_GAP: &str = "   ";
 
-/// The room for a view.
+/// The space available for a view.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Space {
     pub(super) columns: usize,
-    /// `None` for ordinary output, which scrolls. There, a long command or path stays in one line,
-    /// so that the user can copy it.
+    /// `None` for ordinary, scrolling output, in which a long command or path stays on one line so
+    /// that the user can copy it.
     pub(super) rows: Option<usize>,
 }
 
 impl Space {
-    /// The room in a file or a pipe.
+    /// The space available in a file or pipe.
     pub(super) const UNLIMITED: Space = Space { columns: usize::MAX, rows: None };
 
     fn is_live(self) -> bool {
@@ -33,7 +35,7 @@ impl Space {
     }
 }
 
-/// The parts of an output, from top to bottom.
+/// A block of output, as a list of parts from top to bottom.
 #[derive(Debug, Default)]
 pub struct View {
     parts: Vec<(Rank, Part)>,
@@ -42,21 +44,22 @@ pub struct View {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rank {
     Essential,
-    /// Left out if a live view has too few rows.
+    /// Omitted if a live view has too few rows.
     Note,
-    /// Like a note, but it is also left out when the live view has ended.
+    /// Like a note, but also omitted once the live view has ended.
     Tip,
 }
 
 #[derive(Debug)]
 enum Part {
-    /// Pieces of text with `gap` between them. Further rows are indented by the width of `label`.
+    /// Pieces of text separated by `gap`. Continuation rows are indented by the width of `label`.
     Flow {
         label: String,
         pieces: Vec<Cell>,
         gap: &'static str,
     },
-    /// The first row has the titles. `optional` has the numbers of the columns that may be left out.
+    /// The first row holds the titles. `optional` holds the indexes of the columns that may be
+    /// omitted.
     Table {
         rows: Vec<Vec<Cell>>,
         optional: Vec<usize>,
@@ -65,23 +68,25 @@ enum Part {
 }
 
 impl View {
-    /// Adds a line of short facts. The line wraps between two facts.
+    /// Adds a line of short facts. The line wraps only between facts.
     pub fn facts(&mut self, facts: impl IntoIterator<Item = impl Into<Cell>>) {
         self.parts.push((Rank::Essential, Part::facts(facts)));
     }
 
-    /// Adds a sentence after a label such as `hint: `. Commands in backticks wrap only if they must.
+    /// Adds a sentence after a label such as `hint: `. Commands in backticks wrap only if
+    /// unavoidable.
     pub fn text(&mut self, label: &str, text: impl Into<Cell>) {
         self.parts.push((Rank::Essential, Part::text(label, &text.into())));
     }
 
-    /// Adds a line of short sentences, each with its own style. The line wraps between two of them.
+    /// Adds a line of short sentences, each with its own style. The line wraps only between
+    /// sentences.
     pub fn sentences(&mut self, sentences: impl Into<Vec<Cell>>) {
         let part = Part::Flow { label: String::new(), pieces: sentences.into(), gap: " " };
         self.parts.push((Rank::Essential, part));
     }
 
-    /// Adds a line of facts that a low terminal may leave out.
+    /// Adds a line of facts that may be omitted if the terminal has too few rows.
     pub fn note(&mut self, facts: impl IntoIterator<Item = impl Into<Cell>>) {
         self.parts.push((Rank::Note, Part::facts(facts)));
     }
@@ -90,13 +95,13 @@ impl View {
         self.note([""]);
     }
 
-    /// Adds a sentence that is only true while the view is live.
+    /// Adds a sentence that applies only while the view is live.
     pub fn tip(&mut self, label: &str, text: impl Into<Cell>) {
         self.parts.push((Rank::Tip, Part::text(label, &text.into())));
     }
 
-    /// Adds a table. Columns without a title in `head` are not shown. A narrow terminal leaves out
-    /// the columns with the titles in `optional`, in this order.
+    /// Adds a table. Columns without a title in `head` are not shown. In a narrow terminal, the
+    /// columns named in `optional` are dropped, in that order.
     pub fn table(
         &mut self,
         head: &[&str],
@@ -104,18 +109,21 @@ impl View {
         rows: impl IntoIterator<Item = Vec<Cell>>,
     ) {
         let column = |title| head.iter().position(|known| known == title);
-        let optional = optional.iter().map(|title| column(title).expect("a title of the table"));
+        let optional = optional
+            .iter()
+            .map(|title| column(title).expect("an optional column is one of the table's titles"));
         let titles = head.iter().map(|title| Cell::new(*title, Style::Bold)).collect();
         let rows = std::iter::once(titles).chain(rows).collect();
         self.parts.push((Rank::Essential, Part::Table { rows, optional: optional.collect() }));
     }
 
-    /// Adds lines that are laid out already.
+    /// Adds preformatted lines.
     pub fn verbatim(&mut self, text: &str) {
         self.parts.push((Rank::Essential, Part::Verbatim(text.to_owned())));
     }
 
-    /// Returns the rows of the view. If they are too many, drops tips and notes, then the last rows.
+    /// Returns the view's rows. If there are too many, drops tips and notes first, then the last
+    /// rows.
     pub(super) fn lay_out(&self, space: Space, color: bool) -> Vec<String> {
         let mut parts: Vec<(Rank, Vec<String>)> = Vec::new();
         for (rank, part) in &self.parts {
@@ -159,7 +167,7 @@ impl Part {
     }
 }
 
-/// Splits a sentence at its spaces, except in a `command` and in a number such as 12 345.
+/// Splits a sentence at spaces, except within a `command` or a number such as 12 345.
 fn words(text: &str) -> Vec<String> {
     let mut words: Vec<String> = Vec::new();
     let mut is_in_command = false;
@@ -181,7 +189,8 @@ fn words(text: &str) -> Vec<String> {
     words
 }
 
-/// Wraps an escaped line, which may have colours. Further rows are indented more than the first.
+/// Wraps an escaped line, which may contain color codes. Continuation rows are indented more than
+/// the first.
 pub(super) fn wrap(line: &str, columns: usize) -> String {
     if measure_text_width(line) <= columns {
         return line.to_owned();
@@ -205,10 +214,11 @@ pub(super) fn wrap(line: &str, columns: usize) -> String {
     wrapped
 }
 
-/// Fills rows with `label` and then `pieces`, with `gap` between two pieces. Further rows are indented.
+/// Fills rows with `label` followed by `pieces`, separated by `gap`. Continuation rows are
+/// indented.
 fn flow(label: &str, pieces: &[Cell], gap: &str, space: Space, color: bool) -> Vec<String> {
     let label_width = measure_text_width(label);
-    // The indentation also keeps the words of a host from passing for a message of their own.
+    // The indentation also prevents text from a host from being mistaken for a separate message.
     let indent = label_width.min(space.columns / 2);
     let width_max = if space.is_live() { space.columns - indent } else { usize::MAX };
     let mut rows = Vec::new();
@@ -235,7 +245,7 @@ fn flow(label: &str, pieces: &[Cell], gap: &str, space: Space, color: bool) -> V
     rows
 }
 
-/// Splits a text into parts of at most `width_max` columns, at spaces if possible.
+/// Splits `text` into parts of at most `width_max` columns, at spaces if possible.
 fn split(text: &str, width_max: usize) -> Vec<&str> {
     let mut parts = Vec::new();
     let (mut start, mut width) = (0, 0);
@@ -302,7 +312,7 @@ fn table(rows: &[Vec<Cell>], optional: &[usize], space: Space, color: bool) -> V
     lines
 }
 
-/// Divides the columns of a table into sections that fit. Each section begins with the first column.
+/// Splits a table's columns into sections that fit. Each section repeats the first column.
 fn sections(shown: &[usize], widths: &[usize], width_max: usize) -> Vec<Vec<usize>> {
     let (mut sections, mut section) = (Vec::new(), vec![shown[0]]);
     for &index in &shown[1..] {

@@ -5,35 +5,37 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::status::NodeStatus;
 
-/// Checks that each ballot had at most one leader, and that the ballot contains the id of this
-/// leader. `outputs` holds the complete output of each node. Returns the number of ballots that had a
+/// Checks that each ballot had at most one leader, and that the ballot contains that leader's ID.
+/// `outputs` holds each node's complete log output. Returns the number of ballots that had a
 /// leader.
 pub fn ballots_led(outputs: &BTreeMap<u32, String>) -> Result<usize, String> {
     let mut led_ballots = BTreeSet::new();
     for (id, text) in outputs {
         for ballot in won_ballots(text) {
-            let ballot = ballot.ok_or_else(|| format!("n{id} leads in no ballot"))?;
+            let ballot =
+                ballot.ok_or_else(|| format!("n{id} became leader without logging a ballot"))?;
             if !ballot.ends_with(&format!(".{id}")) {
-                return Err(format!("n{id} leads in another node's ballot: {ballot}"));
+                return Err(format!("n{id} became leader in another node's ballot: {ballot}"));
             }
             if !led_ballots.insert(ballot.to_owned()) {
-                return Err(format!("n{id} leads a second time in {ballot}"));
+                return Err(format!("n{id} became leader a second time in {ballot}"));
             }
         }
     }
     Ok(led_ballots.len())
 }
 
-/// Returns the ballot of each election that a node has logged as won, or `None` for a line without one.
+/// Returns the ballot of each election win in a node's log, or `None` for a line that has no
+/// ballot.
 fn won_ballots(log: &str) -> impl Iterator<Item = Option<&str>> {
     let lines = log.lines().filter(|line| line.contains("this node leads"));
     lines.map(|line| line.split_once("ballot=")?.1.split(' ').next())
 }
 
-/// Compares the state hashes that all nodes have published. Returns the number of slots for which
-/// every node has the same hash. Returns 0 if a node does not answer or if no slot is common to all
-/// nodes, because then nothing is proved (PITFALLS 53). Returns an error with the first slot at
-/// which two nodes differ.
+/// Compares the state hashes published by all nodes. Returns the number of slots for which every
+/// node has the same hash. Returns 0 if a node does not respond or no slot is common to all nodes,
+/// because that proves nothing (PITFALLS 53). Returns an error naming the first slot at which two
+/// nodes differ.
 pub fn compare_states(statuses: &[Option<NodeStatus>]) -> Result<usize, String> {
     struct Seen<'a> {
         first_node: &'a str,
@@ -72,9 +74,13 @@ mod tests {
         let (one, two) =
             (node("n1", &[(64, "a"), (128, "b")]), node("n2", &[(128, "b"), (192, "c")]));
         assert_eq!(compare_states(&[one.clone(), two.clone()]), Ok(1));
-        assert_eq!(compare_states(&[one.clone(), two, None]), Ok(0), "one does not answer");
+        assert_eq!(compare_states(&[one.clone(), two, None]), Ok(0), "one node does not respond");
         assert_eq!(compare_states(&[one.clone(), node("n2", &[(192, "c")])]), Ok(0));
-        assert_eq!(compare_states(&[one.clone(), node("n2", &[])]), Ok(0), "one has no hashes yet");
+        assert_eq!(
+            compare_states(&[one.clone(), node("n2", &[])]),
+            Ok(0),
+            "one node has no hashes yet"
+        );
         let differs = compare_states(&[one, node("n2", &[(64, "x")])]);
         assert_eq!(differs, Err("slot 64: n1 and n2 differ".to_owned()));
     }

@@ -1,13 +1,14 @@
-//! The faults of `paxosctl run --chaos` and of the test `nemesis`: their names, the order in which
-//! they are injected, and the links that a partition interrupts. All results depend only on the
-//! arguments and on the seed of the random generator.
+//! The faults injected by `paxosctl run --chaos` and the `nemesis` test: their names, their order,
+//! and the network links that each partition cuts. All results depend only on the arguments and the
+//! random seed.
 
 use std::collections::BTreeSet;
 
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 
-/// The place of the first records in a segment of the journal. [`Fault::DamagedDisk`] changes this byte.
+/// The offset of the first records in a journal segment. [`Fault::DamagedDisk`] corrupts the byte
+/// at this offset.
 pub const FIRST_GROUP_OFFSET: u64 = 4096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -69,7 +70,8 @@ impl Fault {
     ];
 }
 
-/// Chooses faults in random order. Each fault comes once before any fault comes again.
+/// Picks faults in random order, like a shuffled deck: every fault is drawn once before any is
+/// repeated.
 #[derive(Clone, Debug)]
 pub struct Deck {
     all: &'static [Fault],
@@ -91,11 +93,11 @@ impl Deck {
     }
 }
 
-/// Interrupted links. Each entry is one direction: (sender, receiver).
+/// The network links that are cut. Each entry is one direction: (sender, receiver).
 pub type Links = BTreeSet<(u32, u32)>;
 
-/// Returns both directions of every link between two nodes for which `apart` is true. `apart` gets
-/// the positions of the two nodes in `nodes`.
+/// Returns both directions of every link between two nodes for which `apart` is true. `apart`
+/// receives the indexes of the two nodes in `nodes`.
 pub fn links(nodes: &[u32], apart: impl Fn(usize, usize) -> bool) -> Links {
     let mut links = Links::new();
     for from in 0..nodes.len() {
@@ -108,8 +110,8 @@ pub fn links(nodes: &[u32], apart: impl Fn(usize, usize) -> bool) -> Links {
     links
 }
 
-/// Returns the links that a fault interrupts. In `nodes`, the leader comes first, and the others
-/// follow in random order.
+/// Returns the links that a fault cuts. In `nodes`, the leader comes first, and the others follow
+/// in random order.
 pub fn topology(fault: Fault, nodes: &[u32]) -> Links {
     let count = nodes.len();
     let minority = (count - 1) / 2;
@@ -118,7 +120,8 @@ pub fn topology(fault: Fault, nodes: &[u32]) -> Links {
         Fault::LeaderInMajority => {
             links(nodes, |a, b| a < count - minority && b >= count - minority)
         }
-        // The nodes are divided into two halves. If their number is odd, the last node is isolated.
+        // The nodes are split into two halves. With an odd number of nodes, the last one is
+        // isolated.
         Fault::Halves => {
             let part = |place: usize| match place {
                 place if place < count / 2 => 0,
@@ -127,7 +130,7 @@ pub fn topology(fault: Fault, nodes: &[u32]) -> Links {
             };
             links(nodes, |a, b| part(a) != part(b))
         }
-        // Each node reaches only its two neighbours.
+        // Each node reaches only its two neighbors.
         Fault::Ring => links(nodes, |a, b| {
             let distance = a.abs_diff(b);
             distance != 1 && distance != count - 1
@@ -140,6 +143,6 @@ pub fn topology(fault: Fault, nodes: &[u32]) -> Links {
         }
         Fault::LeaderDeaf => nodes[1..].iter().map(|from| (*from, nodes[0])).collect(),
         Fault::LeaderMute => nodes[1..].iter().map(|to| (nodes[0], *to)).collect(),
-        other => unreachable!("{other:?} is no partition"),
+        other => unreachable!("{other:?} is not a partition"),
     }
 }

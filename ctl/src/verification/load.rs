@@ -1,4 +1,4 @@
-//! Starts test clients, and shows their progress.
+//! Starts test clients and displays their progress.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -7,8 +7,7 @@ use redis_client::Target;
 
 use crate::job::Context;
 
-/// Calls `show` at intervals of `every`, until the time `lasts` has passed or the user presses
-/// Ctrl-C.
+/// Calls `show` at intervals of `every` until `lasts` has elapsed or the user presses Ctrl-C.
 pub async fn repeat(
     mut show: impl AsyncFnMut(),
     every: Duration,
@@ -30,7 +29,8 @@ pub fn start(name: &str, target: Target, clients: usize) -> Load {
     Load::start(spec(name, target, clients))
 }
 
-/// Describes test clients. Their keys have a new prefix, so no earlier run has used the same keys.
+/// Returns the spec for test clients. Their keys get a unique prefix, so they never collide with
+/// those of an earlier run.
 pub fn spec(name: &str, target: Target, clients: usize) -> Spec {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Spec {

@@ -1,5 +1,5 @@
 <?php
-// Uses Laravel's queue, and prints a number of jobs: compat-laravel.php PORT ACTION COUNT.
+// Runs an action on Laravel's queue and prints a job count: compat-laravel.php PORT ACTION COUNT.
 // Without arguments, it only checks that the packages are installed.
 
 require 'Illuminate/Queue/autoload.php';
@@ -16,7 +16,7 @@ $queue = new Illuminate\Queue\RedisQueue($redis);
 $queue->setContainer($container);
 $data = str_repeat('x', 800);
 
-// Calls `$add` for each job, in pipelines of 1000 jobs. Returns the size of the queue.
+// Calls `$add` for each job, in pipelines of 1000 jobs. Returns the queue size.
 function add($queue, $count, $add)
 {
     foreach (array_chunk(range(1, $count), 1000) as $numbers) {
@@ -25,7 +25,7 @@ function add($queue, $count, $add)
     return $queue->size();
 }
 
-// Takes up to `$count` jobs, and calls `$finish` for each. Returns the number of different jobs.
+// Takes up to `$count` jobs, and calls `$finish` for each. Returns the number of distinct jobs.
 function take($queue, $count, $finish)
 {
     $ids = [];

@@ -1,15 +1,15 @@
 # Runs one group of Redis's tests in external mode: tclsh compat.tcl EXCEPTIONS PORT GROUP.
-# The working directory is Redis's source tree. The script `compat` calls this file.
+# The working directory is Redis's source tree. The `compat` script calls this file.
 #
-# Prints a line for each test, with tabs between the fields: passed, failed or excepted, then the
-# name of the test, then the error or the reason.
+# Prints one tab-separated line per test: the result (passed, failed or excepted), the test name, and the
+# error or reason.
 
 namespace eval compat {
-    # For each kind of exception, a list in which patterns and their reasons alternate.
+    # For each kind of exception, a list of alternating patterns and reasons.
     variable rules {tag {} needs {} ignore {} skip {} fails {}}
-    # The reason of the `needs` rule that has stopped the current test, or the empty string.
+    # The reason of the `needs` rule that stopped the current test, or the empty string.
     variable stopped {}
-    # The version of RESP that the suite has chosen between its tests.
+    # The RESP version that the suite last selected outside of a test.
     variable protocol 2
 }
 
@@ -60,7 +60,7 @@ proc compat::report_failure {message} {
     r hello $protocol
 }
 
-# Receives the events that the suite would send to its own coordinating process.
+# Receives the events that the suite would send to its own coordinator process.
 proc compat::report {channel event text args} {
     variable stopped
     switch $event {
@@ -74,7 +74,7 @@ proc compat::report {channel event text args} {
     }
 }
 
-# Applies the rules `ignore` and `needs` to a command, before the suite's client sends it.
+# Applies the `ignore` and `needs` rules to a command before the suite's client sends it.
 proc compat::send {client args} {
     variable stopped
     variable protocol
@@ -96,7 +96,7 @@ foreach {tag reason} [dict get $compat::rules tag] {
     lappend argv --tags -$tag
 }
 
-# Load the suite without its last statement, which would start the coordinating process.
+# Load the suite without its last statement, which would start the coordinator process.
 set file [open tests/test_helper.tcl]
 set helper [read $file]
 close $file
@@ -111,10 +111,10 @@ proc test {name args} {
     if {[compat::reason skip $name] eq {}} {tailcall unfiltered_test $name {*}$args}
     send_data_packet {} skip $name
 }
-# These groups ask for servers of their own, but their first blocks work with any server. So run this
-# number of blocks, and leave the others to the suite, which skips them.
+# These groups request dedicated servers, but their first blocks work with any server. Run that many
+# blocks, and let the suite skip the rest.
 set shared_blocks [switch $group {pubsubshard {expr 1} type/hash-field-expire {expr 2} default {expr 0}}]
-# Most tests of this group switch the removal of expired fields off, but few depend on that.
+# Most tests in this group disable active expiration of fields, but few depend on it.
 if {$group eq {type/hash-field-expire}} {
     dict lappend compat::rules ignore {debug set-active-expire *} {there is no DEBUG}
 }

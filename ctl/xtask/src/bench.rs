@@ -1,7 +1,8 @@
-//! `cargo xtask bench`: measures several servers one after the other, each with the same test clients.
+//! `cargo xtask bench`: benchmarks several servers in sequence, using the same load generator for
+//! each.
 //!
-//! `tables.rs` and `curves.rs` say what is measured, as a list of sessions. `session.rs` runs them.
-//! `report.rs` shows the results.
+//! `tables.rs` and `curves.rs` define the measurements as a list of sessions, `session.rs` runs
+//! them, and `report.rs` renders the results.
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -37,34 +38,36 @@ use self::report::Report;
 use self::session::{Results, Session};
 use crate::workspace;
 
-/// Compare the speed of a Paxos cluster with etcd, Redis and Valkey on this machine, and write a report with plots.
+/// Benchmark a Paxos cluster against etcd, Redis and Valkey on this machine, and write a report
+/// with plots.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Duration of an ordinary measurement. The long run takes 60 times as long.
+    /// Duration of a standard measurement. The long run takes 60 times as long.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "2s")]
     duration: Duration,
-    /// How often each server is measured for the first table. The servers take turns.
+    /// Number of times each server is measured for the first table. Each round measures every
+    /// server once.
     #[arg(long, value_name = "N", default_value_t = 5)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
-    /// Run only the measurements whose name contains this text, or one of several texts with `|`
-    /// between them. `main` selects the main loads.
+    /// Run only measurements whose name contains this text. Separate alternatives with `|`. `main`
+    /// selects the main workloads.
     #[arg(long, value_name = "TEXT", default_value = "")]
     only: String,
     /// Measure only the servers with these names, such as `paxos,redis-replicated` [default: all].
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     servers: Vec<String>,
-    /// Another `paxos-node` program to compare with, for example that of the last release.
+    /// Another `paxos-node` binary to compare against, such as the last release.
     #[arg(long, value_name = "FILE")]
     baseline: Option<PathBuf>,
-    /// Folder with the current Redis, Valkey and BullMQ, from `ctl/xtask/scripts/servers`. The `PATH` is searched
-    /// for a server that is not there.
+    /// Directory where `ctl/xtask/scripts/servers` installed the current Redis, Valkey and BullMQ.
+    /// Servers not found there are looked up in `PATH`.
     #[arg(long, value_name = "DIR", default_value = "target/servers")]
     installed: PathBuf,
-    /// Settings of the Paxos nodes: the name of a preset, or a TOML file.
+    /// Settings for the Paxos nodes: a preset name or a TOML file.
     #[arg(long, value_name = "PRESET", default_value = "default")]
     config: String,
-    /// Folder for the report, and for the data of the servers.
+    /// Directory for the report and the servers' data.
     #[arg(long, value_name = "DIR", default_value = ".run/bench")]
     dir: PathBuf,
     /// First of the 100 ports that the servers use.
@@ -99,7 +102,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let versions = servers::versions(sessions.iter().map(|it| it.server), &args, context)?;
     sessions.retain(|session| versions.contains_key(session.server.name));
     proof::speed::allow_many_connections();
-    let doing = format!("measure a disk sync in {} and a round trip", args.dir.display());
+    let doing = format!("measure fsync latency in {} and round-trip time", args.dir.display());
     files::create_folder(&args.dir)?;
     let floor = floor::measure(&args.dir).map_err(internal(&doing))?;
     let began = SystemTime::now();
@@ -109,11 +112,12 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     show(&report, context)
 }
 
-/// Installs the other servers, builds the packaged node, and continues in an optimised build.
+/// Installs the other servers, builds the node as it is packaged, and re-runs this command in an
+/// optimized build.
 fn prepare(args: &Args, context: &Context) -> Result<()> {
     for name in ["redis-8.8", "valkey-9", "bullmq"] {
         if workspace::run(workspace::script("servers").arg(name)).is_err() {
-            context.ui.warn(format!("cannot install {name}; using what this machine has"));
+            context.ui.warn(format!("cannot install {name}; using the system's version, if any"));
         }
     }
     if args.program.is_named() {
@@ -131,7 +135,7 @@ fn choose(args: &Args) -> Result<Vec<Session>> {
     }
     let servers = || sessions.iter().map(|session| session.server.name);
     if let Some(unknown) = args.servers.iter().find(|name| servers().all(|it| it != *name)) {
-        return Err(Error::usage(format!("there is no server `{unknown}`"))
+        return Err(Error::usage(format!("unknown server `{unknown}`"))
             .hint(format!("the servers are {}", listed(servers()))));
     }
     let names = listed(sessions.iter().flat_map(|it| &it.steps).map(|step| step.name));
@@ -145,7 +149,7 @@ fn choose(args: &Args) -> Result<Vec<Session>> {
     });
     if sessions.is_empty() {
         return Err(Error::usage(format!(
-            "`--only {}` matches no measurement of these servers",
+            "`--only {}` matches no measurement for these servers",
             args.only
         ))
         .hint(format!("the measurements are {names}")));
@@ -176,7 +180,7 @@ fn show(report: &Report<'_>, context: &Context) -> Result<()> {
     }
     files::write_atomically(&path.with_extension("json"), json.to_string())?;
     text += &format!("{}\n", report.servers());
-    text += &format!("{}\nThe report with all plots: {}", report.machine(), path.display());
+    text += &format!("{}\nFull report with plots: {}", report.machine(), path.display());
     context.ui.finish_progress();
     context.print(json, text);
     if failures.is_empty() {

@@ -1,6 +1,6 @@
-//! `xtask compose`: writes a folder from which `docker compose up` starts a cluster. If the
-//! command is repeated, the cluster continues with its old identities and data. The file
-//! `inventory.toml` in this folder lists the containers, for `paxosctl -i`.
+//! `xtask compose`: generates a Docker Compose project that runs a cluster. Running the command
+//! again preserves the cluster's identities and data. The generated `inventory.toml` lists the
+//! containers, for use with `paxosctl -i`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -31,16 +31,16 @@ pub struct Args {
     /// Number of clients, 0 to 100. Each client has its own container.
     #[arg(long, value_name = "N", default_value = "1")]
     clients: String,
-    /// Settings of the nodes: the name of a preset, or a TOML file.
+    /// Node settings: a preset name or a TOML file.
     #[arg(long, value_name = "PRESET", default_value = "default")]
     config: String,
-    /// Folder for the project.
+    /// Directory for the project.
     #[arg(long, alias = "dir", value_name = "DIR", default_value = ".run/compose")]
     out: PathBuf,
-    /// First three numbers of the addresses in the private network.
+    /// First three octets of the private network's addresses.
     #[arg(long, value_name = "A.B.C", default_value = "10.230.0", value_parser = network)]
     network: [u8; 3],
-    /// First port of the first node on this machine. The next node starts 10 ports higher.
+    /// First port of the first node on this machine. Each further node starts 10 ports higher.
     #[arg(long, value_name = "PORT", default_value_t = 7379)]
     base_port: u16,
     #[command(flatten)]
@@ -55,7 +55,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     setup::behaviour(&args.config)?;
     let config = config_name(&args.config)?;
     let node = args.program.path()?;
-    let dev = std::env::current_exe().map_err(internal("find the program xtask"))?;
+    let dev = std::env::current_exe().map_err(internal("find the xtask executable"))?;
     let digests = portable::check(&node)? + &portable::check(&dev)?;
     warn_of_ports(args.base_port, servers, context);
     let project = compose::Project {
@@ -85,8 +85,9 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// The network of the containers exists only between `make up` and `make down`. Docker needs no root,
-/// so a failure is only a warning.
+/// Keeps packets for the containers' subnet on this machine, because their network only exists
+/// between `make up` and `make down`. This needs root but Docker does not, so a failure is only a
+/// warning.
 fn keep_packets(subnet: &str, context: &Context) {
     if ::lab::keep_on_this_machine(subnet).is_err() {
         context.ui.warn(format!(
@@ -97,9 +98,8 @@ fn keep_packets(subnet: &str, context: &Context) {
     }
 }
 
-/// Warns about ports that are in use, because Docker notices them only after it has started some
-/// containers. Ignores the ports of `docker-proxy`: the running cluster of this project may use
-/// them.
+/// Warns about ports that are in use, which Docker only detects after starting some containers.
+/// Ignores ports held by `docker-proxy`, since they may belong to this project's running cluster.
 fn warn_of_ports(base_port: u16, servers: u32, context: &Context) {
     let ports = (0..servers as u16).flat_map(|nth| [0, 2].map(|port| base_port + 10 * nth + port));
     let addresses = ports.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
@@ -123,7 +123,7 @@ fn write_nodes(inventory: &Inventory, out: &Path, program: &Path) -> Result<()> 
     for host in &inventory.hosts {
         let folder = out.join(&host.name);
         let data = folder.join("data");
-        // Only the owner may read this folder, because it will contain the private key of the node.
+        // Only the owner may read this directory, because it will contain the node's private key.
         let create = fs::DirBuilder::new().recursive(true).mode(0o700).create(&data);
         create.map_err(file_error("create", &data))?;
         let text = render::node_toml(inventory, host, &uuid)?;
@@ -132,8 +132,8 @@ fn write_nodes(inventory: &Inventory, out: &Path, program: &Path) -> Result<()> 
         // Write the log to stderr too, so that `docker logs` shows it.
         node.trace.stderr = true;
         write_atomically(&folder.join("node.toml"), node.to_toml())?;
-        // The commands `format` and `identity` run outside the container. So they need the path of
-        // the data on this machine.
+        // `format` and `identity` run outside the container, so they need the host path of the data
+        // directory.
         let outside = folder.join("node.outside.toml");
         node.data_dir.clone_from(&data);
         write_atomically(&outside, node.to_toml())?;
@@ -164,8 +164,8 @@ fn write_image(out: &Path, node: &Path, dev: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Returns the name of a preset, or the absolute path of a file. A relative path would be wrong in
-/// the new inventory, which is in another folder.
+/// Returns a preset name, or the absolute path of a file. A relative path would be wrong in the new
+/// inventory, which is in another directory.
 fn config_name(config: &str) -> Result<String> {
     if !config.contains('/') && !config.ends_with(".toml") {
         return Ok(config.to_owned());
@@ -178,7 +178,7 @@ fn network(text: &str) -> std::result::Result<[u8; 3], String> {
     let bytes: Option<Vec<u8>> = text.split('.').map(|byte| byte.parse().ok()).collect();
     bytes
         .and_then(|bytes| bytes.try_into().ok())
-        .ok_or_else(|| "write three numbers from 0 to 255, such as 10.230.0".to_owned())
+        .ok_or_else(|| "expected three numbers from 0 to 255, such as 10.230.0".to_owned())
 }
 
 #[cfg(test)]

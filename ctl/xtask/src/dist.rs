@@ -1,4 +1,4 @@
-//! `cargo xtask dist`: builds the binaries for releases, and packs them.
+//! `cargo xtask dist`: builds and packages the release binaries.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ const ARCHITECTURES: [&str; 2] = ["x86_64", "aarch64"];
 pub struct Args {
     #[command(flatten)]
     architectures: Architectures,
-    /// Pack the binaries in DIR/ARCH instead of building them.
+    /// Package the binaries in DIR/ARCH instead of building them.
     #[arg(long, value_name = "DIR")]
     binaries: Option<PathBuf>,
     /// Directory for the packages.
@@ -41,9 +41,9 @@ pub fn build(args: Args) -> Result<()> {
     pack(&binaries, &absolute(&args.out)?)
 }
 
-/// Builds with the profile `dist`. Returns a directory with one subdirectory for each architecture.
+/// Builds with the `dist` profile. Returns a directory with one subdirectory per architecture.
 pub fn compile(architectures: &Architectures) -> Result<PathBuf> {
-    // Find missing tools before the long builds.
+    // Detect missing tools before starting the long builds.
     install(&["dist"])?;
     for arch in &architectures.names {
         run(script("cross").args([arch, "true"])).map_err(|error| {
@@ -64,7 +64,7 @@ pub fn compile(architectures: &Architectures) -> Result<PathBuf> {
     Ok(all)
 }
 
-/// Packs a result of [`compile`]. Fails if a binary has test hooks, or is dynamically linked.
+/// Packages the output of [`compile`]. Fails if a binary has test hooks or is dynamically linked.
 pub fn pack(binaries: &Path, out: &Path) -> Result<()> {
     for dir in fs::read_dir(binaries).map_err(file_error("read", binaries))? {
         let dir = dir.map_err(file_error("read", binaries))?.path();

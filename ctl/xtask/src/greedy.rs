@@ -21,44 +21,45 @@ use ctl::ui::{Cell, Style};
 use crate::bench::processes::{paxosctl_gateway, start_proxy};
 use crate::bench::usage::peak_bytes;
 
-/// Measure how much greedy clients slow down other clients, with a cluster on this machine.
+/// Measure how much greedy clients slow down other clients, using a local cluster.
 ///
-/// Each kind of greedy client is measured alone. It requests as much as the protocol allows, or
-/// does not read the replies. Meanwhile, a normal client reads a short value, and another one writes it.
+/// Each kind of greedy client is measured separately. It requests as much as the protocol allows,
+/// or never reads its replies. Meanwhile, one normal client reads a short value and another writes
+/// it.
 ///
-/// The table also shows how late a heartbeat was at most, and the longest processor time of one
-/// iteration of a consensus thread. Three nodes and the clients share this machine, so every thread
-/// wakes up late at times. For comparison, the table shows this delay for threads that only sleep.
+/// The table also shows the longest heartbeat delay and the most CPU time spent in one consensus
+/// thread iteration. Three nodes and the clients share this machine, so any thread occasionally
+/// wakes up late. For comparison, the table shows the same delay for threads that only sleep.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Duration of the measurement for each kind of greedy client.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "10s")]
     duration: Duration,
-    /// Measure only the kinds of greedy clients whose name contains this text.
+    /// Measure only the kinds of greedy client whose name contains this text.
     ///
-    /// `limits` prints another table: how long others wait while a script runs into each limit. Further
-    /// words select its lines, as in `limits steps EVAL direct`.
+    /// `limits` prints a different table: how long other clients wait while a script runs into each
+    /// limit. Add words to select its rows, as in `limits steps EVAL direct`.
     #[arg(long, value_name = "TEXT", default_value = "")]
     only: String,
     /// Connect all clients through one gateway, and show its peak memory.
     #[arg(long)]
     gateway: bool,
-    /// Folder for the data of the nodes.
+    /// Directory for the nodes' data.
     #[arg(long, value_name = "DIR", default_value = ".run/greedy")]
     dir: PathBuf,
-    /// First port of the first node. A node uses three ports, and the next node starts 10 ports
+    /// First port of the first node. Each node uses three ports, and the next one starts 10 ports
     /// higher.
     #[arg(long, value_name = "PORT", default_value_t = 8679)]
     base_port: u16,
     #[command(flatten)]
     program: NodeProgram,
-    /// The program that runs the gateway [default: the paxosctl beside this program].
+    /// The binary that runs the gateway [default: the paxosctl next to this executable].
     #[arg(long, value_name = "FILE")]
     paxosctl: Option<PathBuf>,
 }
 
 impl Args {
-    /// Describes a new cluster, and removes the data of the last one.
+    /// Removes the previous cluster's data and returns the spec of a new cluster.
     fn prepare_cluster(&self) -> Result<Spec> {
         let dir = setup::folder_of_this_account(&self.dir);
         let spec =
@@ -86,16 +87,16 @@ impl Args {
 
 const MEMBERS: u32 = 3;
 const START_WITHIN: Duration = Duration::from_secs(60);
-/// A busy node checks its timers this often.
+/// How often a busy node checks its timers.
 const TICK: Duration = Duration::from_millis(5);
 
 struct Outcome {
     measured: Measurement,
-    /// The longest delay of a timer of the consensus thread, over all nodes.
+    /// The longest timer delay in the consensus thread of any node.
     late_ms: f64,
-    /// The same for threads that only sleep.
+    /// The longest timer delay in threads that only sleep.
     idle_late_ms: f64,
-    /// The maximum processor time that an iteration needed, over all nodes.
+    /// The most CPU time spent in one event-loop iteration on any node.
     work_ms: f64,
     elections: u64,
     gateway_mib: Option<u64>,
@@ -109,13 +110,13 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     if let Some(words) = only.strip_prefix("limits") {
         return limits::run(&args, words, context).await;
     }
-    // A gateway uses the leader.
+    // A gateway connects to the leader, so skip the kinds that target a follower.
     let is_chosen = |kind: &Greedy| kind.name.contains(only) && !(args.gateway && kind.at_follower);
     let chosen: Vec<Greedy> = KINDS.into_iter().filter(is_chosen).collect();
     if chosen.is_empty() {
         let names = KINDS.map(|kind| format!("`{}`", kind.name)).join(", ");
-        return Err(Error::usage(format!("`--only {only}` matches no kind of greedy clients"))
-            .hint(format!("the kinds are {names}; `limits` selects the table of limits")));
+        return Err(Error::usage(format!("`--only {only}` matches no kind of greedy client"))
+            .hint(format!("the kinds are {names}; `limits` selects the limits table")));
     }
     let mut items = Vec::new();
     for greedy in chosen {
@@ -138,7 +139,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         "SET max ms",
         "heartbeat late ms",
         "idle thread late ms",
-        "consensus processor ms",
+        "consensus CPU ms",
         "elections",
         "gateway MiB",
     ];
@@ -146,8 +147,8 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// Measures one kind of greedy clients. Starts a new cluster each time, so that earlier
-/// measurements cannot affect the result.
+/// Measures one kind of greedy client on a fresh cluster, so that earlier measurements cannot
+/// affect the result.
 async fn measure(greedy: Greedy, spec: Spec, args: &Args) -> Result<Outcome> {
     let idle_threads = [(); MEMBERS as usize].map(|()| start_idle_thread());
     let dir = spec.dir.clone();
@@ -164,13 +165,13 @@ async fn measure(greedy: Greedy, spec: Spec, args: &Args) -> Result<Outcome> {
     let before = rounds(&cluster).await;
     let measure = move || ::bench::greedy::measure(greedy, &leader_address, &follower, lasts);
     let measured = tokio::task::spawn_blocking(measure).await;
-    let measured = measured.expect("no measurement panics");
+    let measured = measured.expect("measurements do not panic");
     let measured = measured.map_err(|error| {
         let name = greedy.name;
         let doing = format!("cannot measure a normal client while greedy clients run ({name})");
         Error::new(Kind::Unavailable, doing).because(error)
     })?;
-    // Each election raises the round of the ballot. So the difference is the number of elections.
+    // Each election increments the ballot round, so the difference is the number of elections.
     let elections = rounds(&cluster).await.saturating_sub(before);
     let gateway_mib = gateway.map(|process| peak_bytes(process.0.id()) >> 20);
     let mut outcome =
@@ -186,8 +187,8 @@ async fn measure(greedy: Greedy, spec: Spec, args: &Args) -> Result<Outcome> {
     Ok(Outcome { idle_late_ms: idle_late.as_secs_f64() * 1e3, ..outcome })
 }
 
-/// Starts a thread that only sleeps. The returned function ends it, and says how late it has woken
-/// up at most.
+/// Starts a thread that only sleeps. The returned function stops it and returns its longest wake-up
+/// delay.
 fn start_idle_thread() -> impl FnOnce() -> Duration {
     let (running, stopped) = channel::<()>();
     let thread = std::thread::spawn(move || {

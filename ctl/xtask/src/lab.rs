@@ -10,18 +10,17 @@ use ctl::files::create_folder;
 use ctl::job::Context;
 use ctl::ui::{Cell, Style};
 
-/// Create, list and remove temporary test hosts on this machine. This needs root.
+/// Create, list and remove temporary test hosts on this machine (needs root).
 #[derive(Debug, Subcommand)]
 pub enum Action {
-    /// Create test hosts with their own addresses and ssh servers, and an inventory of them.
+    /// Create test hosts, each with its own address and ssh server, and an inventory for them.
     ///
-    /// If the lab exists already, the command adds missing hosts, and starts hosts that are
-    /// switched off.
+    /// If the lab already exists, missing hosts are added and powered-off hosts are started.
     Up {
         /// Number of hosts.
         #[arg(long, value_name = "N", default_value_t = 3)]
         hosts: usize,
-        /// Run systemd as the first process of each host, as on most servers.
+        /// Run systemd as PID 1 on each host, as most servers do.
         #[arg(long)]
         systemd: bool,
         #[command(flatten)]
@@ -32,7 +31,7 @@ pub enum Action {
         #[command(flatten)]
         place: Place,
     },
-    /// Show all labs of this machine.
+    /// List all labs on this machine.
     List,
 }
 
@@ -41,7 +40,7 @@ pub struct Place {
     /// Name of the lab. The cluster in its inventory has the same name.
     #[arg(long, value_name = "NAME", default_value = "lab")]
     name: String,
-    /// Folder for all labs. Each lab has its own folder in it.
+    /// Parent directory for labs. Each lab gets its own subdirectory.
     #[arg(long, value_name = "DIR", default_value = ".lab")]
     dir: PathBuf,
 }
@@ -120,7 +119,10 @@ fn list(labs: &[Summary], context: &Context) {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, LabError> + Send + 'static,
 ) -> Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(internal("work on a lab"))?.map_err(of_lab)
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(internal("run a lab operation"))?
+        .map_err(of_lab)
 }
 
 fn of_lab(error: LabError) -> Error {
@@ -129,7 +131,7 @@ fn of_lab(error: LabError) -> Error {
         .because(error.cause.unwrap_or_default())
 }
 
-/// Returns the path relative to the current folder, if possible.
+/// Returns the path relative to the current directory, if possible.
 fn shown(path: PathBuf) -> String {
     let here = std::env::current_dir().ok();
     let relative = here.and_then(|here| path.strip_prefix(here).ok().map(PathBuf::from));

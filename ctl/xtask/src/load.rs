@@ -13,22 +13,22 @@ use ctl::error::{Error, Kind, Result};
 use ctl::job::Context;
 use ctl::verification::load::{repeat, start};
 
-/// Run clients that read and write until Ctrl-C, and print their speed.
+/// Run clients that read and write until Ctrl-C, and print their throughput.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Addresses of the nodes, with their client ports. Only these addresses get the password.
+    /// Client addresses of the nodes. The password is sent only to these addresses.
     #[arg(required = true, value_name = "HOST:PORT", value_parser = endpoint)]
     nodes: Vec<String>,
     #[command(flatten)]
     login: Login,
-    /// Number of clients. Each client sends one request after the other.
+    /// Number of clients. Each client sends one request at a time.
     #[arg(long, value_name = "N", default_value_t = 1)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=10_000))]
     clients: u16,
     /// Stop after this time, such as `20s` [default: run until Ctrl-C].
     #[arg(long, value_name = "TIME", value_parser = duration)]
     duration: Option<Duration>,
-    /// Time between two lines of output.
+    /// Interval between lines of output.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "5s")]
     every: Duration,
 }
@@ -46,18 +46,18 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     if counts.writes_ok + counts.reads_ok > 0 || counts.failed + counts.unknown == 0 {
         return Ok(());
     }
-    // The most frequent error is probably the reason why no request has succeeded.
+    // The most frequent error is the likeliest reason that no request succeeded.
     let word = counts.words.into_iter().max_by_key(|(_, count)| *count);
     let word = word.map_or_else(String::new, |(word, _)| word);
     let unavailable = |cause: &str| {
-        Error::new(Kind::Unavailable, "the cluster has not executed any request")
+        Error::new(Kind::Unavailable, "the cluster did not execute any request")
             .because(cause)
             .hint("`paxosctl status` shows the state of the cluster")
     };
     Err(match word.as_str() {
         "AUTH" => refused("AUTH", "WRONGPASS the user or the password is wrong"),
         "NOAUTH" | "NOPERM" => refused("GET", &word),
-        "CONNECT" => unavailable("no connection to any node"),
+        "CONNECT" => unavailable("cannot connect to any node"),
         _ => unavailable("every request failed"),
     })
 }
@@ -74,7 +74,7 @@ fn show(stats: &Stats, context: &Context) {
         "p99_us": p99.as_micros() as u64,
     });
     let text = format!(
-        "{seconds:>5}s  writes {}  reads {}  refused {}  outcome unknown {}  p99 {:.1} ms",
+        "{seconds:>5}s  writes {}  reads {}  rejected {}  outcome unknown {}  p99 {:.1} ms",
         counts.writes_ok,
         counts.reads_ok,
         counts.failed,
@@ -85,5 +85,5 @@ fn show(stats: &Stats, context: &Context) {
 }
 
 fn endpoint(text: &str) -> std::result::Result<String, &'static str> {
-    config::validate::endpoint(text).map_err(|_| "write host:port, such as 127.0.0.1:6379")
+    config::validate::endpoint(text).map_err(|_| "expected host:port, such as 127.0.0.1:6379")
 }

@@ -1,6 +1,6 @@
-//! `cargo xtask`: the tools for developers. This binary is not shipped.
+//! `cargo xtask`: development tools. This binary is not shipped.
 
-#![expect(unreachable_pub, reason = "`pub` marks the functions of a module that others may call")]
+#![expect(unreachable_pub, reason = "`pub` marks the functions that other modules may call")]
 
 mod bench;
 mod compose;
@@ -19,10 +19,10 @@ use ctl::job::CtrlC::{AfterStep, AtOnce, ByItself};
 use ctl::job::DryRun::Refused;
 use ctl::job::{self, Context, Job};
 
-/// Options of `paxosctl` that some tools use. The help hides the others.
+/// The `paxosctl` options that some tools use. All others are hidden from the help.
 const USED_OPTIONS: [&str; 2] = ["output", "color"];
 
-/// Tools for developers: test suites, test hosts, benchmarks and packages.
+/// Development tools: test suites, test hosts, benchmarks and packages.
 #[derive(Debug, Parser)]
 #[command(
     name = "xtask",
@@ -46,9 +46,9 @@ enum Tool {
     Bench(bench::Args),
     Greedy(greedy::Args),
     Dist(dist::Args),
-    /// Count the lines of Rust code, without comments and tests.
+    /// Count lines of Rust code, excluding comments and tests.
     Lines {
-        /// Relative to the root of the repository.
+        /// Directory to count, relative to the repository root.
         #[arg(default_value = ".")]
         dir: String,
     },

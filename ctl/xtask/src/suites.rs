@@ -1,4 +1,5 @@
-//! The test suites beyond `make test`. Most of them build the release binaries, and then run a script.
+//! The test suites beyond `make test`. Most of them build the release binaries and then run a
+//! script.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -13,7 +14,7 @@ use crate::workspace::{self, compile_release, install, run, script};
 pub enum Suite {
     /// Run all tests except the long runs, with release binaries (needs root).
     Test {
-        /// Run only the tests whose names contain one of these texts, also long runs.
+        /// Run only tests whose name contains one of these strings, including long runs.
         names: Vec<String>,
         /// `rest` omits what `cargo test` runs, and `all` adds the long runs.
         #[arg(long, value_parser = ["full", "rest", "all"])]
@@ -27,11 +28,12 @@ pub enum Suite {
         /// First seed.
         #[arg(long, value_name = "SEED")]
         from: Option<u64>,
-        /// Use an optimised build with all assertions. It pays off for tens of thousands of seeds.
+        /// Use an optimized build with all assertions enabled. Worthwhile for tens of thousands of
+        /// seeds.
         #[arg(long)]
         release: bool,
     },
-    /// Explore the states of each protocol model.
+    /// Explore the state space of each protocol model.
     Model {
         /// Maximum number of states; 0 means no limit.
         #[arg(long, value_name = "N", default_value = "full")]
@@ -44,17 +46,19 @@ pub enum Suite {
     Mutants,
     /// Inject all kinds of faults into real nodes, and check the history (needs root).
     Nemesis {
-        /// Duration of the faults.
+        /// How long to inject faults.
         #[arg(long, value_name = "N", default_value_t = 75)]
         seconds: u64,
-        /// Repeat the schedule of this seed.
+        /// Replay the fault schedule of this seed.
         #[arg(long)]
         seed: Option<u64>,
-        /// Let the nodes break this rule, such as ReportedValuesAreAdopted. The check must detect it.
+        /// Make the nodes break this rule, such as ReportedValuesAreAdopted. The checker must
+        /// detect it.
         #[arg(long, value_name = "RULE")]
         broken: Option<String>,
     },
-    /// Upgrade a loaded cluster from an older revision, roll back, and finish (needs root).
+    /// Upgrade a cluster under load from an older revision, roll back, and finish the upgrade
+    /// (needs root).
     Upgrade {
         /// The git tag or commit of the older release.
         revision: String,
@@ -81,11 +85,11 @@ pub enum Suite {
         #[arg(long, value_name = "PORT", default_value_t = 23379)]
         base_port: u16,
     },
-    /// Run job queues through faults, here and at Redis with Sentinel (needs root).
+    /// Run job queues under faults, on this cluster and on Redis with Sentinel (needs root).
     Failover {
         /// Stores, faults and libraries, such as `redis kill celery` [default: all].
         names: Vec<String>,
-        /// Test our promises instead of comparing.
+        /// Check our guarantees instead of comparing with Redis.
         #[arg(long)]
         check: bool,
         /// With --check: also fail if the gateway pauses for too long.
@@ -100,7 +104,8 @@ pub enum Suite {
     },
     /// Migrate job queues from Redis and Valkey and back, under faults.
     Move {
-        /// Old servers such as redis-8.8, or `speed` for a measurement [default: all servers].
+        /// Source servers such as redis-8.8, or `speed` to measure throughput [default: all
+        /// servers].
         names: Vec<String>,
         /// Size of each backlog [default: 50000].
         #[arg(long, value_name = "N")]
@@ -112,18 +117,19 @@ pub enum Suite {
         #[arg(long, value_name = "PORT")]
         base_port: Option<u16>,
     },
-    /// Measure snapshots, joins, restarts and failovers. Fails if a promise is missed (needs root).
+    /// Measure snapshots, joins, restarts and failovers. Fails if a guarantee is not met (needs
+    /// root).
     Measures {
         /// Number of keys in the store.
         #[arg(long, value_name = "N", default_value_t = 1_000_000)]
         keys: u32,
-        /// Number of failovers, and of leadership transfers.
+        /// Number of failovers and of leadership transfers.
         #[arg(long, value_name = "N", default_value_t = 50)]
         rounds: u32,
     },
-    /// Test the binaries of `make dist`: their packages, and the node under all faults (needs root).
+    /// Test the output of `make dist`: the packages, and the node under all faults (needs root).
     TestDist(dist::Architectures),
-    /// Run the commands of the README on a clean Debian (needs root).
+    /// Run the README's commands on a clean Debian system (needs root).
     TestFresh {
         /// The parts to run [default: all].
         #[arg(value_parser = FRESH_PARTS)]
@@ -133,10 +139,10 @@ pub enum Suite {
     },
     /// Check under emulation that an ARM build computes the same bytes.
     TestArm {
-        /// A static paxos-node for ARM, instead of a new build.
+        /// A static ARM paxos-node to use instead of building one.
         node: Option<PathBuf>,
     },
-    /// Run all jobs of the nightly workflow, one after the other. Takes hours.
+    /// Run all jobs of the nightly workflow in sequence. Takes hours.
     TestLong,
 }
 
@@ -207,7 +213,8 @@ fn with_release_binaries(name: &str) -> Result<Command> {
     Ok(script)
 }
 
-/// Returns the script `tests` with release binaries. At its end, the skipped tests are listed.
+/// Returns a command that runs the `tests` script with release binaries and then lists the skipped
+/// tests.
 fn listing_skips() -> Result<Command> {
     let mut skips = workspace::command(workspace::root().join(".ci/skips"));
     skips.arg(script("tests").get_program()).env("PAXOS_PROGRAMS", compile_release()?);
@@ -241,7 +248,7 @@ fn sim(seeds: u64, from: Option<u64>, is_release: bool) -> Result<()> {
     run(variable(&mut cargo, "FROM", from))
 }
 
-/// The measurements run one after the other, because each needs the whole machine.
+/// Runs the measurements sequentially, because each needs the whole machine.
 fn measures(keys: u32, rounds: u32) -> Result<()> {
     let mut tests = with_release_binaries("tests")?;
     tests.env("STRICT", "1").env("KEYS", keys.to_string()).env("ROUNDS", (2 * rounds).to_string());

@@ -1,4 +1,4 @@
-//! Runs the build and the scripts of the repository.
+//! Runs the repository's build and scripts.
 
 use std::env;
 use std::ffi::OsStr;
@@ -10,7 +10,7 @@ use ctl::error::{Error, Kind, Result, file_error};
 
 /// Returns the root directory of the repository.
 pub fn root() -> PathBuf {
-    // `cargo xtask` sets the variable, so a copy of a checkout uses its own files.
+    // `cargo xtask` sets this variable at run time, so a copied checkout uses its own files.
     let package = env::var_os("CARGO_MANIFEST_DIR").unwrap_or(env!("CARGO_MANIFEST_DIR").into());
     Path::new(&package).ancestors().nth(2).expect("xtask is two levels below the root").to_owned()
 }
@@ -18,8 +18,8 @@ pub fn root() -> PathBuf {
 /// Returns a command that runs in the root directory.
 pub fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
-    // Cargo has set these for this process. Some build scripts watch them, and would run again. The
-    // variables of a calling `make` would override those of ours.
+    // Cargo set these variables for this process. Some build scripts watch them and would rerun.
+    // Variables from a parent `make` would override those of the `make` we run.
     for (name, _) in env::vars_os() {
         let name = name.to_string_lossy();
         if ["CARGO_PKG_", "CARGO_MANIFEST_", "MAKEFLAGS"].iter().any(|it| name.starts_with(it)) {
@@ -30,7 +30,7 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// Returns a command that runs a file of `ctl/xtask/scripts`.
+/// Returns a command that runs a script in `ctl/xtask/scripts`.
 pub fn script(name: &str) -> Command {
     command(root().join("ctl/xtask/scripts").join(name))
 }
@@ -43,15 +43,15 @@ pub fn run(command: &mut Command) -> Result<()> {
         return Ok(());
     }
     let name = program.file_name().unwrap_or_default().display();
-    Err(Error::new(Kind::Internal, format!("`{name}` has failed ({status})")))
+    Err(Error::new(Kind::Internal, format!("`{name}` failed ({status})")))
 }
 
-/// Installs missing system packages. `.ci/setup` lists the purposes.
+/// Installs missing system packages. See `.ci/setup` for the valid purposes.
 pub fn install(purpose: &[&str]) -> Result<()> {
     run(command(root().join(".ci/setup")).args(purpose))
 }
 
-/// Builds static binaries with a cargo profile for an architecture, and returns their directory.
+/// Builds static binaries for `arch` with the given cargo profile, and returns their directory.
 pub fn compile_for(arch: &str, profile: &str, extra_binaries: &str) -> Result<PathBuf> {
     run(script("cross").args([arch, "make", "--silent", "compile"]).args([
         format!("ARCH={arch}"),
@@ -67,8 +67,8 @@ pub fn compile_release() -> Result<PathBuf> {
     compile_for(env::consts::ARCH, "release", "xtask")
 }
 
-/// Continues this command in the release build of this tool, with `more_arguments`. Returns `Ok` if this
-/// process is that build.
+/// Re-executes this command in the release build of xtask, with `more_arguments` appended. Returns
+/// `Ok` if this process already is that build.
 pub fn continue_optimised(more_arguments: &[&OsStr]) -> Result<()> {
     let optimised = compile_release()?.join("xtask");
     if env::current_exe().ok() == optimised.canonicalize().ok() {

@@ -1,5 +1,5 @@
-//! Tests the main promise of this project: every acknowledged write is executed exactly once and is
-//! never lost, even if nodes are killed. PITFALLS 1, 34, 53, 82, 102.
+//! Tests the project's central guarantee: every acknowledged write is executed exactly once and
+//! never lost, even when nodes are killed. PITFALLS 1, 34, 53, 82, 102.
 
 use api::status::StateHash;
 use ctl::verification::agreement::compare_states;
@@ -23,8 +23,8 @@ const WRITES_A_ROUND: u64 = 50;
 /// While clients write, a node counts as caught up if it lags by fewer slots than this.
 const CLOSE_SLOTS: u64 = 1_000;
 
-/// Starts clients with all kinds of writes. Records up to 40 000 operations for the check at the
-/// end.
+/// Starts clients that send every kind of write, and records up to 40,000 operations for the final
+/// consistency check.
 fn load_on(cluster: &TestCluster, seed: u64, pipeline: usize) -> Load {
     let mut spec = LoadSpec::new(cluster.target(), CLIENTS);
     spec.mix = Mix { set: 35, incr: 25, append: 15, get: 5, register: 20 };
@@ -34,8 +34,7 @@ fn load_on(cluster: &TestCluster, seed: u64, pipeline: usize) -> Load {
     Load::start(spec)
 }
 
-/// Waits until more operations have failed or have an unknown outcome: as many as there are
-/// clients.
+/// Waits until another `CLIENTS` operations have failed or ended with an unknown outcome.
 async fn refused_or_unanswered(load: &Load) {
     let failures = || {
         let total = load.stats().total();
@@ -78,8 +77,9 @@ async fn twenty_kills_lose_no_write_and_repeat_none() {
     let proof = finished.verify(&target, SOON, Limits::default()).await;
     let counts = finished.stats.total();
     show(&format!(
-        "{ROUNDS} kills ({leaders_killed} of the leader): {} writes acknowledged, {} refused, {} \
-         unknown {:?}; longest time without a write {:?}; {} keys checked, {} operations checked: {}",
+        "{ROUNDS} kills ({leaders_killed} of the leader): {} writes acknowledged, {} rejected, {} \
+         unknown {:?}; longest time without a write {:?}; {} keys checked, {} operations checked: \
+         {}",
         counts.writes_ok,
         counts.failed,
         counts.unknown,
@@ -91,8 +91,8 @@ async fn twenty_kills_lose_no_write_and_repeat_none() {
     ));
     assert_eq!(proof.verdict, Verdict::Holds, "{:#?}", proof.audit.findings);
     assert!(leaders_killed >= ROUNDS / 3, "too few of the kills hit the leader");
-    let mut compared = Err("no node was asked".to_owned());
-    until("a slot whose state hash all three publish", async || {
+    let mut compared = Err("no node was queried".to_owned());
+    until("a slot for which all three nodes publish a state hash", async || {
         compared = compare_states(&cluster.statuses().await);
         compared != Ok(0)
     })
@@ -111,8 +111,8 @@ async fn twenty_kills_lose_no_write_and_repeat_none() {
     assert_no_lost_writes(finished, &target).await;
 }
 
-/// PITFALLS 36 and 110: kills the leader while clients use pipelines. Then some commands of a
-/// pipeline are answered, and others are not.
+/// PITFALLS 36 and 110: kills the leader while clients are pipelining, so that only some commands
+/// of a pipeline get a reply.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pipelines_survive_kills_of_the_leader() {
     let mut cluster = start(3, |_| ()).await;
@@ -130,8 +130,9 @@ async fn pipelines_survive_kills_of_the_leader() {
     assert_no_lost_writes(finished, &cluster.target()).await;
 }
 
-/// Without a quorum, no write may be acknowledged. When there is a quorum again, writes must
-/// succeed. The final check also finds writes that were refused but executed later (PITFALLS 34).
+/// No write may be acknowledged without a quorum, and writes must succeed once the quorum is
+/// restored. The final check also detects writes that were rejected but executed later (PITFALLS
+/// 34).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_quorum_nothing_is_acknowledged() {
     let mut cluster = start(3, as_by_default).await;
@@ -143,7 +144,7 @@ async fn without_a_quorum_nothing_is_acknowledged() {
         cluster.node(*follower).kill();
     }
     // Writes that were sent before the kill may still be acknowledged now. Wait until the clients
-    // have sent new operations and these have failed. By then, all earlier answers have arrived.
+    // have sent new operations and these have failed. By then, all earlier replies have arrived.
     refused_or_unanswered(&load).await;
     let before = load.stats().total().writes_ok;
     refused_or_unanswered(&load).await;
@@ -156,8 +157,8 @@ async fn without_a_quorum_nothing_is_acknowledged() {
     assert_no_lost_writes(load.stop().await, &cluster.target()).await;
 }
 
-/// Fields of a node's status that change even while the cluster is idle, or that only the HTTP page
-/// fills in. They are left out when two statuses are compared.
+/// Status fields that change even in an idle cluster, or that only the HTTP endpoint fills in. They
+/// are ignored when comparing statuses.
 const MOVES: [&str; 14] = [
     "age_ms",
     "disk_free_bytes",
@@ -183,11 +184,10 @@ async fn all_doors_say_the_same(cluster: &TestCluster) {
         let status = |args| {
             let mut status: Map<String, Value> = serde_json::from_str(&ask(args)).unwrap();
             let moving = MOVES.map(|word| status.remove(word).is_some());
-            assert_eq!(moving, [true; MOVES.len()], "{args:?} lacks some of {MOVES:?}");
+            assert_eq!(moving, [true; MOVES.len()], "{args:?} is missing some of {MOVES:?}");
             status
         };
-        // The HTTP pages may be a tenth of a second old, so repeat the comparison until both
-        // statuses are equal.
+        // HTTP responses may be up to 100 ms old, so retry until both statuses match.
         until(&format!("the same status on all interfaces of {}", node.name), async || {
             let mut said = status(["admin", "status"]);
             let metrics = ask(["get", "/metrics"]);

@@ -1,4 +1,5 @@
-//! The end-to-end tests of `make test`: real nodes that are killed, and a cluster over a real sshd.
+//! The end-to-end tests that `make test` runs: killing real nodes, and deploying a cluster through
+//! a real sshd.
 
 mod kill_rounds;
 mod whole_way;

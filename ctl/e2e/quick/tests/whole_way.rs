@@ -1,4 +1,5 @@
-//! An operator's whole way over a real sshd. It needs no root, because all three hosts are this machine.
+//! Deploys, stops and restarts a cluster through a real sshd, as an operator would. Does not need
+//! root, because all three hosts are this machine.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -36,7 +37,7 @@ impl Operator {
         Operator { sshd, inventory }
     }
 
-    /// Returns the exit code of `paxosctl`, and all that it has printed.
+    /// Runs `paxosctl`, and returns its exit code and combined stdout and stderr.
     fn run(&self, words: &str) -> (Option<i32>, String) {
         let mut paxosctl = Command::new(e2e::binaries::paxosctl_binary());
         paxosctl.arg("-i").arg(&self.inventory).args(words.split(' '));
@@ -52,7 +53,7 @@ impl Operator {
     }
 }
 
-/// The nodes would outlive a failed test.
+/// Stops the nodes, which would otherwise outlive a failed test.
 impl Drop for Operator {
     fn drop(&mut self) {
         self.run("stop --all --yes");

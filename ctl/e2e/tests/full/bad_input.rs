@@ -1,6 +1,6 @@
-//! Tests invalid input on all ports, and damaged or full disks. A node must report a clear error
-//! instead of using invalid input or damaged data. It must continue to serve other clients, and
-//! lose no data.
+//! Tests invalid input on every port, as well as corrupt and full disks. A node must report a clear
+//! error instead of using invalid input or corrupt data, keep serving other clients, and lose no
+//! data.
 
 mod full_disks;
 
@@ -24,11 +24,11 @@ use test_support::wait::until;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// Sends `bytes` and returns the answer, and whether the node closed the connection. Reads until
-/// the node closes the connection or sends nothing for a few seconds.
+/// Sends `bytes` and returns the reply and whether the node closed the connection. Reads until the
+/// node closes the connection or sends nothing for a few seconds.
 async fn exchange(address: SocketAddr, bytes: &[u8]) -> (String, bool) {
     let mut stream = TcpStream::connect(address).await.unwrap();
-    // The write may fail, because a node may refuse the input and close the connection before it
+    // The write may fail, because a node may reject the input and close the connection before it
     // has read everything.
     let _ = stream.write_all(bytes).await;
     let mut answer = Vec::new();
@@ -74,7 +74,7 @@ async fn malformed_requests_get_a_protocol_error() {
     ] {
         let shown = bytes.escape_ascii().to_string();
         let (answer, closed) = exchange(address, bytes).await;
-        assert!(answer.contains("-ERR Protocol error"), "{shown} was answered {answer:?}");
+        assert!(answer.contains("-ERR Protocol error"), "the reply to {shown} was {answer:?}");
         assert!(closed, "{shown}: the node must close the connection");
     }
     let (answer, closed) = exchange(address, b"NOSUCHCOMMAND a b\r\nPING\r\n").await;
@@ -87,7 +87,7 @@ async fn malformed_requests_get_a_protocol_error() {
     still_leads(&cluster, leader).await;
 }
 
-/// PITFALLS 42: a client announces a value of 512 MiB. The node must refuse the command, and must
+/// PITFALLS 42: a client announces a value of 512 MiB. The node must reject the command, and must
 /// not allocate memory for the announced size.
 #[tokio::test]
 async fn header_of_512_mib_allocates_no_memory() {
@@ -111,8 +111,8 @@ async fn header_of_512_mib_allocates_no_memory() {
     assert!(answer.starts_with("-ERR"), "{answer:?}");
 }
 
-/// Many connections send half a frame and then nothing, to the client port, the peer port and the
-/// HTTP port. They must not delay other clients.
+/// Many connections to the client, peer and HTTP ports send half a frame and then go silent. They
+/// must not delay other clients.
 #[tokio::test]
 async fn incomplete_frames_delay_no_other_client() {
     let mut cluster = start(3, |_| ()).await;
@@ -131,7 +131,7 @@ async fn incomplete_frames_delay_no_other_client() {
         }
     }
     others_are_served(&cluster, "half").await;
-    // The node's HTTP pages still answer.
+    // The node's HTTP endpoints still respond.
     status_of(&cluster, leader).await;
     assert_eq!(cluster.wait_until_caught_up(SOON).await.unwrap(), leader);
 }
@@ -154,7 +154,7 @@ async fn random_bytes_on_the_peer_port_change_no_leader() {
     assert_eq!(status_of(&cluster, leader).await.ballot, ballot, "the leader must not change");
 }
 
-/// Opens 10 000 idle connections. Other clients must still be served. The node reserves a part of its
+/// Opens 10 000 idle connections. Other clients must still be served. The node reserves some of its
 /// file descriptors for other purposes, so it needs twice as many.
 #[tokio::test]
 async fn clients_are_served_beside_ten_thousand_idle_connections() {
@@ -211,7 +211,7 @@ async fn connection_beyond_the_limit_gets_an_error() {
     .await;
 }
 
-/// PITFALLS 66: the leader must accept a value at the size limit. It must refuse a larger value
+/// PITFALLS 66: the leader must accept a value at the size limit. It must reject a larger value
 /// without proposing it.
 #[tokio::test]
 async fn value_above_the_limit_is_refused_and_never_retried() {
@@ -258,22 +258,22 @@ async fn commands_before_authentication_are_refused() {
     assert_eq!(call(&mut app, &[b"GET", b"k"]).await, Reply::Bulk("v".into()));
 }
 
-/// Starts the node, waits until it has exited with an error, and returns the end of its output.
+/// Starts the node, waits for it to exit with an error, and returns the tail of its output.
 async fn refuses_to_start(cluster: &mut TestCluster, id: u32) -> String {
     let node = cluster.node(id);
     let _ = fs::remove_file(node.log_path());
     node.start().unwrap();
-    until("the exit of the node", async || cluster.node(id).has_ended()).await;
+    until("the node exits", async || cluster.node(id).has_ended()).await;
     let node = cluster.node(id);
-    let status = node.exit_status().expect("it ended by itself");
+    let status = node.exit_status().expect("the node exited on its own");
     let said = last_lines(&node.log_path(), 10);
     assert!(!status.success(), "the exit code must not be 0: {said}");
     assert!(!said.contains("panicked"), "the node must exit with an error, not panic: {said}");
     said
 }
 
-/// PITFALLS 8, 9, 27, 58: a node must refuse a data directory that belongs to another node or
-/// cannot be read. The other nodes continue. When the node gets its own data back, it must catch
+/// PITFALLS 8, 9, 27, 58: a node must reject a data directory that is unreadable or belongs to
+/// another node, while the other nodes keep running. Once its own data is restored, it must catch
 /// up.
 #[tokio::test]
 async fn wrong_data_directory_is_refused() {
@@ -312,7 +312,7 @@ async fn wrong_data_directory_is_refused() {
     fs::write(&identity, &bytes).unwrap();
     let said = refuses_to_start(&mut cluster, victim).await;
     assert!(said.contains("identity"), "{said}");
-    assert_eq!(fs::read(&identity).unwrap(), bytes, "the node must not change the damaged file");
+    assert_eq!(fs::read(&identity).unwrap(), bytes, "the node must not change the corrupt file");
     fs::remove_dir_all(&data).unwrap();
 
     others_are_served(&cluster, "wrong data").await;
@@ -321,8 +321,8 @@ async fn wrong_data_directory_is_refused() {
     cluster.wait_until_caught_up(SOON).await.unwrap();
 }
 
-/// PITFALLS 8 and 27: the disk of a node was formatted again, so the node has forgotten its
-/// promises. Its peers must refuse the node, because it must not vote again.
+/// PITFALLS 8 and 27: a node's disk was reformatted, so the node has forgotten its promises. It
+/// must not vote again, so its peers must reject it.
 #[tokio::test]
 async fn reformatted_node_is_refused_by_its_peers() {
     let mut cluster = start(3, |_| ()).await;
@@ -335,8 +335,8 @@ async fn reformatted_node_is_refused_by_its_peers() {
     fs::rename(&data, &kept).unwrap();
     cluster.node(victim).command("format").unwrap();
     cluster.node(victim).start().unwrap();
-    // Wait long enough for many heartbeats. The refused node may exit. If it still runs, it must
-    // know no leader and no chosen entry.
+    // Wait long enough for many heartbeats. The rejected node may exit. If it is still running, it
+    // must not know of a leader or any chosen entry.
     tokio::time::sleep(Duration::from_secs(2)).await;
     if let Some(status) = cluster.node(victim).status().await {
         assert_eq!(status.leader, None, "its peers accepted it: {status:?}");
@@ -351,7 +351,7 @@ async fn reformatted_node_is_refused_by_its_peers() {
     cluster.wait_until_caught_up(SOON).await.unwrap();
 }
 
-/// PITFALLS 76: a node of another cluster runs at the address of a member. Both sides must refuse
+/// PITFALLS 76: a node of another cluster runs at the address of a member. Both sides must reject
 /// the connection.
 #[tokio::test]
 async fn node_of_another_cluster_is_refused() {
@@ -360,14 +360,15 @@ async fn node_of_another_cluster_is_refused() {
     let victim = leader % 3 + 1;
     cluster.node(victim).kill();
 
-    // The other cluster has the same addresses and node ids, but another uuid and other keys.
+    // The other cluster has the same addresses and node ids, but a different UUID and different
+    // keys.
     let foreign_dir = TempDir::new().unwrap();
     let mut foreign_spec = cluster.spec.clone();
     foreign_spec.dir = foreign_dir.path().to_owned();
     let mut foreign = LocalCluster::prepare(foreign_spec).unwrap();
     foreign.node(victim).start().unwrap();
     tokio::time::sleep(Duration::from_secs(2)).await;
-    // The node of the other cluster runs, but it knows no leader and no chosen entry.
+    // The foreign node is running, but knows of no leader and no chosen entry.
     let status = status_of(&foreign, victim).await;
     assert_eq!((status.leader, status.chosen_slot), (None, 0), "its peers accepted it");
     still_leads(&cluster, leader).await;
@@ -378,7 +379,7 @@ async fn node_of_another_cluster_is_refused() {
     cluster.wait_until_caught_up(SOON).await.unwrap();
 }
 
-/// `paxos-node` must refuse a wrong settings file, and its message must name the file.
+/// `paxos-node` must reject an invalid settings file, and name the file in the error.
 #[test]
 fn wrong_settings_are_refused_with_their_file_name() {
     let dir = TempDir::new().unwrap();

@@ -38,8 +38,8 @@ fn shipped_binaries_contain_no_test_support() {
     assert!(!release.iter().any(|package| package.contains("test-util")));
 }
 
-/// Runs `.ci/setup ssh` as a user on a machine without ssh, and types `answer`. Any installation
-/// would go through the fake `sudo`, which prints its arguments.
+/// Runs `.ci/setup ssh` as a non-root user on a machine without ssh, and types `answer`. Any
+/// installation would go through the fake `sudo`, which prints its arguments.
 fn set_up_as_user(has_sudo: bool, answer: &str) -> Said {
     let bin = tempfile::tempdir().unwrap();
     let script = r#"

@@ -1,4 +1,5 @@
-//! A node that cannot serve must say so, and its clients must find another node.
+//! Tests that a node that cannot serve requests reports this, and that its clients find another
+//! node.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -32,7 +33,7 @@ async fn ask(connection: &mut Connection, line: &str) -> Reply {
     connection.call(&Vec::from_iter(line.split(' ').map(str::as_bytes))).await.unwrap()
 }
 
-/// Returns the texts and numbers of a reply, separated by spaces.
+/// Flattens a reply into its strings and numbers, separated by spaces.
 fn flat(reply: &Reply) -> String {
     match reply {
         Reply::Array(parts) => Vec::from_iter(parts.iter().map(flat)).join(" "),
@@ -47,7 +48,7 @@ async fn is_ready(address: SocketAddr) -> bool {
     http::get_local(address, "/readyz", SOON).await.is_ok_and(|answer| answer.code == 200)
 }
 
-/// Lets `node` and `others` receive nothing from each other.
+/// Partitions `node` from `others`, in both directions.
 fn cut(cluster: &TestCluster, node: u32, others: &[u32]) {
     let listed = Vec::from_iter(others.iter().map(u32::to_string)).join(",");
     admin(cluster, node, &format!("chaos partition {listed} 600")).unwrap();
@@ -80,8 +81,8 @@ async fn node_that_is_cut_off_names_no_master_and_closes_refused_connections() {
     until("a node that is ready again", async || is_ready(listen.http).await).await;
 }
 
-/// The client is connected to the node that is cut off, and asks it first. The client has no timeout that
-/// could help it.
+/// The client is connected to the partitioned node and queries it first. It has no timeout to fall
+/// back on.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn redis_py_with_sentinels_leaves_a_node_that_is_cut_off() {
     let Some(python) = python() else { return };
@@ -98,7 +99,7 @@ async fn redis_py_with_sentinels_leaves_a_node_that_is_cut_off() {
     assert_eq!(program.result().await, "ok");
 }
 
-/// The follower lacks few slots, but they are large.
+/// The follower is missing only a few slots, but they are large.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn returning_follower_is_not_ready_until_it_has_caught_up() {
     let mut cluster = start_patient().await;
@@ -125,22 +126,22 @@ async fn follower_that_loses_only_its_link_to_the_leader_gives_no_error() {
     let mut reader = connect(&mut cluster, follower).await;
     assert_eq!(ask(&mut writer, "SET k v").await, Reply::Simple("OK".into()));
     cut(&cluster, follower, &[leader]);
-    // The node has noticed the loss by now, so it holds the requests.
+    // By now the node has noticed the lost connection, so it holds the requests.
     tokio::time::sleep(Duration::from_millis(400)).await;
     let replies = tokio::join!(ask(&mut writer, "INCR n"), ask(&mut reader, "GET k"));
     assert_eq!(replies, (Reply::Integer(1), Reply::Bulk("v".into())));
     cluster.wait_for_leader(SOON, |id| id == others(leader)[1]).await.unwrap();
 }
 
-/// The node must stop with an error, so that its watcher starts it again.
+/// The node must exit with an error, so that its host agent restarts it.
 async fn block_thread_of_the_leader(name: &str) {
     let mut cluster = start(3, |spec| spec.behaviour.chaos = true).await;
     let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
     let mut client = connect(&mut cluster, leader).await;
-    // A blocked consensus thread does not answer this request.
+    // A blocked consensus thread does not respond to this request.
     let _ = admin(&cluster, leader, &format!("chaos {name} 600"));
     assert!(client.call(&[b"INCR", b"n"]).await.is_err());
-    until("the stop", async || cluster.node(leader).has_ended()).await;
+    until("the node exits", async || cluster.node(leader).has_ended()).await;
     let node = cluster.node(leader);
     assert_eq!(node.exit_status().unwrap().code(), Some(1));
     let said = ctl::local::last_lines(&node.log_path(), 40);
@@ -159,7 +160,8 @@ async fn node_with_a_blocked_consensus_thread_stops() {
     block_thread_of_the_leader("consensus").await;
 }
 
-/// Jedis and go-redis subscribe to the channel, and Lettuce to the pattern. They often do not log in.
+/// Jedis and go-redis subscribe to the channel, and Lettuce to the pattern. They often do so
+/// without authenticating.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sentinel_clients_hear_of_a_new_master_and_unauthenticated_clients_hear_nothing_else() {
     let mut cluster = start_with_users(3, &[APP]).await;

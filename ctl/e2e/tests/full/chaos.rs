@@ -1,6 +1,7 @@
-//! Tests with real nodes that inject faults into themselves on request (`paxos-node admin chaos`):
-//! a disk whose syncs take a second, a wall clock that is a year off, and a partition. Clients write
-//! meanwhile, and their results are verified at the end. The tests print their measurements.
+//! Tests real nodes that inject faults into themselves on request (`paxos-node admin chaos`): a
+//! disk whose fsyncs take a second, a wall clock that is off by a year, and a partition. Clients
+//! keep writing throughout, and their results are verified at the end. The tests print their
+//! measurements.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +15,7 @@ use redis_client::{Client, CommandResult};
 use test_support::wait::until;
 
 const SLOWER_MS: u64 = 1_000;
-/// The test observes the cluster for as long as this number of slow syncs takes.
+/// How long the test observes the cluster, in slow fsyncs.
 const SLOW_SYNCS: u64 = 4;
 const YEAR_MS: i64 = 365 * 24 * 3_600_000;
 
@@ -22,26 +23,26 @@ async fn start_allowing_chaos() -> TestCluster {
     start(3, |spec| spec.behaviour.chaos = true).await
 }
 
-/// Returns how often this node was elected as leader, according to its log.
+/// Returns how many times this node was elected leader, according to its log file.
 fn reigns(cluster: &mut TestCluster, id: u32) -> usize {
     let said = std::fs::read_to_string(cluster.node(id).log_path()).expect("its log");
     said.matches("this node leads").count()
 }
 
-/// Slows down the disk of `id`, and waits until the node has noticed a slow sync.
+/// Slows down the disk of `id`, and waits until the node has noticed a slow fsync.
 async fn slow_down(cluster: &mut TestCluster, id: u32) {
     let said = admin(cluster, id, &format!("chaos disk {SLOWER_MS} 600"));
     assert!(said.as_ref().is_ok_and(|said| said.contains("disk")), "{said:?}");
-    until("a slow sync", async || {
+    until("a slow fsync", async || {
         let status = status_of(cluster, id).await;
-        let is_long = |reason: String| reason.contains("a sync has taken");
+        let is_long = |reason: String| reason.contains("an fsync has taken");
         status.chaos == ["disk"] && status.can_accept_reason.is_some_and(is_long)
     })
     .await;
 }
 
-/// PITFALLS 44, 64: the disk of the leader becomes slow. Another node must take over, and the slow
-/// node must not lead again.
+/// PITFALLS 44, 64: the leader's disk becomes slow. Another node must take over, and the slow node
+/// must not become leader again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_with_a_slow_disk_is_replaced_for_good_pitfall_44() {
     let mut cluster = start_allowing_chaos().await;
@@ -55,7 +56,9 @@ async fn leader_with_a_slow_disk_is_replaced_for_good_pitfall_44() {
     let moved = began.elapsed();
     wait_for_writes(&load, 100).await;
     let gap = load.stats().longest_gap();
-    show(&format!("syncs of {SLOWER_MS} ms: moved within {moved:?}, no write for {gap:?}"));
+    show(&format!(
+        "fsyncs of {SLOWER_MS} ms: leader replaced within {moved:?}, no write for {gap:?}"
+    ));
 
     let reigns_of_slow = reigns(&mut cluster, slow);
     for _ in 0..SLOW_SYNCS {
@@ -118,8 +121,8 @@ async fn partitioned_leader_is_replaced_and_follows_when_the_fault_ends() {
     assert_no_lost_writes(load.stop().await, &cluster.target()).await;
 }
 
-/// All clocks are a year behind while the cluster writes. The fault ends with the processes, so the
-/// next start has correct clocks, and sees an outage of a year.
+/// All clocks are a year behind while the cluster takes writes. The fault does not survive a
+/// restart, so the nodes come back with correct clocks and see a year-long outage.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_survive_a_cold_start_after_wrong_clocks_and_the_leader_logs_it() {
     let mut cluster = start_allowing_chaos().await;
@@ -139,15 +142,15 @@ async fn keys_survive_a_cold_start_after_wrong_clocks_and_the_leader_logs_it() {
 
     let left_ms = left_ms(&mut client, "month").await;
     assert!(left_ms > 29 * 24 * 3_600_000, "{left_ms} ms are left");
-    until("a warning of the leader", async || {
+    until("a warning from the leader", async || {
         let mut logs = cluster.nodes.iter().map(|node| std::fs::read_to_string(node.log_path()));
         logs.any(|log| log.unwrap().contains("the outage does not count against TTLs"))
     })
     .await;
 }
 
-/// PITFALLS 107: the clock of one of three nodes is a year off, forwards or backwards. Long TTLs
-/// must not end early, and short ones must still end, whichever node leads.
+/// PITFALLS 107: the clock on one of three nodes is a year ahead or behind. Whichever node is the
+/// leader, long TTLs must not expire early, and short ones must still expire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clock_a_year_off_does_not_change_ttls_pitfall_107() {
     let mut cluster = start_allowing_chaos().await;
@@ -167,15 +170,15 @@ async fn clock_a_year_off_does_not_change_ttls_pitfall_107() {
             there.chaos == ["clock"] && apart_ms > YEAR_MS / 2
         })
         .await;
-        // Let the node with the wrong clock lead, then another node, then the node with the wrong
-        // clock again.
+        // Make the node with the wrong clock the leader, then another node, then the first one
+        // again.
         for to in [None, Some(off % 3 + 1), Some(off)] {
             if let Some(to) = to {
                 transfer(&mut cluster, to).await;
             }
             let set = call(&mut client, &[b"SET", b"short", b"v", b"PX", b"300"]).await;
             assert_eq!(set, Reply::Simple("OK".into()));
-            until("the end of a short TTL", async || {
+            until("a short TTL expires", async || {
                 call(&mut client, &[b"GET", b"short"]).await == Reply::Nil
             })
             .await;
@@ -217,11 +220,11 @@ async fn election_expires_no_short_lock_pitfall_108() {
         let left_ms = left_ms(&mut client, &key).await;
         let passed_ms = began.elapsed().as_millis() as i64 + 1_000;
         assert!(left_ms >= TTL_MS - passed_ms, "{key} has {left_ms} ms left after {passed_ms}");
-        assert!(left_ms > 0 || passed_ms >= TTL_MS, "{key} has ended");
+        assert!(left_ms > 0 || passed_ms >= TTL_MS, "{key} has expired");
     }
 }
 
-/// Returns the remaining TTL of a key. Repeats the request until a leader answers it.
+/// Returns the remaining TTL of a key. Retries until a leader replies.
 async fn left_ms(client: &mut Client, key: &str) -> i64 {
     let mut left = None;
     until("PTTL", async || {
@@ -233,11 +236,10 @@ async fn left_ms(client: &mut Client, key: &str) -> i64 {
         left.is_some()
     })
     .await;
-    left.expect("just answered")
+    left.expect("the wait ended with a reply")
 }
 
-/// Transfers the leadership to `to`. Repeats the request, because the leader refuses a transfer to
-/// a node that lags.
+/// Transfers leadership to `to`. Retries, because the leader rejects a transfer to a lagging node.
 async fn transfer(cluster: &mut TestCluster, to: u32) {
     let deadline = Instant::now() + SOON;
     loop {
@@ -263,16 +265,16 @@ async fn faults_are_refused_without_permission_and_end_by_themselves() {
     let broken = start(1, |spec| spec.behaviour.chaos = true).await;
     let said = admin(&broken, 1, "chaos disk 100000 60").expect_err("too much");
     assert!(said.contains("MS = `100000` is not a number from 1 to 10000"), "{said}");
-    // Each fault ends after one second. If the first one has ended before the status is read,
-    // inject them again.
-    until("all at once", async || {
+    // Each fault expires after one second. If the first one expires before the status is read,
+    // inject them all again.
+    until("all faults are active at once", async || {
         admin(&broken, 1, "chaos clock -31536000000 1").unwrap();
         admin(&broken, 1, "chaos disk 200 1").unwrap();
         admin(&broken, 1, "chaos partition 2,3 1").unwrap();
         status_of(&broken, 1).await.chaos == ["clock", "disk", "partition"]
     })
     .await;
-    until("the end of all", async || status_of(&broken, 1).await.chaos.is_empty()).await;
+    until("all faults have expired", async || status_of(&broken, 1).await.chaos.is_empty()).await;
     let time_ms = status_of(&broken, 1).await.time_ms;
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
     assert!(now.as_millis() as u64 - time_ms < 60_000, "the clock must be correct again");

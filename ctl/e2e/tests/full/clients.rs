@@ -1,11 +1,12 @@
-//! Tests unmodified Redis clients in cluster mode during a change of the leader. The clients get
-//! only the addresses of followers, and find the leader themselves. Later they may still know
-//! addresses of dead nodes and former leaders (PITFALLS 38 and 39).
+//! Tests unmodified Redis clients in cluster mode across a leader change. The clients are given
+//! only follower addresses and must discover the leader. Afterward they may still hold the
+//! addresses of dead nodes and previous leaders (PITFALLS 38 and 39).
 //!
-//! The killed leader is the own node of these clients. Some libraries retry writes by themselves when
-//! a connection closes (PITFALLS 82), so a counter may be higher than the number of acknowledged
-//! increments, but never lower. The tests check this, and that each client finishes within a time
-//! limit. `plain_clients.rs` shows that clients of the other nodes count exactly.
+//! These clients are connected directly to the leader that gets killed. Some libraries retry writes
+//! automatically when a connection closes (PITFALLS 82), so a counter may exceed the number of
+//! acknowledged increments, but must never be lower. The tests check this, and that each client
+//! finishes within a time limit. `plain_clients.rs` shows that clients of the other nodes get exact
+//! counts.
 
 mod resends;
 
@@ -19,11 +20,11 @@ use redis::cluster::ClusterClientBuilder;
 use redis_client::Client;
 use test_support::wait::until;
 
-/// Number of acknowledged increments that each client makes, with a pause of a few milliseconds
-/// after each. So the clients are still busy when the leader changes.
+/// Number of acknowledged increments per client. Clients pause for a few milliseconds after each
+/// one, so that they are still busy when the leader changes.
 const INCREMENTS: i64 = 300;
 
-/// A running client program. It is killed when this value is dropped.
+/// A running client process. Dropping it kills the process.
 pub(crate) struct Program {
     child: Child,
     name: &'static str,
@@ -43,7 +44,7 @@ impl Program {
         Program { child, name }
     }
 
-    /// Waits until the program has succeeded, and returns its last line of output.
+    /// Waits for the process to exit successfully, and returns its last line of output.
     pub(crate) async fn result(mut self) -> String {
         let name = self.name;
         let out = BufReader::new(self.child.stdout.take().expect("its output is a pipe"));
@@ -52,7 +53,7 @@ impl Program {
         });
         let last = tokio::time::timeout(test_support::wait::patience(), lines).await;
         let last = last.unwrap_or_else(|_| {
-            panic!("{name} did not end within {:?}", test_support::wait::patience())
+            panic!("{name} did not exit within {:?}", test_support::wait::patience())
         });
         let status = self.child.wait().unwrap();
         assert!(status.success(), "{name}: {status}");
@@ -60,15 +61,16 @@ impl Program {
     }
 }
 
-/// Whether the killed leader is started again while the client is running.
+/// Whether the killed leader is restarted while the client is running.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Killed {
     StaysAway,
     ComesBack,
 }
 
-/// Runs the program, kills the leader after a third of the increments, and checks the counter. The
-/// program gets a key, the number of increments and some addresses. It prints `ok` at its end.
+/// Runs the client, kills the leader after a third of the increments, and checks the counter. The
+/// client's arguments are a key, the number of increments and a list of addresses. It prints `ok`
+/// when it is done.
 async fn through_a_leader_change(name: &'static str, mut command: Command, killed: Killed) {
     let mut cluster = start(3, |_| ()).await;
     let key = format!("counter:{name}");
@@ -103,14 +105,14 @@ async fn check_counter(cluster: &mut TestCluster, killed: u32, key: &str) {
     cluster.wait_until_caught_up(SOON).await.unwrap();
 }
 
-/// Returns true if the program succeeds with these arguments.
+/// Returns true if the command succeeds with these arguments.
 fn works(program: &str, args: &[&str]) -> bool {
     let status =
         Command::new(program).args(args).stdout(Stdio::null()).stderr(Stdio::null()).status();
     status.is_ok_and(|status| status.success())
 }
 
-/// Returns a command that runs a script of the folder `clients`.
+/// Returns a command that runs a script from the `clients` directory.
 pub(crate) fn script(program: &str, file: &str) -> Command {
     let mut command = Command::new(program);
     command.arg(path_of(file));
@@ -121,7 +123,7 @@ pub(crate) fn path_of(script: &str) -> String {
     format!("{}/tests/full/clients/{script}", env!("CARGO_MANIFEST_DIR"))
 }
 
-/// Returns true if the program succeeds with these arguments. Otherwise prints which Debian package
+/// Returns true if the command succeeds with these arguments. Otherwise prints which Debian package
 /// is missing.
 fn is_installed(package: &str, program: &str, args: &[&str]) -> bool {
     let works = works(program, args);
@@ -139,8 +141,8 @@ pub(crate) fn has_ruby_redis() -> bool {
     is_installed("ruby-redis", "ruby", &["-e", "require 'redis'"])
 }
 
-/// Returns a command that runs a JavaScript program with the library node-redis, or `None` if this
-/// library is not installed.
+/// Returns a command that runs JavaScript with node-redis available, or `None` if that library is
+/// not installed.
 pub(crate) fn node_js(argument: &str) -> Option<Command> {
     let test = "NODE_PATH=/usr/share/nodejs node -e 'require(\"redis\")'";
     let mut command = Command::new("node");
@@ -158,7 +160,7 @@ pub(crate) fn python() -> Option<&'static str> {
     has_redis.then_some(python)
 }
 
-/// Runs `redis-cli`, and returns its output without the last line break.
+/// Runs `redis-cli`, and returns its output without the trailing newline.
 pub(crate) fn run_redis_cli(address: &str, words: &[&str]) -> String {
     let (host, port) = address.split_once(':').unwrap();
     let output = Command::new("redis-cli").args(["-h", host, "-p", port]).args(words).output();
@@ -172,7 +174,7 @@ fn redis_cluster_cli(address: &str, words: &[&str]) -> String {
     run_redis_cli(address, &[&["-c"], words].concat())
 }
 
-/// Returns the builder of a client of the Rust crate `redis`.
+/// Returns a cluster client builder from the `redis` crate.
 pub(crate) fn redis_rs_builder(nodes: impl IntoIterator<Item = String>) -> ClusterClientBuilder {
     let nodes = nodes.into_iter().map(|node| format!("redis://{node}"));
     ClusterClientBuilder::new(nodes).response_timeout(Duration::from_secs(5))
@@ -209,7 +211,8 @@ async fn redis_cli() {
     through_a_leader_change("redis-cli", script("sh", "redis_cli.sh"), Killed::StaysAway).await;
 }
 
-/// With the setting `redirect`, followers name the leader, and `redis-cli -c` follows them.
+/// With the `redirect` setting, followers redirect to the leader, and `redis-cli -c` follows the
+/// redirect.
 #[tokio::test]
 async fn redis_cli_follows_redirects_from_any_node() {
     if !has_redis_cli() {
@@ -232,7 +235,7 @@ async fn redis_cli_follows_redirects_from_any_node() {
     assert!(cli(&addresses[0], &["CLUSTER", "INFO"]).contains("cluster_state:ok"));
 }
 
-/// Tests the Rust client `redis`, which retries some commands by itself.
+/// Tests the Rust client `redis`, which retries some commands automatically.
 #[tokio::test]
 async fn redis_rs() {
     let mut cluster = start(3, |_| ()).await;
@@ -248,11 +251,15 @@ async fn redis_rs() {
         }
     });
     let leader = kill_leader_when_a_third_is_done(&mut cluster, "counter:redis-rs").await;
-    tokio::time::timeout(test_support::wait::patience(), work).await.expect("it goes on").unwrap();
+    tokio::time::timeout(test_support::wait::patience(), work)
+        .await
+        .expect("the client finishes in time")
+        .unwrap();
     check_counter(&mut cluster, leader, "counter:redis-rs").await;
 }
 
-/// Commands about the whole keyspace, such as `DBSIZE`, have no key. Every node answers them.
+/// Commands on the entire keyspace, such as `DBSIZE`, have no key to route by. Every node serves
+/// them.
 #[tokio::test]
 async fn redis_cli_finds_the_whole_keyspace_from_any_node() {
     if !has_redis_cli() {
@@ -272,15 +279,15 @@ async fn redis_cli_finds_the_whole_keyspace_from_any_node() {
     }
 }
 
-/// Pauses the leader until another node is elected. Then the old leader continues as a follower.
-/// Clients may still send it commands, and it must serve them.
+/// Pauses the leader until another node is elected, then resumes it as a follower. Clients may
+/// still send it commands, and it must serve them.
 async fn depose_by_a_pause(cluster: &mut TestCluster) {
     let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
     cluster.node(leader).pause();
     cluster.wait_for_leader(SOON, |other| other != leader).await.unwrap();
     cluster.node(leader).resume();
     let new = cluster.wait_until_caught_up(SOON).await.unwrap();
-    assert_ne!(new, leader, "the returned node did not take over again");
+    assert_ne!(new, leader, "the resumed node must not become leader again");
 }
 
 #[tokio::test]

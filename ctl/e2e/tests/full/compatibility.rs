@@ -1,5 +1,6 @@
-//! What the files, scripts and dashboards of users rely on. The folder `compatibility` records it.
-//! A release may add to it, but removes and changes nothing.
+//! Guards the interfaces that users' files, scripts and dashboards rely on. They are recorded in
+//! the `compatibility` directory. A release may add to them, but must not remove or change
+//! anything.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,7 +11,7 @@ use std::process::ExitCode;
 use monitoring::metrics::{self, Metric};
 use serde_json::Value;
 
-const ADVICE: &str = "users rely on this. Keep it, and add the new form beside it";
+const ADVICE: &str = "users rely on this. Keep it, and add the new form alongside it";
 
 fn path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("compatibility").join(name)
@@ -42,7 +43,7 @@ fn add_fields(place: &str, json: &Value, lines: &mut BTreeSet<String>) {
             "list"
         }
         Value::Object(fields) => {
-            // Plans and facts about hosts are no promise, and the keys of `words` are data.
+            // Plans and host facts are not a stable interface, and the keys of `words` are data.
             for (name, value) in fields
                 .iter()
                 .filter(|(name, _)| !matches!(name.as_str(), "plan" | "steps" | "facts" | "words"))
@@ -55,7 +56,7 @@ fn add_fields(place: &str, json: &Value, lines: &mut BTreeSet<String>) {
     lines.insert(format!("{place} {kind}"));
 }
 
-/// Checks that the output of a command still has its recorded fields. `null` matches each type.
+/// Checks that the output of a command still has its recorded fields. `null` matches any type.
 #[track_caller]
 pub(crate) fn check_json(command: &str, stdout: &str) {
     let (prefix, mut today) = (format!("{command}: "), BTreeSet::new());
@@ -74,7 +75,7 @@ pub(crate) fn check_json(command: &str, stdout: &str) {
         let mut kinds = today.iter().filter_map(|line| line.strip_prefix(field)?.strip_prefix(' '));
         !kinds.any(|found| found == kind || found == "null" || kind == "null")
     });
-    assert!(lost.is_empty(), "the JSON output lacks {lost:#?}: {ADVICE}\n{stdout}");
+    assert!(lost.is_empty(), "the JSON output is missing {lost:#?}: {ADVICE}\n{stdout}");
 }
 
 #[test]
@@ -93,7 +94,7 @@ fn metrics_keep_their_names_types_and_labels() {
     }
     let recorded = recorded("metrics.txt", &today);
     let (lost, new) = (&recorded - &today, &today - &recorded);
-    assert!(lost.is_empty(), "the metrics lack {lost:#?}: {ADVICE}");
+    assert!(lost.is_empty(), "the metrics are missing {lost:#?}: {ADVICE}");
     assert!(new.is_empty(), "add {new:#?} to ctl/e2e/compatibility/metrics.txt");
 }
 

@@ -1,6 +1,8 @@
-//! No node votes or serves with a file that is damaged, or that belongs to another node.
+//! Tests that a node never votes or serves requests using a file that is corrupt or belongs to
+//! another node.
 //!
-//! This file tests single cases. `damage/table.rs` goes through all files and all kinds of damage.
+//! This file covers individual cases. `damage/table.rs` covers every combination of file and kind
+//! of corruption.
 
 mod btrfs;
 mod cell;
@@ -27,7 +29,7 @@ use e2e::local_cluster::{
     SOON, TestCluster, admin, current_leader, repaired_count, scrub, spec, start, status_of,
 };
 
-/// Formats three nodes, and starts none. The first nodes have their folders on `disks`.
+/// Formats three nodes without starting them. The first nodes keep their directories on `disks`.
 fn prepare(disks: &[Btrfs], change: impl FnOnce(&mut Spec)) -> TestCluster {
     let dir = TempDir::with_prefix("paxos-test-").unwrap();
     for (id, disk) in (1..).zip(disks) {
@@ -48,7 +50,7 @@ async fn start_nodes(cluster: &mut TestCluster, ids: &[u32]) {
 
 async fn stop_node(cluster: &mut TestCluster, id: u32) {
     cluster.node(id).terminate();
-    until("the end of the node", async || cluster.node(id).has_ended()).await;
+    until("the node exits", async || cluster.node(id).has_ended()).await;
 }
 
 fn file_of(cluster: &TestCluster, id: u32, kind: Kind) -> PathBuf {
@@ -58,7 +60,7 @@ fn file_of(cluster: &TestCluster, id: u32, kind: Kind) -> PathBuf {
     })
 }
 
-/// Lets a node write one more snapshot. It must have applied a write since its last one.
+/// Makes a node write another snapshot. It must have applied a write since the previous one.
 async fn take_snapshot(cluster: &TestCluster, id: u32) {
     let request = |below: u64| {
         let answer = admin(cluster, id, &format!("snapshot {below}")).ok()?;
@@ -69,7 +71,7 @@ async fn take_snapshot(cluster: &TestCluster, id: u32) {
     until("a new snapshot", async || request(former + 1) > Some(former)).await;
 }
 
-/// Returns a cluster of one node with these keys, and its snapshot of them.
+/// Returns a single-node cluster that holds these keys, and the path of its snapshot of them.
 async fn cluster_with_snapshot(keys: &mut Keys, count: usize) -> (TestCluster, PathBuf) {
     let cluster = start(1, |_| ()).await;
     keys.write(&cluster, 1, count).await;
@@ -78,7 +80,7 @@ async fn cluster_with_snapshot(keys: &mut Keys, count: usize) -> (TestCluster, P
     (cluster, snapshot)
 }
 
-/// Lets n1 lead, and change a setting of the cluster.
+/// Makes n1 the leader and has it change a cluster setting.
 async fn change_setting_at_n1(cluster: &mut TestCluster) {
     until("the new setting", async || {
         // A request can fail while the leader changes.
@@ -92,7 +94,7 @@ async fn change_setting_at_n1(cluster: &mut TestCluster) {
     cluster.wait_until_caught_up(SOON).await.unwrap();
 }
 
-/// Returns the open segment of a node, and the offset of this key in it.
+/// Returns a node's open segment and the offset of this key in it.
 fn place_of(cluster: &TestCluster, id: u32, key: &str) -> (PathBuf, usize) {
     let segment = file_of(cluster, id, Kind::OpenSegment);
     let offset = test_support::wait::blocking::eventually("the key in the journal", || {
@@ -157,10 +159,10 @@ async fn restored_nodes_that_lose_their_first_snapshot_fetch_it() {
         let copy = cluster.node(id).data_dir().join("backup-copy");
         assert!(copy.exists());
         cluster.node(id).start().unwrap();
-        // The pauses of `until` are too long: the node would finish its start before the kill.
+        // `until` polls too slowly: the node would finish starting before it is killed.
         let began = Instant::now();
         while copy.exists() {
-            assert!(began.elapsed() < SOON, "n{id} does not take the backup");
+            assert!(began.elapsed() < SOON, "n{id} did not install the backup");
             std::thread::sleep(Duration::from_micros(100));
         }
         cluster.node(id).kill();
@@ -171,8 +173,8 @@ async fn restored_nodes_that_lose_their_first_snapshot_fetch_it() {
     cluster.node(1).start().unwrap();
     cluster.node(2).start().unwrap();
     let has_peer = |status: NodeStatus| status.peers.iter().any(|peer| peer.connected);
-    until("a link between n1 and n2", async || has_peer(status_of(&cluster, 1).await)).await;
-    // A node holds each read for some seconds, which is enough for an election.
+    until("n1 and n2 are connected", async || has_peer(status_of(&cluster, 1).await)).await;
+    // A node holds each read for a few seconds, which is enough for an election.
     for id in [1, 2] {
         let result = client_of(&cluster, id).call(&[b"GET", keys.name(0).as_bytes()]).await;
         assert!(
@@ -226,7 +228,7 @@ async fn failed_read_for_a_lagging_peer_starts_the_repair() {
 
     start_nodes(&mut cluster, &[3]).await;
     keys.assert_at(&cluster, 3).await;
-    until("a repair without an operator", async || {
+    until("an automatic repair", async || {
         repaired_count(&cluster, 1).await + repaired_count(&cluster, 2).await > 0
     })
     .await;
@@ -240,10 +242,10 @@ async fn node_whose_open_segment_is_removed_keeps_later_writes_on_its_disk() {
     keys.write(&cluster, 1, 20).await;
     fs::remove_file(file_of(&cluster, 1, Kind::OpenSegment)).unwrap();
     keys.write(&cluster, 1, 20).await;
-    until("a repair without an operator", async || repaired_count(&cluster, 1).await > 0).await;
+    until("an automatic repair", async || repaired_count(&cluster, 1).await > 0).await;
     keys.write(&cluster, 1, 20).await;
 
-    // n3 has seen no write, so all keys must come from the disk of n1.
+    // n3 has seen none of the writes, so all keys must come from n1's disk.
     cluster.node(1).kill();
     cluster.node(2).kill();
     start_nodes(&mut cluster, &[1, 3]).await;

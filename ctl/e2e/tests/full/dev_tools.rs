@@ -1,4 +1,5 @@
-//! Tests the commands `lab` and `compose` of `xtask`, and that `paxosctl` does not contain them.
+//! Tests the `lab` and `compose` commands of `xtask`, and checks that `paxosctl` does not include
+//! them.
 
 use std::path::Path;
 use std::process::Command;
@@ -41,7 +42,7 @@ fn invalid_compose_project_is_refused_before_anything_is_written() {
     assert!(refuse(&["--base-port", "65530"]).contains("BASE_PORT is 65530, but must be"));
     assert!(refuse(&["--binary", "/nowhere/paxos-node"]).contains("make compile"));
     if !cfg!(target_feature = "crt-static") {
-        // The program of this test is dynamically linked. `xtask compose` must refuse it, because the
+        // The test binary is dynamically linked. `xtask compose` must reject it, because the
         // container image has no shared libraries.
         let own = std::env::current_exe().unwrap();
         assert!(refuse(&["--binary", own.to_str().unwrap()]).contains("is not statically linked"));

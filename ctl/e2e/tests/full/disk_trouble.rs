@@ -1,7 +1,7 @@
-//! Tests real nodes whose disk fails a sync, or loses data that was already synced. The tests in
-//! `node/journal/tests` try such faults at every sync and every byte. The tests here check the
-//! messages and the exit code of the process, and that the other nodes continue.
-//! `bad_input/full_disks.rs` tests full disks, and `chaos.rs` tests slow disks.
+//! Tests real nodes whose disk fails an fsync or loses data that was already fsynced. The tests in
+//! `node/journal/tests` inject such faults at every fsync and every byte. The tests here check the
+//! process's messages and exit code, and that the other nodes keep running.
+//! `bad_input/full_disks.rs` covers full disks, and `chaos.rs` covers slow disks.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -17,12 +17,13 @@ use proof::load::{Load, Spec as LoadSpec};
 use redis_client::Client;
 use test_support::wait::until;
 
-/// The exit code of `paxos-node` if its data is damaged. A supervisor such as systemd must not
+/// The exit code of `paxos-node` if its data is corrupt. A supervisor such as systemd must not
 /// restart a node that exits with this code.
 const EXIT_DATA: i32 = 74;
 
-/// Runs a node under `strace`, which makes the first sync of each thread fail. Later syncs succeed.
-/// A real disk does the same: after a failed sync, the next sync may succeed although data is lost.
+/// Attaches `strace` to a node to make the first fsync of each thread fail. Later fsyncs succeed.
+/// Real disks behave the same way: after a failed fsync, the next one may succeed even though data
+/// was lost.
 struct FailingSyncs {
     strace: Child,
     calls: PathBuf,
@@ -39,7 +40,7 @@ impl FailingSyncs {
         Ok(FailingSyncs { strace, calls })
     }
 
-    /// Returns the sync calls of each thread, from the output of `strace`.
+    /// Parses the fsync calls of each thread from the `strace` output.
     fn calls(&self) -> BTreeMap<String, Vec<String>> {
         let mut calls = BTreeMap::<String, Vec<String>>::new();
         for line in fs::read_to_string(&self.calls).unwrap_or_default().lines() {
@@ -59,38 +60,38 @@ impl Drop for FailingSyncs {
     }
 }
 
-/// PITFALLS 2: after a failed sync, the process must stop with a clear message, and must not sync
-/// again. After a restart, it must still have all acknowledged data.
+/// PITFALLS 2: after a failed fsync, the process must exit with a clear message and must not retry
+/// the fsync. After a restart, it must still have all acknowledged data.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failed_sync_ends_the_process_and_is_never_retried_pitfall_2() {
     let mut cluster = start(3, |_| ()).await;
     let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
     let victim = leader % 3 + 1;
     let load = Load::start(LoadSpec::new(cluster.target(), 4));
-    let process = cluster.node(victim).pid().expect("it runs");
+    let process = cluster.node(victim).pid().expect("the node is running");
     let Ok(mut tracer) = FailingSyncs::of(process, cluster.dir.path()) else {
-        return skipped("there is no strace: no sync can be made to fail");
+        return skipped("strace is not installed, so an fsync cannot be made to fail");
     };
     let mut attached = true;
-    until("the end of the node", async || {
+    until("the node exits", async || {
         attached = tracer.strace.try_wait().unwrap().is_none();
         cluster.node(victim).has_ended() || !attached
     })
     .await;
     if !cluster.node(victim).has_ended() {
-        return skipped("strace may not look into another process here");
+        return skipped("strace is not permitted to attach to another process here");
     }
     let code = cluster.node(victim).exit_status().and_then(|status| status.code());
     assert_eq!(code, Some(1), "the exit code must allow a restart");
     let said = last_lines(&cluster.node(victim).log_path(), 50);
-    assert!(said.contains("the journal failed: this node stops"), "{said}");
-    assert!(said.contains("it is unknown which data it holds"), "{said}");
+    assert!(said.contains("journal I/O failed; stopping this node"), "{said}");
+    assert!(said.contains("its contents are unknown"), "{said}");
     assert!(said.contains("Input/output error"), "{said}");
     let calls = tracer.calls();
     let failed = calls.values().filter(|calls| calls[0].contains("EIO")).count();
     assert!(failed > 0, "{calls:?}");
     let again = calls.values().filter(|calls| calls[0].contains("EIO") && calls.len() > 1);
-    assert_eq!(again.count(), 0, "tried again: {calls:?}");
+    assert_eq!(again.count(), 0, "the fsync was retried: {calls:?}");
 
     wait_for_writes(&load, 200).await;
     drop(tracer);
@@ -100,9 +101,9 @@ async fn failed_sync_ends_the_process_and_is_never_retried_pitfall_2() {
     assert_no_lost_writes(finished, &cluster.target()).await;
 }
 
-/// PITFALLS 3, 61: a byte of the journal changes after it was synced, and no whole marker follows. The
-/// node must not start and must change no file. Its message must name the file, the position of the damage, and the command
-/// that rebuilds the node from its peers.
+/// PITFALLS 3, 61: a journal byte changes after it was fsynced, and no intact marker follows it.
+/// The node must refuse to start, without modifying any file. Its message must name the file, the
+/// offset of the corruption, and the command that rebuilds the node from its peers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damaged_journal_is_refused_with_its_offset_and_a_solution() {
     let mut cluster = start(3, |_| ()).await;
@@ -112,20 +113,20 @@ async fn damaged_journal_is_refused_with_its_offset_and_a_solution() {
     call(&mut client, &[b"SET", b"k", b"v"]).await;
     cluster.wait_until_caught_up(SOON).await.unwrap();
     cluster.node(victim).terminate();
-    until("the stop of the node", async || cluster.node(victim).has_ended()).await;
+    until("the node stops", async || cluster.node(victim).has_ended()).await;
     let (segment, offset) = rot(&cluster.node(victim).data_dir().join("journal"));
     let rotten = fs::read(&segment).unwrap();
 
     cluster.node(victim).start().unwrap();
-    until("the end of the node", async || cluster.node(victim).has_ended()).await;
+    until("the node exits", async || cluster.node(victim).has_ended()).await;
     let code = cluster.node(victim).exit_status().and_then(|status| status.code());
     assert_eq!(code, Some(EXIT_DATA));
     let said = last_lines(&cluster.node(victim).log_path(), 6);
     let at = said.rsplit("at byte ").next().and_then(|rest| {
         rest.split(|digit: char| !digit.is_ascii_digit()).next()?.parse::<u64>().ok()
     });
-    // A node checks several records of its journal together. So its message names the start of this
-    // group, not the position of the damaged byte.
+    // A node checksums journal records in groups, so its message gives the offset of the group
+    // rather than that of the corrupt byte.
     assert!(at.is_some_and(|at| at <= offset && offset - at < 64 << 10), "{offset}: {said}");
     let name = segment.file_name().unwrap().to_str().unwrap();
     assert!(said.contains(name), "{said}");
@@ -135,9 +136,9 @@ async fn damaged_journal_is_refused_with_its_offset_and_a_solution() {
     others_serve(&mut cluster, &mut client).await;
 }
 
-/// PITFALLS 75: two of three nodes have lost their disks and were formatted again. They start
-/// before the third node. They must not form a new cluster, although they are a majority. There
-/// must be no leader until the operator decides.
+/// PITFALLS 75: two of three nodes have lost their disks and were reformatted. They start before
+/// the third node. They must not form a new cluster, although they are a majority. There must be no
+/// leader until the operator decides.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reformatted_majority_forms_no_second_cluster_pitfall_75() {
     let mut cluster = start(3, |_| ()).await;
@@ -151,11 +152,10 @@ async fn reformatted_majority_forms_no_second_cluster_pitfall_75() {
         cluster.node(id).command("format").unwrap();
         cluster.node(id).start().unwrap();
     }
-    until("the exit of both nodes", async || wiped.clone().all(|id| cluster.node(id).has_ended()))
-        .await;
+    until("both nodes exit", async || wiped.clone().all(|id| cluster.node(id).has_ended())).await;
     for id in wiped.clone() {
         let said = last_lines(&cluster.node(id).log_path(), 6);
-        assert!(said.contains("If the directory was formatted again"), "{said}");
+        assert!(said.contains("If the directory was reformatted"), "{said}");
     }
     // The third node still has its data. It keeps the data and waits for a quorum.
     cluster.node(survivor).start().unwrap();
@@ -171,8 +171,8 @@ async fn others_serve(cluster: &mut TestCluster, client: &mut Client) {
     .await;
 }
 
-/// Damages the journal: flips a bit in the last marker of its fullest file. Returns the path
-/// of this file and the position of the bit.
+/// Corrupts the journal by flipping a bit in the last marker of its fullest file. Returns the
+/// file's path and the offset of the byte.
 fn rot(journal: &Path) -> (PathBuf, u64) {
     let files = fs::read_dir(journal).unwrap().map(|entry| entry.unwrap().path());
     let written = |path: &PathBuf| {

@@ -1,6 +1,6 @@
-//! Measures how long no write succeeds after the leader has failed. The numbers depend on the
-//! machine. So the tests print them, and only `cargo xtask measures` checks them against limits. The tests
-//! always check that writes succeed again.
+//! Measures how long writes stall after the leader fails. The numbers depend on the machine, so the
+//! tests only print them; `cargo xtask measures` also checks them against limits. The tests always
+//! check that writes resume.
 
 use std::time::Duration;
 
@@ -24,15 +24,15 @@ enum Loss {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_come_back_after_the_leader_is_killed_or_falls_silent() {
     let rounds = number_from_env("FAILOVER_KILLS").unwrap_or(5);
-    // Measure the two kinds of failure one after the other, because each measurement needs the
-    // whole machine.
+    // Measure the two kinds of failure sequentially, because each measurement needs the whole
+    // machine.
     for loss in [Loss::Killed, Loss::Silent] {
         let mut cluster = start(3, as_by_default).await;
         let mut gaps = Vec::new();
         let mut target = cluster.target();
-        // Set a short timeout, so that the clients soon leave the paused leader. Otherwise, the
-        // test would measure their timeout. Writes that time out have an unknown outcome, and the
-        // check for lost writes below accepts this.
+        // Use a short timeout so that clients quickly abandon the paused leader; otherwise the test
+        // would measure their timeout. Writes that time out have an unknown outcome, which the
+        // lost-write check below allows for.
         target.patience = CLIENT_PATIENCE;
         let load = Load::start(LoadSpec::new(target, 8));
         for _ in 0..rounds {
@@ -64,7 +64,7 @@ async fn paused_follower_does_not_depose_the_leader() {
     }
 }
 
-/// Kills or pauses the leader. Returns how long no write was acknowledged.
+/// Kills or pauses the leader, and returns the longest gap between acknowledged writes.
 async fn lose_the_leader(cluster: &mut TestCluster, load: &Load, loss: Loss) -> Duration {
     let leader = cluster.wait_until_close(SOON, CLOSE_SLOTS).await.unwrap();
     wait_for_writes(load, 20).await;

@@ -7,9 +7,9 @@ use e2e::local_cluster::{SOON, TestCluster, call, spec};
 use tempfile::TempDir;
 use test_support::wait::until;
 
-/// `format` was interrupted after it had created the identity of the node, but not its journal. A
-/// node with this data has never promised anything, so the first start may create the journal. This
-/// must also work if earlier starts have failed.
+/// `format` was interrupted after creating the node's identity but before creating its journal.
+/// Such a node has never promised anything, so it may create the journal on its first start. This
+/// must work even if earlier starts failed.
 #[tokio::test]
 async fn first_start_completes_an_interrupted_format() {
     let dir = TempDir::with_prefix("paxos-test-").unwrap();
@@ -23,7 +23,7 @@ async fn first_start_completes_an_interrupted_format() {
 
     for _ in 0..2 {
         cluster.node(1).start().unwrap();
-        until("the exit of the node", async || cluster.node(1).has_ended()).await;
+        until("the node exits", async || cluster.node(1).has_ended()).await;
         let node = cluster.node(1);
         assert!(node.exit_status().is_some_and(|status| !status.success()));
         let said = last_lines(&node.log_path(), 10);
@@ -40,7 +40,7 @@ async fn first_start_completes_an_interrupted_format() {
     // The node has now acknowledged a write, so it must refuse to start without its journal.
     fs::remove_dir_all(data.join("journal")).unwrap();
     cluster.node(1).start().unwrap();
-    until("the exit of a node without its journal", async || cluster.node(1).has_ended()).await;
+    until("the node exits without its journal", async || cluster.node(1).has_ended()).await;
     let said = last_lines(&cluster.node(1).log_path(), 10);
     assert!(said.contains("journal"), "{said}");
 }

@@ -1,6 +1,6 @@
-//! Runs the first five minutes of a new operator. The test begins with hosts that have only an
-//! sshd, and builds a cluster that serves Redis clients. Then it kills the leader, isolates a host,
-//! and removes everything again.
+//! Walks through a new operator's first five minutes. Starting from hosts that run only sshd, the
+//! test deploys a cluster that serves Redis clients, kills the leader, isolates a host, and finally
+//! tears everything down.
 
 use std::fs;
 use std::process::{Command, Stdio};
@@ -13,7 +13,7 @@ use lab::Lab;
 use rustix::process::{Pid, Signal, kill_process};
 use test_support::wait::blocking::eventually;
 
-/// `paxosctl bench` removes its keys and no others, also after Ctrl-C.
+/// `paxosctl bench` removes its keys and no others, even after Ctrl-C.
 fn bench_leaves_no_key(site: &Site, password: &str) {
     let as_app = |verb: &str, args: &[&str]| {
         let mut command =
@@ -31,7 +31,7 @@ fn bench_leaves_no_key(site: &Site, password: &str) {
 
     let mut endless = as_app("bench", &["--yes", "--duration=10m", "--rate=500", "-n", "n1,n2"]);
     let endless = endless.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    eventually("keys of the load", || (key_count() != before).then_some(()));
+    eventually("the benchmark has written keys", || (key_count() != before).then_some(()));
     kill_process(Pid::from_child(&endless), Signal::INT).unwrap();
     Said::of(endless.wait_with_output().unwrap()).expect(130).says("removed ");
     assert_eq!(key_count(), before);
@@ -66,20 +66,20 @@ fn new_operator_has_a_cluster_within_five_minutes() {
         .expect(0)
         .says("saved the keys of 3 of 3 hosts");
 
-    // `paxosctl check` reports at least one result of each check for each host.
+    // `paxosctl check` reports at least one result per check and host.
     let said = site.ctl(inventory, &["check", "--trust", "-o", "json"]).expect(0);
-    let said = said.says("the keys of all hosts are trusted already").stdout;
+    let said = said.says("all host keys are already trusted").stdout;
     let said: serde_json::Value = serde_json::from_str(said.lines().last().unwrap()).unwrap();
     let checks = said["findings"].as_array().unwrap();
     for check in ["ssh", "arch", "ports", "disk", "fsync", "clock", "reach"] {
         let of = checks.iter().filter(|finding| finding["check"] == check).count();
-        assert!(of >= 3, "{check} was looked at on {of} hosts");
+        assert!(of >= 3, "{check} was checked on {of} hosts");
     }
 
     // `paxosctl up --dry-run` shows the changes, and `up` makes them. A second `up` has nothing to do.
     let plan = site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("  start the node");
     assert!(plan.stdout.ends_with(
-        "Plan: 0 hosts to update, 3 hosts to add, 0 nodes to restart, 0 leader transfers.\n"
+        "Plan: 0 hosts to update, 3 hosts to add, 0 nodes to restart, 0 leadership transfers.\n"
     ));
     site.ctl(inventory, &["up", "--dry-run", "--detailed-exitcode"]).expect(10);
     site.ctl(inventory, &["up"]).expect(0).says("audit ");
@@ -95,7 +95,7 @@ fn new_operator_has_a_cluster_within_five_minutes() {
     let healthy = ["status", "--wait", "healthy", "--timeout", "300s"];
     site.ctl(inventory, &healthy).expect(0).says("can lose 1 more");
 
-    // Run the client commands of the operations guide.
+    // Run the client commands from the operations guide.
     as_in_guide(&site, &password);
 
     // A Redis client can connect to any node.
@@ -118,7 +118,7 @@ fn new_operator_has_a_cluster_within_five_minutes() {
     });
     let changes = before["leader_changes"].as_u64().unwrap();
     assert_eq!(site.kill_node(&leader), 1);
-    eventually("another leader, and that it is told as a change", || {
+    eventually("another leader, counted as a leader change", || {
         let status = site.status(inventory);
         let leads = leader_of(&status).is_some_and(|name| name != leader);
         (leads && status["leader_changes"].as_u64().unwrap() > changes).then_some(())
@@ -136,7 +136,7 @@ fn new_operator_has_a_cluster_within_five_minutes() {
     // cannot lose another node.
     let follower = eventually("a leader and others", || follower_of(&site.status(inventory)));
     site.cut(&follower);
-    site.until_said(inventory, 12, &["can lose 0 more", "1 node did not answer"]);
+    site.until_said(inventory, 12, &["can lose 0 more", "1 node not responding"]);
     let leader = eventually("a leader", || leader_of(&site.status(inventory)));
     redis_cli(&site, &leader, &password, &["SET", "k", "v"], "OK");
     site.heal(&follower);
@@ -154,7 +154,7 @@ fn new_operator_has_a_cluster_within_five_minutes() {
     let mut planned = entries.iter().filter(|it| !it["entry"]["what"].to_string().contains("user"));
     assert!(planned.all(|entry| entry["hosts"].as_array().unwrap().len() == 3));
 
-    // `paxosctl stop --all` asks for a confirmation, then stops all processes.
+    // `paxosctl stop --all` asks for confirmation, then stops all processes.
     site.ctl(inventory, &["stop", "--yes"]).expect(2).says("no node is selected").says("--all");
     site.ctl(inventory, &["stop", "--all", "-n", "n1", "--yes"]).expect(2).says("without -n");
     site.ctl(inventory, &["stop", "--all"]).expect(2).says("--yes");
@@ -183,7 +183,7 @@ fn follower_of(status: &serde_json::Value) -> Option<String> {
     names.rfind(|name| *name != leader).map(str::to_owned)
 }
 
-/// Returns the fingerprints of the hosts' keys. An operator would compare them with the output of
+/// Returns the fingerprints of the host keys. An operator would compare them with the output of
 /// `paxosctl check --trust`.
 fn fingerprints(lab: &Lab) -> Vec<String> {
     let known_hosts = lab.known_hosts();
@@ -195,15 +195,16 @@ fn fingerprints(lab: &Lab) -> Vec<String> {
     found
 }
 
-/// Runs the first client commands of the operations guide: the line with `redis-cli`, then the lines of Python.
+/// Runs the first client commands from the operations guide: the `redis-cli` line, then the Python
+/// snippet.
 fn as_in_guide(site: &Site, password: &str) {
     let page = fs::read_to_string(checkout().join("deploy/operations/start-a-cluster.md")).unwrap();
     let page = page.replace("PASSWORD", password);
     let page = page.replace("10.0.0.11", &site.address("n1"));
     let page = page.replace("10.0.0.12", &site.address("n2"));
     let set = page.lines().find(|line| line.starts_with("redis-cli ")).expect("a redis-cli line");
-    let (_, get) = page.split_once("```python\n").expect("lines of Python");
-    let (get, _) = get.split_once("```").expect("an end of these lines");
+    let (_, get) = page.split_once("```python\n").expect("a Python snippet");
+    let (get, _) = get.split_once("```").expect("a closing fence");
 
     let (Some(python), true) = (python(), has_redis_cli()) else { return };
     for (program, command, expected) in [("sh", set, "OK\n"), (python, get, "hello\n")] {
@@ -212,8 +213,8 @@ fn as_in_guide(site: &Site, password: &str) {
     }
 }
 
-/// Runs `redis-cli`, if it is installed. The password is passed in the environment. Repeats the
-/// command while it is refused, as a person would do.
+/// Runs `redis-cli`, if it is installed. The password is passed in the environment. Retries while
+/// the command is rejected, as a user would.
 fn redis_cli(site: &Site, host: &str, password: &str, command: &[&str], expect: &str) {
     if !has_redis_cli() {
         return;
@@ -222,7 +223,7 @@ fn redis_cli(site: &Site, host: &str, password: &str, command: &[&str], expect: 
     cli.env("REDISCLI_AUTH", password)
         .args(["--user", "app", "-h", &site.address(host)])
         .args(command);
-    eventually(&format!("{command:?} is answered by {expect}"), || {
+    eventually(&format!("{command:?} returns {expect}"), || {
         let said = cli.output().unwrap();
         (String::from_utf8_lossy(&said.stdout).trim() == expect).then_some(())
     });

@@ -8,7 +8,7 @@ use syn::{ImplItem, Item, Type, UseTree};
 use crate::make_target::checkout;
 use crate::sources::{Package, Source};
 
-/// The folder and the name of each crate, and the crates that it may use outside of its tests.
+/// Each crate's directory and name, and the crates that it may depend on outside of tests.
 const CRATES: [(&str, &str, &[&str]); 27] = [
     (
         "ctl",
@@ -90,7 +90,7 @@ const CRATES: [(&str, &str, &[&str]); 27] = [
 fn crates_import_each_other_as_the_floor_plan_says() {
     for Package { name, manifest_path, dependencies, .. } in Package::all() {
         let row = CRATES.iter().find(|(_, listed, _)| *listed == name);
-        let (folder, _, allowed) = row.unwrap_or_else(|| panic!("the floor plan lacks {name}"));
+        let (folder, _, allowed) = row.unwrap_or_else(|| panic!("`CRATES` does not list {name}"));
         assert_eq!(manifest_path, checkout().join(folder).join("Cargo.toml"));
         for used in dependencies {
             if used.path.is_some() && used.kind.as_deref() != Some("dev") {
@@ -102,8 +102,8 @@ fn crates_import_each_other_as_the_floor_plan_says() {
     }
 }
 
-/// Modules, crates and functions that can give each node another result. Clippy forbids single
-/// types and methods (`node/clippy.toml`), but it cannot forbid a whole module.
+/// Modules, crates and functions that can give different results on different nodes. Clippy forbids
+/// individual types and methods (`node/clippy.toml`), but it cannot forbid a whole module.
 const NOT_DETERMINISTIC: &[&str] = &[
     "std::env",
     "std::fs",
@@ -194,13 +194,14 @@ fn apply_code_uses_nothing_that_differs_between_nodes() {
         // This thread only frees memory.
         ("crate::keyspace::table", "std::thread"),
         ("crate::keyspace::table", "spawn"),
-        // A `Duration` says how long a connection waits.
+        // A `Duration` specifies how long a connection blocks.
         ("crate::spec::context", "std::time"),
     ];
     assert_eq!(found, BTreeSet::from(harmless));
 }
 
-/// The consensus half treats commands as bytes, and the data half knows no ballots and no peers.
+/// The consensus side treats commands as opaque bytes, and the data side knows nothing about
+/// ballots or peers.
 #[test]
 fn halves_of_the_node_do_not_know_each_other() {
     let mut node = Package::named("node").sources();
@@ -236,7 +237,8 @@ fn modules_import_only_modules_of_lower_layers() {
     assert!(found.is_empty(), "modules import each other: {found:#?}");
 }
 
-/// One `impl` in many files can hide a cycle from the test above, because a call needs no import.
+/// An `impl` that is spread over many files can hide a cycle from the test above, because a method
+/// call needs no import.
 #[test]
 fn files_of_the_data_half_call_each_other_in_one_direction() {
     let node = Package::named("node").sources();
@@ -258,7 +260,7 @@ fn files_of_the_data_half_call_each_other_in_one_direction() {
     assert!(uses.contains_key(&("requests", "dispatch")), "the test finds no calls: {uses:?}");
     uses.extend(imports(&node, "crate::data"));
     let found = cycles(uses);
-    assert!(found.is_empty(), "files of the data half use each other: {found:#?}");
+    assert!(found.is_empty(), "files of the data side use each other: {found:#?}");
 
     let parts = [
         "background",
@@ -325,12 +327,13 @@ fn exports(tree: &UseTree, source: &Source, name: &str) -> bool {
         UseTree::Group(it) => it.items.iter().any(|tree| exports(tree, source, name)),
         UseTree::Name(it) => it.ident == name,
         UseTree::Rename(it) => it.rename == name,
-        // A name after its keyword, as in `struct Name`, is a definition.
+        // A name that follows its keyword, as in `struct Name`, is a definition.
         UseTree::Glob(_) => source.paths.windows(3).any(|it| it[0] == "pub" && it[2] == name),
     }
 }
 
-/// Removes the highest and the lowest layer until only cycles remain, and returns their examples.
+/// Peels off the top and bottom layers until only cycles remain, and returns an example for each
+/// remaining edge.
 fn cycles(mut uses: Uses) -> Vec<String> {
     loop {
         let count = uses.len();

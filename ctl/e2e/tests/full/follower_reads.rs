@@ -1,6 +1,6 @@
-//! Tests real cluster clients with their option to read from replicas. A read must never return an
-//! older value than the last acknowledged write, even after a change of the leader. These clients
-//! send `READONLY`, which must not allow older values.
+//! Tests real cluster clients with their read-from-replicas option enabled. A read must never
+//! return a value older than the last acknowledged write, even after a leader change. These clients
+//! send `READONLY`, which must not permit stale reads.
 
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -20,22 +20,22 @@ const ROUNDS: i64 = 200;
 
 /// Checks that the followers have served reads, according to the metrics of all nodes. One read is
 /// enough, because the number depends on the client. node-redis, for example, may stop reading from
-/// followers after a change of the leader.
+/// followers after a leader change.
 fn followers_have_served_reads(cluster: &TestCluster, name: &str) {
     let reads = |node: &LocalNode| {
         let page = ask_node(node, ["get", "/metrics"]).unwrap();
-        metric_value(&page, "paxos_reads_total{path=\"follower\"}").expect("one for each path")
+        metric_value(&page, "paxos_reads_total{path=\"follower\"}").expect("one series per path")
     };
     let count: f64 = cluster.nodes.iter().map(reads).sum();
-    show(&format!("{name}: {count} of {ROUNDS} reads at followers"));
+    show(&format!("{name}: {count} of {ROUNDS} reads served by followers"));
     assert!(count > 0.0, "no follower has served a read");
 }
 
-/// Pauses the leader until another node leads. The old leader then continues as a follower, and its
-/// client connections are still open.
+/// Pauses the leader until another node is elected, then resumes it as a follower with its client
+/// connections still open.
 async fn change_the_leader(cluster: &mut TestCluster, key: &str) {
     let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
-    // Read at the leader, so that all reads at followers come from the tested client.
+    // Read from the leader, so that all follower reads come from the client under test.
     let mut ours = Client::new(cluster.target(), leader as usize - 1);
     until("a third of the rounds", async || counter(&mut ours, key).await >= ROUNDS / 3).await;
     cluster.node(leader).pause();
@@ -51,7 +51,7 @@ async fn through_a_leader_change(name: &str, mut command: Command) {
     let mut child = tokio::process::Command::from(command).kill_on_drop(true).spawn().unwrap();
     change_the_leader(&mut cluster, &key).await;
     let status = tokio::time::timeout(test_support::wait::patience(), child.wait()).await;
-    assert!(status.expect("it ends").unwrap().success(), "{name}");
+    assert!(status.expect("the client finishes in time").unwrap().success(), "{name}");
     followers_have_served_reads(&cluster, name);
 }
 
@@ -102,6 +102,9 @@ async fn redis_rs_reads_what_was_written() {
         }
     });
     change_the_leader(&mut cluster, "read:redis-rs").await;
-    tokio::time::timeout(test_support::wait::patience(), work).await.expect("it goes on").unwrap();
+    tokio::time::timeout(test_support::wait::patience(), work)
+        .await
+        .expect("the client finishes in time")
+        .unwrap();
     followers_have_served_reads(&cluster, "redis-rs");
 }

@@ -1,4 +1,5 @@
-//! Tests of `paxosctl gateway` with real nodes and sockets. The simulator of the node tests its rules.
+//! Tests `paxosctl gateway` with real nodes and sockets. The gateway's protocol rules are tested in
+//! the node's simulator.
 
 mod mistakes;
 pub(crate) mod process;
@@ -27,7 +28,8 @@ async fn until_blocked(cluster: &TestCluster, count: usize) {
     until("the clients are blocked", are_blocked).await;
 }
 
-/// Returns the leader, and a gateway that must learn the other members from it.
+/// Returns the leader's id, and a gateway that is given only the leader's address and must discover
+/// the other members.
 async fn gateway_at_leader(cluster: &mut TestCluster, options: &str) -> (u32, Gateway) {
     let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
     let gateway = Gateway::start(&format!("{} {options}", cluster.node(leader).listen.client));
@@ -111,7 +113,7 @@ async fn gateway_waits_for_its_cluster_and_answers_before_it_stops() {
     worker.send("BLPOP jobs 0");
     until_blocked(&cluster, 1).await;
     let large = writer.set_large();
-    // The replies do not fit into the buffers, so the write is still to be done.
+    // The replies do not fit in the socket buffers, so the `INCR` is still pending.
     let pipeline = format!("PING|{}INCR n", "GET large|".repeat(20));
     writer.call(&pipeline, "+PONG");
     deaf.call(&pipeline, "+PONG");
@@ -145,9 +147,10 @@ async fn client_that_does_not_read_harms_no_other_and_its_memory_returns() {
         assert!(resident_bytes(gateway.pid()) < before + (100 << 20));
     }
     gateway.until_metric("closed_clients_total{reason=\"memory\"}", |count| count == 1.0).await;
-    until("the memory returns", async || resident_bytes(gateway.pid()) < before + (20 << 20)).await;
+    until("the memory is released", async || resident_bytes(gateway.pid()) < before + (20 << 20))
+        .await;
 
-    // The bytes behind `QUIT` must cause no reset.
+    // Bytes sent after `QUIT` must not cause a connection reset.
     slow.send("QUIT");
     for _ in 0..100 {
         let _ = slow.0.write(b"PING\r\n");
@@ -230,14 +233,16 @@ mod long_runs {
         cluster.node(leader).kill();
         until_blocked(&cluster, COUNT).await;
         let (pause, megabytes) = (began.elapsed(), resident_bytes(gateway.pid()) >> 20);
-        crate::show(&format!("all wait again after {pause:?}; the gateway has {megabytes} MiB"));
+        crate::show(&format!(
+            "all clients are blocked again after {pause:?}; the gateway uses {megabytes} MiB"
+        ));
         let mut producer = gateway.log_in();
         producer.call(&format!("RPUSH jobs{}", " j".repeat(COUNT + 1)), &format!(":{}", COUNT + 1));
         for worker in &mut workers {
             worker.expect("+OK|*2|$4|jobs|$1|j");
         }
         producer.call("LLEN jobs", ":1");
-        gateway.says("have lost their links");
+        gateway.says("lost their upstream connections");
         assert!(gateway.log().lines().count() < 200);
     }
 }

@@ -9,8 +9,8 @@ use e2e::local_cluster::{SOON, admin, as_by_default, start, status_of};
 use redis_client::Connection;
 use redis_client::resp::Reply;
 
-/// PITFALLS 46: the data threads of all nodes stand still for two seconds, as behind a long write.
-/// That is more than ten times the silence after which followers replace their leader.
+/// PITFALLS 46: the data threads of all nodes stall for two seconds, as they would during a long
+/// write. That is more than ten times the timeout after which followers replace a silent leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn held_data_threads_cause_no_election() {
     let mut cluster = start(3, |spec| {
@@ -36,8 +36,8 @@ async fn held_data_threads_cause_no_election() {
 mod long_runs {
     use super::*;
 
-    /// PITFALLS 46: greedy clients must not cause a change of the leader, and a normal client must
-    /// still be served.
+    /// PITFALLS 46: greedy clients must not cause a leader change, and a normal client must still
+    /// be served.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "long run"]
     async fn greedy_clients_change_no_leader() {
@@ -59,7 +59,7 @@ mod long_runs {
                 greedy::measure(kind, &address, &follower, Duration::from_millis(500))
             });
             let seen = measured.await.unwrap();
-            let seen = seen.unwrap_or_else(|error| panic!("beside {}: {error}", kind.name));
+            let seen = seen.unwrap_or_else(|error| panic!("alongside {}: {error}", kind.name));
             assert!(
                 !seen.latencies.percentile(100.0).is_zero(),
                 "a normal client was not served: {}",

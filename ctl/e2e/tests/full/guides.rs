@@ -1,5 +1,5 @@
-//! Checks README.md and the guides beside the code. Their commands must work, and their links must
-//! lead to files and sections that exist.
+//! Checks README.md and the other guides in the repository. Their commands must work, and their
+//! links must point to existing files and sections.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -8,18 +8,18 @@ use std::process::Command;
 use crate::make_target::{checkout, make};
 use e2e::binaries::paxosctl_binary;
 
-/// The folders whose Markdown files are guides.
+/// The directories whose Markdown files are guides.
 const FOLDERS: [&str; 6] = ["", "ctl/xtask", "deploy", "monitoring", "node", "node/paxos"];
 
-/// The guides that consist of pages: the index, and the folder of its pages.
+/// Multi-page guides: the index file and the directory of its pages.
 const INDEXES: [(&str, &str); 3] = [
     ("deploy/OPERATIONS.md", "deploy/operations"),
     ("node/CLIENTS.md", "node/clients"),
     ("node/DESIGN.md", "node/design"),
 ];
 
-/// Targets of `make` that no test runs, because they compile or take long. The tests
-/// only check that `make` knows them.
+/// `make` targets that no test runs, because they compile or take too long. The tests only check
+/// that they exist.
 const NOT_RUN: &[&str] = &["compile", "test", "test-full", "check", "dist"];
 
 struct Guide {
@@ -34,11 +34,11 @@ impl Guide {
     }
 
     fn in_folder(folder: &str) -> Vec<Guide> {
-        let entries = std::fs::read_dir(checkout().join(folder)).expect("read a folder of guides");
-        let paths = entries.map(|entry| entry.expect("read a folder of guides").path());
+        let entries = std::fs::read_dir(checkout().join(folder)).expect("read a guide directory");
+        let paths = entries.map(|entry| entry.expect("read a guide directory").path());
         let guides: Vec<Guide> =
             paths.filter(|path| path.extension() == Some("md".as_ref())).map(Guide::read).collect();
-        assert!(!guides.is_empty(), "the folder `{folder}` has no guides");
+        assert!(!guides.is_empty(), "the directory `{folder}` has no guides");
         guides
     }
 
@@ -51,7 +51,7 @@ impl Guide {
         self.text.split("```").skip(1).step_by(2)
     }
 
-    /// Returns the text without its blocks of code.
+    /// Returns the text without its code blocks.
     fn prose(&self) -> String {
         self.text.split("```").step_by(2).collect()
     }
@@ -64,7 +64,7 @@ impl Guide {
 
     /// Returns the file and the anchor of each link within the repository. An anchor may be empty.
     fn links(&self) -> Vec<(PathBuf, String)> {
-        let folder = self.path.parent().expect("a guide lies in a folder");
+        let folder = self.path.parent().expect("a guide has a parent directory");
         let prose = self.prose();
         let targets = prose.split("](").skip(1).filter_map(|rest| rest.split(')').next());
         let mut links = Vec::new();
@@ -76,7 +76,7 @@ impl Guide {
         links
     }
 
-    /// Returns the link targets of all sections, as GitHub forms them.
+    /// Returns the anchors of all sections, as GitHub generates them.
     fn anchors(&self) -> BTreeSet<String> {
         let prose = self.prose();
         let titles = prose.lines().filter(|line| line.starts_with("##"));
@@ -88,19 +88,20 @@ impl Guide {
     }
 }
 
-/// Divides a line of shell into its commands, without comments and redirections.
+/// Splits a shell line into commands, dropping comments and redirections.
 fn parts(line: &str) -> Vec<String> {
-    let line = line.split(" #").next().expect("a line has a beginning").replace(" | ", " && ");
+    let line =
+        line.split(" #").next().expect("split yields at least one part").replace(" | ", " && ");
     let commands = line.split(" && ").map(|part| part.split(" > ").next().expect("a command"));
     commands.map(|command| command.trim().to_owned()).collect()
 }
 
-/// Returns all commands of the guides: from `sh` blocks, and from code in the text.
+/// Returns all commands in the guides, from `sh` blocks and inline code.
 pub(crate) fn commands() -> BTreeSet<String> {
     let mut commands = BTreeSet::new();
     for mut guide in Guide::all() {
         if guide.path.ends_with("CHANGELOG.md") {
-            // The sections of past releases name the commands of their time.
+            // Sections for past releases use the commands as they were then.
             let released = guide.text.match_indices("\n## ").nth(1).expect("a second section");
             guide.text.truncate(released.0);
         }
@@ -122,14 +123,14 @@ fn calls_of(program: &str) -> Vec<String> {
     calls
 }
 
-/// Returns the text of a file, or of all files below a folder.
+/// Returns the content of a file, or of all files under a directory.
 fn texts(place: &Path) -> Vec<String> {
     let Ok(entries) = std::fs::read_dir(place) else {
-        let bytes = std::fs::read(place).expect("read a file of the project");
+        let bytes = std::fs::read(place).expect("read a project file");
         return vec![String::from_utf8_lossy(&bytes).into_owned()];
     };
-    let paths = entries.map(|entry| entry.expect("read a folder of the project").path());
-    // The fuzzer has its own folder for builds.
+    let paths = entries.map(|entry| entry.expect("read a project directory").path());
+    // The fuzzer has its own build directory.
     paths.filter(|path| !path.ends_with("target")).flat_map(|path| texts(&path)).collect()
 }
 
@@ -138,11 +139,11 @@ fn tests() -> String {
     texts(&checkout().join("ctl/e2e")).concat()
 }
 
-/// Returns the message of `paxosctl` if it does not accept these arguments. `--help` stops it after
-/// it has parsed the arguments before, so it never runs the command.
+/// Returns the error message if `paxosctl` rejects these arguments. The appended `--help` makes it
+/// exit after parsing them, so the command never runs.
 pub(crate) fn refusal(arguments: &str) -> Option<String> {
     // `exec` and `call` would pass on a `--help` after `--`.
-    let own = arguments.split(" -- ").next().expect("the arguments have a beginning");
+    let own = arguments.split(" -- ").next().expect("split yields at least one part");
     let script = format!("exec \"$0\" {own} --help");
     let output = Command::new("sh").args(["-c", &script, paxosctl_binary()]).output();
     let output = output.expect("run paxosctl");
@@ -153,18 +154,19 @@ pub(crate) fn refusal(arguments: &str) -> Option<String> {
 fn paxosctl_accepts_every_command_of_the_guides() {
     for wrong in ["upp", "up --no-such-option", "member settings --lease-ms x", "member lead n1 n2"]
     {
-        assert!(refusal(wrong).is_some(), "`paxosctl {wrong}` must be refused");
+        assert!(refusal(wrong).is_some(), "`paxosctl {wrong}` must be rejected");
     }
     for call in calls_of("paxosctl") {
         assert_eq!(refusal(&call), None, "a guide names `paxosctl {call}`");
     }
 }
 
-/// Returns the commands in `text` that are in backquotes, without their arguments. A command
-/// may continue in the next line of a string or a comment.
+/// Returns the `paxosctl` commands that `text` quotes in backticks, without their arguments. A
+/// command may continue on the next line of a string or comment.
 fn named_commands(text: &str) -> Vec<String> {
     let command = |rest: &str| {
-        let code = rest.split('`').next().expect("a text has a beginning").trim_end_matches('\\');
+        let code =
+            rest.split('`').next().expect("split yields at least one part").trim_end_matches('\\');
         let words =
             code.split_whitespace().filter(|word| !["\\", "//", "///", "//!"].contains(word));
         let mut words = words.peekable();
@@ -177,7 +179,7 @@ fn named_commands(text: &str) -> Vec<String> {
     text.split(concat!('`', "paxosctl ")).skip(1).map(command).collect()
 }
 
-/// Messages, comments, scripts, alerts and the page also name commands of `paxosctl`.
+/// Messages, comments, scripts, alerts and the status page also mention `paxosctl` commands.
 #[test]
 fn messages_name_existing_commands() {
     let places = [".ci", "Makefile", "config", "ctl", "deploy", "hosts", "monitoring", "node"];
@@ -185,10 +187,11 @@ fn messages_name_existing_commands() {
     let commands: BTreeSet<String> = texts.flat_map(|text| named_commands(&text)).collect();
     assert!(commands.len() > 25, "only {commands:?} were found");
     let wrong: Vec<&String> = commands.iter().filter(|words| refusal(words).is_some()).collect();
-    assert!(wrong.is_empty(), "these commands of paxosctl are named, but do not exist: {wrong:?}");
+    assert!(wrong.is_empty(), "these paxosctl commands are mentioned but do not exist: {wrong:?}");
 }
 
-/// A script that creates a cluster must have commands of `five_minutes.rs`, in the same order.
+/// A guide's script that creates a cluster must use commands that `five_minutes.rs` runs, in the
+/// same order.
 #[test]
 fn scripts_that_create_a_cluster_are_tested_in_their_order() {
     let test = std::fs::read_to_string(checkout().join("ctl/e2e/tests/full/five_minutes.rs"));
@@ -230,7 +233,7 @@ fn xtask_accepts_every_command_that_is_named() {
             let call = rest
                 .split(['`', '"', '\n', '|', '&', ',', '\'', '{'])
                 .next()
-                .expect("a first part");
+                .expect("split yields at least one part");
             calls.insert(call.trim_end_matches(['\\', ' ']).to_owned());
         }
     }
@@ -238,7 +241,7 @@ fn xtask_accepts_every_command_that_is_named() {
     for call in calls {
         let words = Vec::from_iter(call.split_whitespace().chain(["--help"]));
         let said = crate::dev_tools::xtask(&words);
-        // The quoted or computed value of a known option was cut off above.
+        // The split above removed the quoted or computed value of a known option.
         let is_cut_off = said.stderr.contains("a value is required for");
         assert!(said.code == 0 || is_cut_off, "{call}: {}", said.stderr);
     }
@@ -270,7 +273,8 @@ fn links_lead_to_existing_files_and_sections() {
     assert!(seen > 100, "only {seen} links were found");
 }
 
-/// The design names files without links, relative to `node/` or to the checkout.
+/// The design documents mention files without linking them, relative to `node/` or the repository
+/// root.
 #[test]
 fn design_names_existing_files() {
     let mut seen = 0;
@@ -291,7 +295,7 @@ fn design_names_existing_files() {
     assert!(seen > 100, "only {seen} files were found");
 }
 
-/// The page for students links each name of a function, type or scenario to its file.
+/// The Paxos README for students links each function, type and scenario name to its file.
 #[test]
 fn page_for_students_names_existing_code_and_scenarios() {
     let folder = checkout().join("node/paxos");
@@ -307,14 +311,20 @@ fn page_for_students_names_existing_code_and_scenarios() {
             let source = std::fs::read_to_string(folder.join(link)).expect("read a source file");
             let definitions = match name.split_once("::") {
                 Some((owner, method)) => {
-                    assert!(source.contains(&format!("impl {owner} {{")), "{link} lacks {name}");
+                    assert!(
+                        source.contains(&format!("impl {owner} {{")),
+                        "{link} does not define {name}"
+                    );
                     vec![format!("fn {method}(")]
                 }
                 None => {
                     vec![format!("fn {name}("), format!("struct {name} "), format!("enum {name} ")]
                 }
             };
-            assert!(definitions.iter().any(|text| source.contains(text)), "{link} lacks {name}");
+            assert!(
+                definitions.iter().any(|text| source.contains(text)),
+                "{link} does not define {name}"
+            );
         } else {
             continue;
         }
@@ -334,7 +344,8 @@ fn indexes_list_all_their_pages() {
     }
 }
 
-/// A guide in one file that links to some of its own sections has a table of contents.
+/// A single-file guide that links to any of its own sections is assumed to have a table of
+/// contents.
 #[test]
 fn tables_of_contents_are_complete() {
     let guides = FOLDERS.into_iter().flat_map(Guide::in_folder);

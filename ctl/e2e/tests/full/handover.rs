@@ -1,8 +1,8 @@
-//! Tests leadership transfers while clients are running: on request, and when the leader is told to
-//! stop. The tests print how long no write succeeded. They check that clients get no errors, that
-//! no write is lost or has an unknown outcome, and that the requested node leads.
+//! Tests leadership transfers under client load, both on request and when the leader shuts down.
+//! The tests print how long writes stalled. They check that clients get no errors, that no write is
+//! lost or has an unknown outcome, and that the requested node becomes the leader.
 //!
-//! `cargo xtask measures` measures the numbers for a report.
+//! `cargo xtask measures` produces the numbers for a report.
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -37,14 +37,14 @@ fn pipelined(cluster: &TestCluster) -> LoadSpec {
     LoadSpec { pipeline: 16, prefix, seed: 2, ..load_on(cluster, 4) }
 }
 
-/// Stops the test workloads. Checks that clients got no errors, that every command was answered,
-/// and that no write is lost.
+/// Stops the test workloads. Checks that clients got no errors, that every command got a reply, and
+/// that no write is lost.
 async fn assert_no_errors(loads: [Load; 2], target: &Target) {
     for load in loads {
         let finished = load.stop().await;
         let total = finished.stats.total();
-        show(&format!("clients were told: {:?}; unknown outcome {}", total.words, total.unknown));
-        assert_eq!(total.unknown, 0, "no write has an unknown outcome: {:?}", total.words);
+        show(&format!("client errors: {:?}; unknown outcome {}", total.words, total.unknown));
+        assert_eq!(total.unknown, 0, "no write may have an unknown outcome: {:?}", total.words);
         assert!(total.words.is_empty(), "{:?}", total.words);
         assert_no_lost_writes(finished, target).await;
     }
@@ -92,7 +92,7 @@ async fn stopping_leader_transfers_its_leadership_first() {
         wait_for_writes(&load, 20).await;
         stats.reset_gap();
         cluster.node(leader).terminate();
-        until("the node has ended", async || cluster.node(leader).has_ended()).await;
+        until("the node exits", async || cluster.node(leader).has_ended()).await;
         cluster.wait_for_leader(SOON, |id| id != leader).await.unwrap();
         wait_for_writes(&load, 100).await;
         gaps.push(stats.longest_gap());
@@ -109,18 +109,18 @@ async fn stopping_leader_transfers_its_leadership_first() {
 /// Returns the metric `paxos_failovers_total` of a node. The alert `PaxosFrequentLeaderChanges` uses it.
 async fn failovers(cluster: &mut TestCluster, id: u32) -> f64 {
     let mut count = None;
-    until("the metrics of the node", async || {
+    until("the node's metrics", async || {
         count = ctl::local::metric(cluster.node(id).listen.http, FAILOVERS.name).await;
         count.is_some()
     })
     .await;
-    count.expect("just seen")
+    count.expect("the wait ended with a value")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rolling_restart_is_no_failover_but_a_crash_is() {
     let mut cluster = start_patient().await;
-    // On a busy machine, the start of the cluster may have needed more than one election.
+    // On a busy machine, cluster startup may have needed more than one election.
     let mut expected = BTreeMap::new();
     for id in 1..=3 {
         expected.insert(id, failovers(&mut cluster, id).await);
@@ -128,7 +128,7 @@ async fn rolling_restart_is_no_failover_but_a_crash_is() {
     for _ in 0..4 {
         let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
         cluster.node(leader).terminate();
-        until("the node has ended", async || cluster.node(leader).has_ended()).await;
+        until("the node exits", async || cluster.node(leader).has_ended()).await;
         cluster.node(leader).kill();
         cluster.node(leader).start().unwrap();
         expected.insert(leader, 0.0);
@@ -146,8 +146,8 @@ async fn rolling_restart_is_no_failover_but_a_crash_is() {
     }
 }
 
-/// A transfer is requested during a membership change. The leader must finish the change, and tell the
-/// administrator to try again. `paxosctl` then repeats the request.
+/// A transfer is requested during a membership change. The leader must finish the change, and tell
+/// the caller to try again. `paxosctl` then retries the request.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transfer_during_a_membership_change_can_be_repeated() {
     let mut cluster = start(3, |_| ()).await;
@@ -156,8 +156,8 @@ async fn transfer_during_a_membership_change_can_be_repeated() {
         round += 1;
         assert!(round < 200, "no transfer was requested during a change");
         let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
-        // The membership change of this round adds a learner that never runs. The change succeeds,
-        // because the leader does not wait for the learner.
+        // This round's membership change adds a learner that is never started. It succeeds, because
+        // the leader does not wait for learners.
         let id = 10 + round;
         let port = |door: u32| format!("127.0.0.1:{}", 20_000 + 10 * id + door);
         let words = [
@@ -175,18 +175,18 @@ async fn transfer_during_a_membership_change_can_be_repeated() {
         match admin(&cluster, leader, "transfer") {
             Ok(text) => assert!(text.contains("took_us"), "{text}"),
             Err(text) if text.contains("change is in progress: try again") => refused += 1,
-            // The leader may refuse the transfer, but it must name a clear reason.
+            // The leader may reject the transfer, but it must give a clear reason.
             Err(text) => {
-                let clear = ["does not lead", "did not take over", "cannot be reached"];
+                let clear = ["is not the leader", "did not take over", "is unreachable"];
                 assert!(clear.iter().any(|words| text.contains(words)), "{text}");
             }
         }
-        add.wait().expect("it ends");
+        add.wait().expect("the process exits");
     }
-    show(&format!("{refused} of {round} transfers met a change"));
+    show(&format!("{refused} of {round} transfers coincided with a membership change"));
 }
 
-/// PITFALLS 79: a transfer to a node that cannot lead is refused with the reason, and nothing
+/// PITFALLS 79: a transfer to a node that cannot lead is rejected with a reason, and nothing
 /// changes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transfer_to_a_node_that_cannot_lead_is_refused() {
@@ -196,21 +196,22 @@ async fn transfer_to_a_node_that_cannot_lead_is_refused() {
     for (at, to, reason) in [
         (leader, leader.to_string().as_str(), "already the leader"),
         (leader, "9", "not a voter"),
-        (leader, "two", "no member is called `two`"),
-        (follower, "1", "does not lead: ask"),
+        (leader, "two", "no member is named `two`"),
+        (follower, "1", "is not the leader: ask"),
     ] {
         let refusal = admin(&cluster, at, &format!("transfer {to}")).expect_err(reason);
         assert!(refusal.contains(reason), "{refusal}");
     }
     cluster.node(follower).kill();
-    // An earlier transfer could end the ballot of the leader, and the third node could be elected.
-    until("the dead node is missed", async || {
+    // Wait first: a transfer requested before the leader notices could end its ballot and get the
+    // third node elected.
+    until("the leader notices the dead node", async || {
         let status = cluster.nodes[leader as usize - 1].status().await;
         status.is_some_and(|status| status.peers.iter().any(|p| p.id == follower && !p.connected))
     })
     .await;
     let refusal = admin(&cluster, leader, &format!("transfer {follower}")).unwrap_err();
-    assert!(refusal.contains("cannot be reached"), "{refusal}");
+    assert!(refusal.contains("is unreachable"), "{refusal}");
     tokio::time::sleep(Duration::from_millis(300)).await;
     assert_eq!(cluster.wait_for_leader(SOON, |_| true).await.unwrap(), leader);
 }

@@ -14,7 +14,7 @@ pub(crate) fn paxosctl(args: &[&str]) -> Said {
     Said::of(command.output().unwrap())
 }
 
-/// Creates an inventory of three machines in a new folder.
+/// Creates an inventory of three machines in a new directory.
 fn initialised() -> (tempfile::TempDir, String) {
     let folder = tempfile::tempdir().unwrap();
     let answer = paxosctl(&["init", "10.0.0.11", "ops@10.0.0.12", "10.0.0.13:8022"]);
@@ -42,7 +42,7 @@ fn init_writes_an_inventory_for_a_closed_cluster() {
 fn init_refuses_what_ssh_would_take_for_an_option() {
     let answer = paxosctl(&["init", "--", "-oProxyCommand=touch owned"]);
     assert_eq!((answer.code, answer.stdout.as_str()), (2, ""));
-    assert!(answer.stderr.contains("an address never begins with `-`"), "{}", answer.stderr);
+    assert!(answer.stderr.contains("an address must not start with `-`"), "{}", answer.stderr);
 }
 
 #[test]
@@ -61,7 +61,9 @@ fn invalid_inventory_shows_all_errors_and_exits_with_2() {
 #[test]
 fn bootstrap_needs_an_account_and_a_public_key() {
     let (_folder, path) = initialised();
-    paxosctl(&["-i", &path, "bootstrap"]).expect(2).says("names no account for the node");
+    paxosctl(&["-i", &path, "bootstrap"])
+        .expect(2)
+        .says("does not specify an account for the node");
     paxosctl(&["-i", &path, "-n", "n2", "bootstrap", "--dry-run"]).expect(0).says("account ops");
     let private = paxosctl(&["-i", &path, "-n", "n2", "bootstrap", "--key", &path]);
     assert_eq!(private.code, 2, "not one line with a public key");
@@ -104,9 +106,10 @@ fn paths_that_other_programs_would_misread_are_refused() {
         Said::of(command.args(line.split(' ')).current_dir(current).output().unwrap())
     };
     let plain = |line: &str| run(folder.path(), &format!("-i mine.toml {line}"));
-    // Prometheus would also read the rules in `run1`.
+    // Prometheus would treat the path as a glob, and also read the rules in `run1`.
     plain("monitor render --dir run[1]").expect(2).says("its path contains '['");
-    // The settings of ssh and Prometheus would name another folder, with U+FFFD in its name.
+    // The ssh and Prometheus configurations would point to a different directory, with U+FFFD in
+    // its name.
     let latin = folder.path().join(OsStr::from_bytes(b"caf\xe9"));
     std::fs::create_dir(&latin).unwrap();
     std::fs::copy(&path, latin.join("mine.toml")).unwrap();
@@ -121,7 +124,7 @@ fn paxosctl_without_a_node_program_says_how_to_build_it() {
     let alone = folder.path().join("paxosctl");
     std::fs::copy(paxosctl_binary(), &alone).unwrap();
     let output = Command::new(alone).arg("run").current_dir(&folder).output();
-    Said::of(output.unwrap()).expect(2).says("cannot find the node program").says("make compile");
+    Said::of(output.unwrap()).expect(2).says("cannot find the node binary").says("make compile");
 }
 
 #[test]

@@ -1,5 +1,5 @@
 //! Helpers for tests on lab hosts: network namespaces on this machine, each with its own sshd. The
-//! lab is removed at the end of the test. The helpers run `paxosctl` as a person would, and return
+//! lab is removed at the end of the test. The helpers run `paxosctl` as a user would, and return
 //! its exit code, stdout and stderr.
 
 use std::collections::BTreeSet;
@@ -34,7 +34,7 @@ impl Site {
         Site::create(purpose, hosts, false)
     }
 
-    /// Creates a lab like [`Site::new`], but systemd is the first process of each host.
+    /// Creates a lab like [`Site::new`], but with systemd as PID 1 on each host.
     pub(crate) fn with_systemd(purpose: &str, hosts: usize) -> Option<Site> {
         if let Err(reason) = lab::requirements_of_systemd() {
             skipped(&reason.to_string());
@@ -95,8 +95,8 @@ impl Site {
         command
     }
 
-    /// Kills the node of a host, and the watcher that would start it again. So the node stays down
-    /// until a command starts it. Returns the number of killed nodes.
+    /// Kills a host's node along with the agent that would restart it, so the node stays down until
+    /// a command starts it. Returns the number of nodes killed.
     pub(crate) fn kill_node(&self, host: &str) -> usize {
         let nodes = || self.lab.processes(host, "paxos-node").unwrap().len();
         let count = nodes();
@@ -105,16 +105,16 @@ impl Site {
                 kill(pid);
             }
         }
-        eventually("the node ends with its watcher", || (nodes() == 0).then_some(()));
+        eventually("the node exits with its agent", || (nodes() == 0).then_some(()));
         count
     }
 
-    /// Starts the node of a host without `paxosctl`, as cron does at boot.
+    /// Starts a host's node without `paxosctl`, as cron does at boot.
     pub(crate) fn start_node(&self, host: &str) {
         self.lab.output(host, START_WATCHER).unwrap();
     }
 
-    /// Cuts a host off from the network: it drops all packets silently, until [`Site::heal`] is
+    /// Partitions a host from the network: it silently drops all packets until [`Site::heal`] is
     /// called.
     pub(crate) fn cut(&self, host: &str) {
         let chain = |way: &str, device: &str| {
@@ -130,7 +130,8 @@ impl Site {
         self.lab.output(host, &format!("nft delete table {TABLE}")).unwrap();
     }
 
-    /// Holds the operator lock of a host for another operator, until the returned file is dropped.
+    /// Holds a host's operator lock on behalf of another operator, until the returned file is
+    /// dropped.
     pub(crate) fn hold_lock(&self, host: &str) -> fs::File {
         self.hold_lock_in(host, "opt/paxos")
     }
@@ -153,9 +154,8 @@ impl Site {
         file.is_ok_and(|file| file.try_lock_shared().is_err())
     }
 
-    /// Runs a `paxosctl` command, and kills it at the first line on stderr for which `is_mark`
-    /// returns true. Then returns `None`. If the command ends by itself, returns its exit code and
-    /// its stderr.
+    /// Runs a `paxosctl` command and kills it at the first stderr line for which `is_mark` returns
+    /// true. Returns `None` if it was killed, and its exit code and stderr if it exited on its own.
     pub(crate) fn kill_at(
         &self,
         inventory: &Path,
@@ -165,7 +165,7 @@ impl Site {
         self.disturb(inventory, args, |line, _| is_mark(line))
     }
 
-    /// Like [`Site::kill_at`], but `is_mark` also gets the process of the command.
+    /// Like [`Site::kill_at`], but `is_mark` also gets the command's process id.
     fn disturb(
         &self,
         inventory: &Path,
@@ -205,10 +205,10 @@ impl Site {
         Said { code: tool.wait().unwrap().code().unwrap_or(-1), stdout: String::new(), stderr }
     }
 
-    /// Runs a command repeatedly, and breaks each run off at the first step that no earlier run has
-    /// reached. A step is a new phase or a new progress line about a host. `breaks` says what happens at
-    /// these steps. After each break, calls `check` with its kind and the line of the step. Returns the
-    /// output of the first run without a break.
+    /// Runs a command repeatedly, interrupting each run at the first step that no earlier run
+    /// reached. A step is a new phase or a new progress line about a host. `breaks` selects the
+    /// interruption for each step. After each one, calls `check` with its kind and the step's line.
+    /// Returns the output of the first uninterrupted run.
     pub(crate) fn break_at_each_step(
         &self,
         inventory: &Path,
@@ -235,7 +235,8 @@ impl Site {
                 let Some(how) = *breaks.next().unwrap() else { return false };
                 step = Some((how, line.to_owned()));
                 if how == Break::CutSsh {
-                    // Freeze the command, or it would be several steps further at the cut.
+                    // Freeze the command, or it would advance several steps before the connections
+                    // are closed.
                     kill_process(tool, Signal::STOP).unwrap();
                     for host in host_of(line).map_or(&hosts[..], std::slice::from_ref) {
                         self.cut_ssh(host);
@@ -250,12 +251,12 @@ impl Site {
             }
             check(how, &step);
         }
-        panic!("the command never finishes its work: {seen:#?}");
+        panic!("the command never completes: {seen:#?}");
     }
 
-    /// Ends all ssh connections of a host. Its sshd accepts new ones.
+    /// Kills all ssh connections to a host. Its sshd keeps accepting new ones.
     fn cut_ssh(&self, host: &str) {
-        // Since OpenSSH 9.8, the processes of a connection have a name of their own.
+        // Since OpenSSH 9.8, per-connection processes have their own name.
         self.lab.kill_processes(host, "sshd-session").unwrap();
         for pid in self.lab.processes(host, "sshd").unwrap() {
             if !command_line(pid).contains("[listener]") {
@@ -264,28 +265,30 @@ impl Site {
         }
     }
 
-    /// Returns the folder with the disk of a host.
+    /// Returns the directory that backs a host's disk.
     pub(crate) fn disk(&self, host: &str) -> PathBuf {
         self.lab.dir().join("hosts").join(host).join("disk")
     }
 
-    /// Returns the name of the release that the node of a host runs.
+    /// Returns the name of the release that a host's node is running.
     pub(crate) fn running_release(&self, host: &str) -> Option<String> {
         let [pid] = self.lab.processes(host, "paxos-node").unwrap()[..] else { return None };
         let program = fs::read_link(format!("/proc/{pid}/exe")).ok()?;
         Some(program.parent()?.file_name()?.to_str()?.to_owned())
     }
 
-    /// Kills the node of a host, and waits until the host has started it again.
+    /// Kills a host's node and waits until the agent has restarted it.
     pub(crate) fn crash_node(&self, host: &str) {
         let nodes = || self.lab.processes(host, "paxos-node").unwrap();
         let before = nodes();
         assert_eq!(self.lab.kill_processes(host, "paxos-node").unwrap(), 1, "on {host}");
-        eventually("the node runs again", || nodes().into_iter().find(|pid| !before.contains(pid)));
+        eventually("the node has restarted", || {
+            nodes().into_iter().find(|pid| !before.contains(pid))
+        });
     }
 
-    /// Writes `count` keys at the node of a host, each in its own slot. The value of the key `a7` begins with
-    /// `<a7-begin>`, and ends with `<a7-end>`.
+    /// Writes `count` keys through a host's node, each in its own slot. The value of key `a7`
+    /// starts with `<a7-begin>` and ends with `<a7-end>`.
     pub(crate) fn write_keys(&self, host: &str, prefix: &str, count: usize) {
         let client = redis::Client::open((self.address(host), 6379)).unwrap();
         let mut connection = client.get_connection().unwrap();
@@ -341,7 +344,7 @@ impl Site {
     }
 }
 
-/// `up` asks before it uses a host whose disk is in memory, and `/tmp` is in memory on some systems.
+/// `up` prompts before using a host whose disk is in memory, and `/tmp` is a tmpfs on some systems.
 fn folder_on_a_disk() -> tempfile::TempDir {
     const TMPFS: rustix::fs::FsWord = 0x0102_1994;
     let usual = std::env::temp_dir();
@@ -349,14 +352,15 @@ fn folder_on_a_disk() -> tempfile::TempDir {
     tempfile::tempdir_in(if is_in_memory { "/var/tmp".into() } else { usual }).unwrap()
 }
 
-/// How a test breaks off a command of `paxosctl`.
+/// How a test interrupts a `paxosctl` command.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Break {
     Kill,
     CutSsh,
 }
 
-/// The breaks for the steps of a command. The list repeats itself. `None` lets a step pass.
+/// The interruption to apply at each step of a command, cycled as needed. `None` leaves a step
+/// uninterrupted.
 pub(crate) type Breaks = &'static [Option<Break>];
 
 pub(crate) const KILL_FIRST: Breaks = &[Some(Break::Kill), Some(Break::CutSsh)];
@@ -372,7 +376,7 @@ fn kill(pid: i32) {
     let _ = kill_process(pid, Signal::KILL);
 }
 
-/// A shell command that starts the watcher of a host in the background.
+/// A shell command that starts a host's agent in the background.
 pub(crate) const START_WATCHER: &str = "setsid setpriv --reuid paxos --regid paxos --clear-groups \
     /opt/paxos/paxos-host watch /opt/paxos </dev/null >/dev/null 2>&1 &";
 
@@ -389,7 +393,7 @@ impl Drop for Site {
 /// be busy.
 pub(crate) const HEALTHY: [&str; 5] = ["status", "--wait", "healthy", "--timeout", "300s"];
 
-/// Settings for [`Site::open_inventory_with`]: segments of 1 MiB, and a snapshot after each 4 MiB.
+/// Settings for [`Site::open_inventory_with`]: segments of 1 MiB, and a snapshot every 4 MiB.
 pub(crate) const SMALL_FILES: &str =
     "segment_bytes = 1048576\ncommand_bytes_max = 262144\nsnapshot_every_bytes = 4194304\n";
 
@@ -430,18 +434,18 @@ impl Said {
 
     /// Returns the commands that the hints suggest, without `paxosctl -i INVENTORY`.
     ///
-    /// Leaves out the advice about a slow leader or disk, because it depends on the load of the machine.
+    /// Omits hints about a slow leader or disk, because they depend on the machine's load.
     pub(crate) fn suggested(&self) -> Vec<String> {
         let lines = self.stdout.lines().chain(self.stderr.lines());
-        let hints =
-            lines.filter(|line| line.starts_with("hint: ") && !line.contains("measures the disk"));
+        let hints = lines
+            .filter(|line| line.starts_with("hint: ") && !line.contains("benchmarks the disk"));
         let quoted = hints.flat_map(|hint| hint.split('`').skip(1).step_by(2));
         let commands = quoted.filter_map(|text| text.splitn(4, ' ').nth(3));
         commands.filter(|it| !it.starts_with("member lead ")).map(str::to_owned).collect()
     }
 
-    /// Returns the lines on stderr that begin with `error`. The error lines of `make` begin
-    /// differently.
+    /// Returns the stderr lines that start with `error`. This excludes the errors that `make`
+    /// itself prints.
     pub(crate) fn complaints(&self) -> Vec<&str> {
         self.stderr.lines().filter(|line| line.starts_with("error")).collect()
     }
@@ -454,21 +458,21 @@ impl Said {
     }
 }
 
-/// Reads until `mark` has appeared. Reads single bytes, so that the output after `mark` stays in
-/// the pipe.
+/// Reads until `mark` has appeared. Reads one byte at a time, so that the output after `mark` stays
+/// in the pipe.
 pub(crate) fn read_until(voice: &mut impl Read, mark: &str) -> String {
     let mut said = Vec::new();
     let mut byte = [0];
     while !said.ends_with(mark.as_bytes()) {
         let count = voice.read(&mut byte).unwrap();
-        assert!(count > 0, "ended without `{mark}`: {}", String::from_utf8_lossy(&said));
+        assert!(count > 0, "the output ended without `{mark}`: {}", String::from_utf8_lossy(&said));
         said.push(byte[0]);
     }
     String::from_utf8_lossy(&said).into_owned()
 }
 
-/// A lab whose nodes run a copy of `paxos-node` that belongs to the test. The test changes this
-/// file to create a new release.
+/// A lab whose nodes run a test-owned copy of `paxos-node`. The test modifies this file to create a
+/// new release.
 pub(crate) struct Releases {
     pub(crate) site: Site,
     pub(crate) inventory: PathBuf,
@@ -492,8 +496,8 @@ impl Releases {
         Releases { site, inventory, binary }
     }
 
-    /// Creates a new release: the same program with some more bytes, so that it has another digest.
-    /// Returns the name of the release.
+    /// Creates a new release by appending bytes to the binary, which changes its digest. Returns
+    /// the release name.
     pub(crate) fn build(&self, name: &str) -> String {
         let mut program = fs::read(e2e::binaries::node_binary()).unwrap();
         program.extend_from_slice(name.as_bytes());
@@ -505,8 +509,8 @@ impl Releases {
         deploy::digest::name(&deploy::digest::of_file(&self.binary).unwrap()).to_owned()
     }
 
-    /// Creates a program that answers `--version`, but exits with an error when it is started as a
-    /// node. Returns the name of its release.
+    /// Creates a binary that handles `--version` but exits with an error when started as a node.
+    /// Returns its release name.
     pub(crate) fn build_one_that_does_not_run(&self) -> Option<String> {
         let shim = "int puts(const char*); int main(int n, char **v) { \
                     if (n == 2) { puts(\"paxos-node 9\"); return 0; } \
@@ -528,7 +532,7 @@ impl Releases {
         let mut tool = up.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         let mut voice = BufReader::with_capacity(1, tool.stderr.take().unwrap());
         let mut line = String::new();
-        while !line.contains(" started ") {
+        while !line.contains("  started ") {
             line.clear();
             assert!(voice.read_line(&mut line).unwrap() > 0, "no node was restarted");
         }

@@ -1,5 +1,6 @@
-//! Real nodes: the cluster continues from a stale disk, while the only node with the newest writes is
-//! down. That node saves them when it returns, and the operator follows `last-copy.md`.
+//! Tests a fork with real nodes: the cluster continues from a stale disk while the only node with
+//! the newest writes is down. When that node returns, it saves those writes to a file, and the
+//! operator recovers them by following `last-copy.md`.
 
 use std::fs;
 use std::net::{Ipv4Addr, TcpStream};
@@ -71,7 +72,7 @@ async fn saved_file(cluster: &TestCluster) -> String {
     status_of(cluster, 2).await.last_copy_file.expect("n2 reports no saved state")
 }
 
-/// Returns what `paxosctl status` makes of the two running nodes.
+/// Returns the cluster status that `paxosctl status` would derive from the two running nodes.
 async fn judged(cluster: &TestCluster) -> ClusterStatus {
     let mut samples = Vec::new();
     for id in [2, 3] {
@@ -82,7 +83,7 @@ async fn judged(cluster: &TestCluster) -> ClusterStatus {
     judge(&samples, &Expectations::default())
 }
 
-/// Returns the arguments of the guide's command that begins with `paxosctl VERB`.
+/// Returns the arguments of the guide's command that starts with `paxosctl VERB`.
 fn command_of_guide(verb: &str) -> String {
     let guide = fs::read_to_string(checkout().join("deploy/operations/last-copy.md")).unwrap();
     let mut commands = guide.lines().filter_map(|line| line.strip_prefix("paxosctl "));
@@ -109,11 +110,11 @@ async fn keys_that_a_fork_has_lost_are_imported_from_the_saved_state() {
     let hint = status.hints.iter().map(ToString::to_string).find(|hint| hint.contains(&file));
     assert!(hint.is_some_and(|hint| hint.contains("may hold")), "{:?}", status.hints);
 
-    // The operator moves the file to another machine. The report ends without a restart.
+    // The operator moves the file to another machine. The warning clears without a restart.
     let home = tempfile::tempdir().unwrap();
     fs::copy(&file, home.path().join("last-copy.paxos")).unwrap();
     fs::remove_file(&file).unwrap();
-    until("the end of the report", async || status_of(&cluster, 2).await.last_copy_file.is_none())
+    until("the warning clears", async || status_of(&cluster, 2).await.last_copy_file.is_none())
         .await;
     assert_eq!(metric(http, "paxos_last_copy_saved").await, Some(0.0));
 
@@ -135,7 +136,7 @@ async fn keys_that_a_fork_has_lost_are_imported_from_the_saved_state() {
     assert_eq!(value, Reply::Bulk("acknowledged".into()));
 }
 
-/// n2 is killed while it still waits for witnesses, before its event loop has run.
+/// n2 is killed while it is still waiting for witnesses, before its event loop has run.
 #[tokio::test]
 async fn node_that_is_killed_right_after_the_rejection_still_saves_its_state() {
     let mut cluster = forked_cluster().await;

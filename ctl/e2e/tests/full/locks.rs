@@ -1,7 +1,7 @@
-//! Tests the method of `node/clients/locks.md` for locks. A lock with a TTL alone does not guarantee
-//! mutual exclusion: its holder may be paused until the lock has expired, and then continue as if
-//! it still held the lock. So each holder also gets a number when it takes the lock. The protected
-//! resource remembers the highest number, and refuses every lower number (PITFALLS 83).
+//! Tests the locking recipe in `node/clients/locks.md`. A TTL alone does not guarantee mutual
+//! exclusion: the holder may be paused until the lock expires, and then continue as if it still
+//! held it. Each holder therefore also gets a fencing token when it acquires the lock. The
+//! protected resource remembers the highest one it has seen and rejects lower ones (PITFALLS 83).
 
 use std::time::{Duration, Instant};
 
@@ -14,8 +14,8 @@ use test_support::wait::until;
 /// Time to live of the lock: ten minutes, so that it does not expire during the test.
 const TTL_MS: &str = "600000";
 
-/// Takes the lock for the client `token`. Returns the number of the new holder, or `None` if
-/// another client has the lock.
+/// Acquires the lock for the client `token`. Returns the new fencing token, or `None` if another
+/// client holds the lock.
 async fn take(cluster: &TestCluster, token: &str) -> Option<i64> {
     let lines = [
         "MULTI".to_owned(),
@@ -27,7 +27,7 @@ async fn take(cluster: &TestCluster, token: &str) -> Option<i64> {
     let commands = lines.map(|line| line.split(' ').map(word).collect::<Command>());
     let mut client = Client::new(cluster.target(), 0);
     let mut results = Vec::new();
-    until("an answer to EXEC", async || {
+    until("a reply to EXEC", async || {
         results = client.run(&commands).await;
         !matches!(results.last(), Some(CommandResult::Refused(_)))
     })
@@ -74,7 +74,7 @@ async fn paused_lock_holder_is_refused_after_expiry_pitfall_83() {
     cluster.node(leader).kill();
     cluster.wait_for_leader(SOON, |id| id != leader).await.unwrap();
     let mut second = None;
-    until("the lock running out", async || {
+    until("the lock expires", async || {
         tokio::time::sleep(Duration::from_millis(50)).await;
         second = take(&cluster, "second").await;
         second.is_some()
@@ -84,11 +84,15 @@ async fn paused_lock_holder_is_refused_after_expiry_pitfall_83() {
     assert!(second > first, "{second} after {first}");
     guarded.write(second).expect("the holder");
 
-    // The first holder continues, but it no longer holds the lock. The resource refuses its old
-    // number.
+    // The first holder resumes, but no longer holds the lock. The resource rejects its old fencing
+    // token.
     assert_eq!(guarded.write(first), Err(second));
     let freed = call(&mut client, &[b"DELEX", b"lock", b"IFEQ", b"first"]).await;
-    assert_eq!(freed, Reply::Integer(0), "the first holder must not free the lock of the second");
+    assert_eq!(
+        freed,
+        Reply::Integer(0),
+        "the first holder must not release the second holder's lock"
+    );
     cluster.node(leader).start().unwrap();
     cluster.wait_until_caught_up(SOON).await.unwrap();
 }
@@ -102,8 +106,7 @@ async fn lifetime(client: &mut Client, command: &str) -> Duration {
     call(client, &[b"GET", words[1]]).await;
     let began = Instant::now();
     assert_eq!(call(client, &words).await, Reply::Simple("OK".into()), "{command}");
-    until("the end of the key", async || call(client, &[b"GET", words[1]]).await == Reply::Nil)
-        .await;
+    until("the key expires", async || call(client, &[b"GET", words[1]]).await == Reply::Nil).await;
     began.elapsed()
 }
 
@@ -133,10 +136,7 @@ async fn keys_set_after_a_time_without_a_leader_live_as_long_as_asked() {
         "of {TTL:?}: {after_election:?} after an election, {after_restart:?} after a restart"
     ));
     for lived in [after_election, after_restart] {
-        assert!(
-            lived >= TTL * 99 / 100,
-            "a key was to live for {TTL:?}, and was gone after {lived:?}"
-        );
+        assert!(lived >= TTL * 99 / 100, "a key with a TTL of {TTL:?} expired after {lived:?}");
         within("lifetime of a key", lived, TTL * 101 / 100 + Duration::from_millis(20));
     }
 }

@@ -1,5 +1,5 @@
-//! Tests writes of 64 MiB at real nodes. `node/tests/exactly_once/long_writes.rs` has more cases, in
-//! virtual time.
+//! Tests writes of 64 MiB on real nodes. `node/tests/exactly_once/long_writes.rs` has more cases,
+//! in virtual time.
 
 use ctl::local::Spec;
 use redis_client::Connection;
@@ -10,7 +10,7 @@ use e2e::local_cluster::{SOON, TestCluster, admin, as_by_default, start, status_
 
 const VALUE_BYTES: usize = 64 << 20;
 
-/// Returns a cluster with slow syncs, and its leader.
+/// Returns a cluster with slow fsyncs, and its leader.
 async fn cluster(change: fn(&mut Spec)) -> (TestCluster, u32) {
     let mut cluster = start(3, |spec| {
         change(spec);
@@ -51,7 +51,8 @@ mod alone_on_machine {
     }
 }
 
-/// A follower sends the rest of its write to the next leader. The leader's own write has no reply.
+/// A follower forwards the rest of its write to the next leader. The write sent to the killed
+/// leader gets no reply.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn write_of_64_mib_is_whole_or_absent_after_a_kill_of_the_leader() {
     let (mut cluster, leader) = cluster(|_| ()).await;

@@ -1,5 +1,6 @@
-//! The end-to-end tests of `make test-full`. They form one binary, because linking one for each file
-//! would take longer than many of the tests. `cargo test -p e2e locks::` runs those of `locks.rs`.
+//! The end-to-end tests that `make test-full` runs. They are built as one binary, because linking
+//! one per file would take longer than many of the tests. `cargo test -p e2e locks::` runs the
+//! tests in `locks.rs`.
 
 mod bad_input;
 mod builds;

@@ -1,4 +1,4 @@
-//! Runs `make` and `cargo xtask` commands from the guides in this checkout, as a person would. They
+//! Runs `make` and `cargo xtask` commands from the guides in this checkout, as a user would. They
 //! use the binaries under test, and never compile.
 
 use std::net::{TcpListener, UdpSocket};
@@ -19,7 +19,7 @@ pub(crate) fn shown(command: &str) -> &str {
 }
 
 /// Runs a `make` command from the guides with the additional variables in `more`. If a variable is
-/// given twice, `make` uses the last value. So a test can replace the ports, the names and the
+/// given twice, `make` uses the last value, so a test can override the ports, the names and the
 /// duration.
 #[track_caller]
 pub(crate) fn documented(command: &str, more: &[&str]) -> Said {
@@ -28,10 +28,10 @@ pub(crate) fn documented(command: &str, more: &[&str]) -> Said {
     make(&words)
 }
 
-/// Runs `make` without the environment variables of this test, because a person would not have
-/// them.
+/// Runs `make` without the test's environment variables, which a user would not have.
 pub(crate) fn make(words: &[&str]) -> Said {
-    // A lab may have changed the umask of this process. The checkout of a team must stay writable for it.
+    // A lab may have changed this process's umask. A shared checkout must stay writable for its
+    // group.
     let umask = !checkout().metadata().expect("the checkout exists").mode() & 0o777;
     let mut command = Command::new("sh");
     command.args(["-c", &format!("umask {umask:03o}; exec make \"$@\""), "sh"]);
@@ -47,13 +47,13 @@ pub(crate) fn make(words: &[&str]) -> Said {
 /// Runs a `cargo xtask` command from the guides with the additional arguments in `more`.
 #[track_caller]
 pub(crate) fn documented_xtask(command: &str, more: &[&str]) -> Said {
-    let words = shown(command).strip_prefix("cargo xtask ").expect("a command of xtask");
+    let words = shown(command).strip_prefix("cargo xtask ").expect("an xtask command");
     crate::dev_tools::xtask(&[&Vec::from_iter(words.split(' ')), more].concat())
 }
 
-/// Finds a base port that is free together with the next 200 ports, which a benchmark needs. All
-/// these ports are below the range from which the system assigns ports. No other test gets them until
-/// this process ends, because it keeps a UDP socket at the base port.
+/// Finds a base port that is free along with the next 200 ports, which a benchmark needs. All of
+/// them are below the ephemeral range. A UDP socket on the base port reserves them against other
+/// tests until this process exits.
 pub(crate) fn free_base_port() -> u16 {
     let reserve = |base: u16| {
         let reservation = UdpSocket::bind(("127.0.0.1", base)).ok()?;
@@ -63,5 +63,5 @@ pub(crate) fn free_base_port() -> u16 {
     (10_000..32_000)
         .step_by(300)
         .find(|base| reserve(*base).is_some())
-        .expect("free ports in a row")
+        .expect("a range of free ports")
 }

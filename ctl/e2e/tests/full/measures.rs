@@ -43,8 +43,8 @@ const FEW: Writers = Writers { connections: 2, pipeline: 1 };
 /// The test observes the cluster in windows of this length. For each window, it records whether a
 /// snapshot was written.
 const WINDOW: Duration = Duration::from_millis(500);
-/// Number of windows in a period. A period is about as long as a snapshot of a million keys takes.
-/// The test compares how long writes stop in periods with and without a snapshot.
+/// Number of windows in a period. A period is roughly as long as it takes to snapshot a million
+/// keys. The test compares write stalls in periods with and without a snapshot.
 const WINDOWS: usize = 8;
 
 #[derive(Clone, Copy)]
@@ -108,11 +108,11 @@ async fn snapshots_a_join_and_restarts_of_a_large_store() {
         took.as_secs_f64(),
     ));
     tell(&mut cluster, &["remove".to_owned(), new.name]).await;
-    until("its end", async || cluster.node(new.id).has_ended()).await;
+    until("the removed node exits", async || cluster.node(new.id).has_ended()).await;
     cluster.nodes.pop();
 
-    // PITFALLS 46: bulk work, such as the join of a node, must not delay heartbeats. So the leader
-    // must still lead in the same ballot.
+    // PITFALLS 46: bulk work, such as a node joining, must not delay heartbeats, so the same leader
+    // must still hold the same ballot.
     let ballot = ballot_of(&cluster, leader).await;
     assert!(ballot.is_some(), "the leader changed during the join");
     let gaps = Gaps::watch(&mut cluster, &stats).await;
@@ -120,9 +120,9 @@ async fn snapshots_a_join_and_restarts_of_a_large_store() {
     let ms = |gap: Duration| gap.as_secs_f64() * 1e3;
     let sync = longest_sync_ms(&cluster).await;
     show(&format!(
-        "{} snapshots under load: longest gap between two replies in {:?} in which one is taken, median \
-         of {}: {:.1} ms; without: {:.1} ms. Longest of all: {:.1} ms and {:.1} ms. One sync's worth: \
-         {sync:.1} ms (p99)",
+        "{} snapshots under load: longest gap between two replies per {:?} period with a snapshot, \
+         median of {}: {:.1} ms; without: {:.1} ms. Overall maximum: {:.1} ms and {:.1} ms. One \
+         fsync: {sync:.1} ms (p99)",
         gaps.snapshots,
         WINDOW * WINDOWS as u32,
         taking.count,
@@ -136,8 +136,11 @@ async fn snapshots_a_join_and_restarts_of_a_large_store() {
     // the stops are longer than the gaps that a snapshot causes.
     let promised = quiet.median + Duration::from_secs_f64(sync / 1e3);
     within("gap while a snapshot is taken", taking.median, promised);
-    assert!(gaps.snapshots > 0, "no snapshot was taken while it was watched");
-    assert!(keys() < 100_000 || taking.count >= 5, "too little to compare: {taking:?}, {quiet:?}");
+    assert!(gaps.snapshots > 0, "no snapshot was taken during the observation");
+    assert!(
+        keys() < 100_000 || taking.count >= 5,
+        "too few samples to compare: {taking:?}, {quiet:?}"
+    );
     assert_eq!(ballot_of(&cluster, leader).await, ballot, "the leader changed during a snapshot");
 
     let target = cluster.target();
@@ -145,12 +148,12 @@ async fn snapshots_a_join_and_restarts_of_a_large_store() {
     let proof = finished.verify(&target, LONG, Limits::default()).await;
     assert_eq!(proof.verdict, Verdict::Holds, "{:#?}", proof.audit.findings);
 
-    restart(&mut cluster, "a snapshot and the journal behind it").await;
+    restart(&mut cluster, "a snapshot and the journal after it").await;
     let size = count(&cluster).await;
     assert!(size >= keys(), "{size} keys of {} are left", keys());
 }
 
-/// Asks the leader to change the members. Repeats the request if it is refused.
+/// Asks the leader for a membership change, retrying if it is rejected.
 async fn tell(cluster: &mut TestCluster, words: &[String]) {
     let mut refusal = String::new();
     until(&format!("{words:?}"), async || {
@@ -162,7 +165,7 @@ async fn tell(cluster: &mut TestCluster, words: &[String]) {
     .await;
 }
 
-/// Returns the ballot in which this node leads, or `None` if it does not lead.
+/// Returns this node's ballot, or `None` if it is not the leader.
 async fn ballot_of(cluster: &TestCluster, leader: u32) -> Option<Ballot> {
     let status = status_of(cluster, leader).await;
     (status.leader == Some(leader)).then_some(status.ballot)
@@ -176,7 +179,7 @@ fn load_of_sets(cluster: &TestCluster) -> LoadSpec {
     load
 }
 
-/// Restarts a follower, then all nodes together. Shows how long they need to catch up.
+/// Restarts a follower, then all nodes together. Prints how long they take to catch up.
 async fn restart(cluster: &mut TestCluster, from: &str) {
     let leader = cluster.wait_until_caught_up(LONG).await.unwrap();
     let slots = status_of(cluster, leader).await.chosen_slot;
@@ -220,8 +223,8 @@ struct Gaps {
 }
 
 impl Gaps {
-    /// Observes the cluster until there were several snapshots, and at least as many windows
-    /// without a snapshot as with one. A small store may take snapshots all the time, so the
+    /// Observes the cluster until it has seen several snapshots, and at least as many windows
+    /// without a snapshot as with one. A small store may take snapshots continuously, so the
     /// observation also has a time limit.
     async fn watch(cluster: &mut TestCluster, stats: &Stats) -> Gaps {
         let folders: Vec<_> =
@@ -242,7 +245,7 @@ impl Gaps {
             began.elapsed() < LONG && !(all && (quiet_enough || is_long))
         };
         while is_few(&gaps) {
-            // This load would need minutes to make a snapshot of a large store due.
+            // Under this load, a large store would take minutes to trigger a snapshot on its own.
             let is_requested = !is_taking && gaps.quiet.len() > gaps.taking.len();
             for node in (1..=3).filter(|_| is_requested) {
                 request_snapshot(cluster, node).await;
@@ -256,7 +259,7 @@ impl Gaps {
                     let new = complete.into_iter().filter(|path| named.insert(path.clone()));
                     let new = new.count();
                     gaps.snapshots += new;
-                    // Also count a snapshot that began and ended between two checks.
+                    // Also count a snapshot that started and finished between two polls.
                     is_taking |= unfinished || new > 0;
                 }
             }
@@ -276,8 +279,8 @@ impl Gaps {
     }
 }
 
-/// Describes the longest gaps between two writes in `count` periods of equal length: their median
-/// and their maximum.
+/// The median and the maximum, over `count` periods of equal length, of each period's longest gap
+/// between two writes.
 #[derive(Debug, PartialEq, Eq)]
 struct Longest {
     count: usize,
@@ -311,7 +314,7 @@ fn gaps_are_compared_over_equal_times() {
     assert_eq!(none.compared().0, Longest { count: 0, median: ms(0), longest: ms(0) });
 }
 
-/// Returns the complete snapshots in a folder, and whether another one is being written.
+/// Returns the complete snapshots in a directory, and whether another one is being written.
 fn files(folder: &Path) -> (Vec<std::path::PathBuf>, bool) {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let (unfinished, complete): (Vec<_>, Vec<_>) = entries
@@ -329,7 +332,7 @@ fn written_bytes(folder: &Path) -> u64 {
     files.map(|bytes| bytes.iter().rposition(|byte| *byte != 0).map_or(0, |at| at as u64 + 1)).sum()
 }
 
-/// Returns the size of the newest snapshot in a folder. A restart reads this snapshot.
+/// Returns the size of the newest snapshot in a directory. A restart reads this snapshot.
 fn newest_bytes(folder: &Path) -> u64 {
     let newest = files(folder).0.into_iter().max();
     newest.and_then(|path| fs::metadata(path).ok()).map_or(0, |data| data.len())
@@ -346,12 +349,11 @@ async fn count(cluster: &TestCluster) -> u64 {
     let mut client = Client::new(cluster.target(), 0);
     match call(&mut client, &[b"DBSIZE"]).await {
         Reply::Integer(size) => size.try_into().expect("a size is not negative"),
-        other => panic!("DBSIZE answered {other:?}"),
+        other => panic!("DBSIZE returned {other:?}"),
     }
 }
 
-/// Sends `count` writes to the leader. The writes go to `among` different keys, one after the
-/// other.
+/// Sends `count` writes to the leader, cycling through `among` different keys.
 async fn fill(cluster: &TestCluster, leader: u32, count: u64, among: u64, writers: Writers) {
     let Writers { connections, pipeline } = writers;
     let address = cluster.nodes[leader as usize - 1].listen.client.to_string();
@@ -419,8 +421,8 @@ mod manual {
     async fn small_overwrites_leave_memory_and_disk_flat() {
         const AMONG: u64 = 1_000;
         let every = (keys() * WRITE_BYTES / 16).max(1 << 20);
-        // Growth in bytes that is allowed. Memory and disk use vary even without a leak, because the
-        // nodes keep the log after their second newest snapshot, and the allocator keeps some freed
+        // Allowed growth, in bytes. Memory and disk use vary even without a leak, because the nodes
+        // keep the log after their second newest snapshot, and the allocator keeps some freed
         // memory.
         let spread = 16 * MIB + 4 * every;
         let mut cluster = start(3, |spec| {
@@ -475,7 +477,7 @@ mod manual {
         let written = ROUNDS * keys() * (KEY_BYTES + VALUE_BYTES) as u64;
         let ratio = (disk_bytes() - before) / written as f64;
         show(&format!(
-            "{ratio:.2} bytes went to the disk for each written byte, at {} keys",
+            "{ratio:.2} bytes written to disk per byte of client data, with {} keys",
             keys()
         ));
     }

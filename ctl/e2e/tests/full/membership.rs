@@ -1,8 +1,7 @@
-//! Tests membership changes of real nodes while clients write. The tests make the changes with
-//! `paxos-node admin member`. In some tests, the connections between the nodes use TLS, in others
-//! they are not encrypted. The tests print how long no write succeeded. They check that each change
-//! is made or refused as expected, that a removed member stops by itself and stays stopped, and
-//! that no acknowledged write is lost.
+//! Tests membership changes on real nodes under write load, using `paxos-node admin member`. Some
+//! tests use TLS between the nodes and others plain TCP. The tests print how long writes stalled.
+//! They check that each change is applied or rejected as expected, that a removed member shuts down
+//! on its own and stays down, and that no acknowledged write is lost.
 
 mod stopped_members;
 
@@ -64,8 +63,8 @@ async fn come_and_go(peers: PeerSecurity) {
     left.retain(|id| *id != led_by);
     assert_eq!(voters(&mut cluster).await, left);
     show(&format!(
-        "{peers:?} links, no write for: promote {promoted:?}, remove {removed:?}, replace \
-         {replaced:?}, remove the leader {removed_leader:?}"
+        "{peers:?} peer connections, no write for: promote {promoted:?}, remove {removed:?}, \
+         replace {replaced:?}, remove the leader {removed_leader:?}"
     ));
     verify(&mut cluster, load).await;
 }
@@ -83,11 +82,11 @@ async fn one_change_replaces_all_three_voters() {
         stops_for_good(&mut cluster, id).await;
     }
     assert_eq!(voters(&mut cluster).await, [4, 5, 6]);
-    show(&format!("all three voters by three others at once: no write for {pause:?}"));
+    show(&format!("replacing all three voters at once: no write for {pause:?}"));
     verify(&mut cluster, load).await;
 }
 
-/// PITFALLS 25, 27, 77: a harmful change must be refused with the reason, and must have no effect.
+/// PITFALLS 25, 27, 77: an unsafe change must be rejected with a reason, and must have no effect.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn harmful_change_is_refused_with_its_reason() {
     let mut cluster = start(3, |spec| {
@@ -105,18 +104,18 @@ async fn harmful_change_is_refused_with_its_reason() {
     let five = cluster.prepare_another().unwrap();
 
     cannot(&mut cluster, &["promote", "n4"], "n4 is not a member: add it first").await;
-    cannot(&mut cluster, &["promote", "n1"], "n1 is a voter already").await;
-    cannot(&mut cluster, &["remove", "somebody"], "no member is called `somebody`").await;
+    cannot(&mut cluster, &["promote", "n1"], "n1 is already a voter").await;
+    cannot(&mut cluster, &["remove", "somebody"], "no member is named `somebody`").await;
     cannot(&mut cluster, &["replace", "n1", "n9"], "n9 is not a member").await;
-    until("a follower saying who leads", async || {
+    until("a follower names the leader", async || {
         let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
-        refused(&cluster, leader % 3 + 1, &["promote", "n1"]).contains("does not lead: ask")
+        refused(&cluster, leader % 3 + 1, &["promote", "n1"]).contains("is not the leader: ask")
     })
     .await;
-    assert_eq!(configuration(&mut cluster).await, before, "a refused change had an effect");
+    assert_eq!(configuration(&mut cluster).await, before, "a rejected change had an effect");
 
-    // While the disk of n4 is slow, n4 lags, and its promotion is refused. Then the test ends the
-    // fault, and n4 is promoted.
+    // While n4's disk is slow, n4 lags and its promotion is rejected. Once the test clears the
+    // fault, n4 is promoted.
     chaos(&cluster, four.id, "disk 300 600").await;
     make(&mut cluster, &description("add", &four)).await;
     let mut reasons = Vec::new();
@@ -137,27 +136,28 @@ async fn harmful_change_is_refused_with_its_reason() {
     // n5 was never started, so the leader cannot reach it and must not make it a voter.
     make(&mut cluster, &description("add", &five)).await;
     for words in [&["promote", "n5"][..], &["replace", "n1", "n5"]] {
-        cannot(&mut cluster, words, "n5 cannot be reached").await;
+        cannot(&mut cluster, words, "n5 is unreachable").await;
     }
     make(&mut cluster, &["remove", "n5"]).await;
-    // The id of n5 cannot be used again, although n5 never ran.
-    cannot(&mut cluster, &description("add", &five), "never used again").await;
+    // n5's id cannot be reused, even though n5 never ran.
+    cannot(&mut cluster, &description("add", &five), "ids cannot be reused").await;
 
-    // If too few of the new voters can be reached, the leader must refuse the change before it
-    // proposes it.
+    // If too few of the new voters are reachable, the leader must reject the change without
+    // proposing it.
     let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
     let others: Vec<u32> = (1..=4).filter(|id| *id != leader).collect();
     cluster.node(others[0]).kill();
     let to_three = format!("n{}", others[1]);
     let dead = format!("n{}", others[0]);
-    until("the dead node being missed", async || {
+    until("the leader notices the dead node", async || {
         let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
         let status = cluster.nodes[leader as usize - 1].status().await;
         status.is_some_and(|s| s.peers.iter().any(|peer| peer.name == dead && !peer.connected))
     })
     .await;
     let two = ["voters", &dead, &format!("n{leader}")];
-    let missing = format!("can be reached and accept writes, 2 are needed; missing: {dead}");
+    let missing =
+        format!("can be reached and can accept writes, but a quorum needs 2; unavailable: {dead}");
     cannot(&mut cluster, &two, &missing).await;
     assert_eq!(voters(&mut cluster).await.len(), 4);
     // A running member may be removed, because two of the remaining three voters can be reached.
@@ -209,15 +209,15 @@ async fn all_nodes_report_the_same_members_after_changes_and_restarts() {
         cluster.node(id).start().unwrap();
     }
     agree(&mut cluster).await;
-    // PITFALLS 27: the id of a removed node must never be used again. After the restart, only the
+    // PITFALLS 27: the id of a removed node must never be reused. After the restart, only the
     // snapshots of the nodes show that n1 was removed.
     let members = Members::load(cluster.node(1).dir.join("members.toml")).unwrap();
-    cannot(&mut cluster, &description("add", &members.members[0]), "never used again").await;
+    cannot(&mut cluster, &description("add", &members.members[0]), "ids cannot be reused").await;
 }
 
-/// Changes the lease length and the bound for clock drift while clients write. A restarted node
-/// must use the values of the configuration in the log, not those in its `node.toml`. The leader
-/// must refuse inconsistent values, and a store version that a member does not support.
+/// Changes the lease duration and the clock drift bound under write load. A restarted node must use
+/// the values from the configuration in the log, not those in its `node.toml`. The leader must
+/// reject inconsistent values, and a store version that some member does not support.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_settings_change_under_load() {
     let mut cluster = start(3, |spec| {
@@ -249,7 +249,7 @@ async fn cluster_settings_change_under_load() {
         assert_eq!(differs[0], "lease_ms = 100, but the cluster uses 80", "n{id}");
         assert_eq!(differs[1], "drift_percent = 20, but the cluster uses 30", "n{id}");
     }
-    until("a lease by the new settings", async || {
+    until("a lease under the new settings", async || {
         let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
         status_of(&cluster, leader).await.lease_remaining_us > 0
     })
@@ -271,13 +271,13 @@ async fn cluster_settings_change_under_load() {
 /// Starts clients that know the addresses of nine nodes. Some of these nodes are added later.
 fn start_load(cluster: &TestCluster) -> Load {
     let addresses = (1..=9).map(|id| cluster.spec.listen(id).client.to_string());
-    // If a node is not running, its host refuses the connection immediately, and the client tries
-    // the next address.
+    // If a node is not running, the connection is refused immediately and the client tries the next
+    // address.
     Load::start(LoadSpec::new(Target::open(addresses.collect()), CLIENTS))
 }
 
-/// Creates the settings and the data of another node, and starts this node. It is not a member
-/// of the cluster yet.
+/// Creates the settings and data directory for a new node, and starts it. It is not yet a member of
+/// the cluster.
 fn start_another(cluster: &mut TestCluster) -> MemberConfig {
     let new = cluster.prepare_another().unwrap_or_else(|error| panic!("{error}"));
     cluster.node(new.id).start().unwrap();
@@ -298,7 +298,7 @@ async fn new_member_forgets_a_key_that_was_planted_in_its_members_file() {
     cluster.node(new.id).start().unwrap();
     add(&mut cluster, &load, &new).await;
     let closed = format!("closing its connections peer=n{}", planted.id);
-    until("the end of the trust in the planted key", async || {
+    until("the planted key is no longer trusted", async || {
         last_lines(&cluster.node(new.id).log_path(), 200).contains(&closed)
     })
     .await;
@@ -326,7 +326,7 @@ async fn add(cluster: &mut TestCluster, load: &Load, new: &MemberConfig) -> Dura
     pause
 }
 
-/// Changes the members while clients write. Returns the longest time without a successful write.
+/// Changes the membership under write load. Returns the longest time without a successful write.
 async fn change(cluster: &mut TestCluster, load: &Load, words: &[impl AsRef<str>]) -> Duration {
     wait_for_writes(load, 50).await;
     load.stats().reset_gap();
@@ -335,7 +335,7 @@ async fn change(cluster: &mut TestCluster, load: &Load, words: &[impl AsRef<str>
     load.stats().longest_gap()
 }
 
-/// Changes the members. Repeats the request if it was refused for a temporary reason.
+/// Changes the membership, retrying if the request is rejected for a transient reason.
 async fn make(cluster: &mut TestCluster, words: &[impl AsRef<str>]) {
     until("the change", async || {
         let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
@@ -343,7 +343,7 @@ async fn make(cluster: &mut TestCluster, words: &[impl AsRef<str>]) {
             Ok(answer) => answer["configuration"].as_u64().is_some(),
             Err(refusal) => {
                 let passes =
-                    ["slots behind", "no leader that can take requests", "does not lead: ask"];
+                    ["slots behind", "no leader that can serve requests", "is not the leader: ask"];
                 assert!(passes.iter().any(|words| refusal.contains(words)), "{refusal}");
                 false
             }
@@ -352,19 +352,19 @@ async fn make(cluster: &mut TestCluster, words: &[impl AsRef<str>]) {
     .await;
 }
 
-/// Injects a fault into a node (`admin chaos`), or ends the faults with `heal`.
+/// Injects a fault into a node (`admin chaos`), or clears all faults with `heal`.
 async fn chaos(cluster: &LocalCluster, id: u32, fault: &str) {
     let command = format!("chaos {fault}");
     until("an injected fault", async || admin(cluster, id, &command).is_ok()).await;
 }
 
-/// Checks that the leader refuses the change for this reason. Repeats the request while the cluster
-/// has no leader.
+/// Checks that the leader rejects the change for this reason. Retries while the cluster has no
+/// leader.
 async fn cannot(cluster: &mut TestCluster, words: &[impl AsRef<str>], reason: &str) {
     until(reason, async || {
         let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
         let refusal = refused(cluster, leader, words);
-        let passes = ["no leader that can take requests", "does not lead: ask"];
+        let passes = ["no leader that can serve requests", "is not the leader: ask"];
         let is_early = passes.iter().any(|words| refusal.contains(words));
         assert!(is_early || refusal.contains(reason), "{refusal}");
         !is_early
@@ -373,7 +373,7 @@ async fn cannot(cluster: &mut TestCluster, words: &[impl AsRef<str>], reason: &s
 }
 
 fn refused(cluster: &LocalCluster, at: u32, words: &[impl AsRef<str>]) -> String {
-    member(cluster, at, words).expect_err("it must be refused")
+    member(cluster, at, words).expect_err("the change must be rejected")
 }
 
 async fn configuration(cluster: &mut TestCluster) -> Value {
@@ -388,21 +388,21 @@ async fn voters(cluster: &mut TestCluster) -> Vec<u32> {
     voters.filter(|member| member.role == MemberRole::Voter).map(|member| member.id).collect()
 }
 
-/// Checks that a removed node exits by itself with code 0, and leaves the file `tombstone` in its
-/// data directory. The node must not start again, and its error must say that it was removed.
+/// Checks that a removed node exits on its own with code 0 and leaves a `tombstone` file in its
+/// data directory. It must then refuse to start, with an error saying that it was removed.
 async fn stops_for_good(cluster: &mut TestCluster, id: u32) {
     until(&format!("n{id} stopping"), async || cluster.node(id).has_ended()).await;
     let node = cluster.node(id);
-    let status = node.exit_status().expect("it ended by itself");
+    let status = node.exit_status().expect("the node exited on its own");
     assert!(status.success(), "n{id} {status}: {}", last_lines(&node.log_path(), 10));
     let tombstone = fs::read_to_string(node.data_dir().join("tombstone")).expect("a tombstone");
     assert!(tombstone.starts_with("removed by configuration "), "{tombstone}");
     let said = ask_node(node, []).expect_err("a removed node must not start again");
     let first = tombstone.lines().next().expect("a line");
-    for words in ["was removed from the cluster", first, "never used again"] {
+    for words in ["was removed from the cluster", first, "never reused"] {
         assert!(said.contains(words), "no `{words}` in: {said}");
     }
-    // The node has already stopped by itself. `kill` only records that it should stay stopped.
+    // The node has already exited on its own. `kill` only records that it should stay stopped.
     cluster.node(id).kill();
 }
 
@@ -423,7 +423,7 @@ async fn verify(cluster: &mut TestCluster, load: Load) {
     let finished = load.stop().await;
     let total = finished.stats.total();
     show(&format!(
-        "  {} writes, told: {:?}, unknown outcome {}",
+        "  {} writes, errors: {:?}, unknown outcome {}",
         total.writes_ok, total.words, total.unknown
     ));
     cluster.wait_until_caught_up(SOON).await.unwrap();

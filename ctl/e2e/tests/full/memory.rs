@@ -21,7 +21,7 @@ use test_support::wait::until;
 
 const MIB: usize = 1 << 20;
 
-/// PITFALLS 45: many short `COPY` commands would create a lot of data. The leader must refuse them
+/// PITFALLS 45: many short `COPY` commands would create a lot of data. The leader must reject them
 /// at the limit, and no node may exceed it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_data_stays_within_its_limit_on_all_nodes() {
@@ -44,8 +44,10 @@ async fn the_data_stays_within_its_limit_on_all_nodes() {
     assert_eq!(refused, "OOM");
     assert!(copied > 40, "{copied} copies");
     for node in cluster.nodes.iter().map(|node| node.listen.http) {
-        until("the node showing its data", async || gauge(node, "paxos_store_bytes").await > 0)
-            .await;
+        until("the node reports its store size", async || {
+            gauge(node, "paxos_store_bytes").await > 0
+        })
+        .await;
         assert!(gauge(node, "paxos_store_bytes").await <= LIMIT as u64);
     }
     // At the limit, reads and deletions must still succeed.
@@ -70,8 +72,7 @@ async fn idle_node_returns_the_memory_of_flushed_data() {
     call(&mut client, &[b"EVAL", b"for i = 0, 50000, 10 do redis.call('DEL', i) end", b"0"]).await;
     let full = resident_bytes(pid);
     call(&mut client, &[b"FLUSHALL"]).await;
-    until("the return of the memory", async || resident_bytes(pid) + 60 * (MIB as u64) < full)
-        .await;
+    until("the memory is released", async || resident_bytes(pid) + 60 * (MIB as u64) < full).await;
 }
 
 /// Each client sends one long inline command and the first byte of another one. Then it is idle.
@@ -93,8 +94,8 @@ async fn idle_connections_keep_no_buffer_of_their_last_request() {
     assert!(growth < CLIENTS * request.len() / 2, "{growth} bytes");
 }
 
-/// PITFALLS 42: many clients begin a command and do not finish it. Each client stays within its own
-/// memory limit, but together they exceed the common limit. The node must close some of their
+/// PITFALLS 42: many clients start a command and never finish it. Each client stays within its own
+/// memory limit, but together they exceed the shared limit. The node must close some of their
 /// connections, and must still serve other clients.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_unfinished_commands_stay_within_the_memory_limit() {
@@ -105,7 +106,7 @@ async fn many_unfinished_commands_stay_within_the_memory_limit() {
     let flood: Vec<_> =
         (0..60).map(|_| std::thread::spawn(move || begin(address, FRAME))).collect();
     let mut most = 0;
-    until("the end of some connections", async || {
+    until("some connections are closed", async || {
         most = most.max(gauge(http, "paxos_client_memory_bytes").await);
         gauge(http, "paxos_client_evictions_total").await > 3
     })
@@ -119,13 +120,15 @@ async fn many_unfinished_commands_stay_within_the_memory_limit() {
     drop(flood.into_iter().map(|thread| thread.join().expect("no panic")).collect::<Vec<_>>());
     let said = last_lines(&cluster.node(1).log_path(), 200);
     assert!(said.contains("the client has sent only a part of a command"), "{said}");
-    until("room again", async || gauge(http, "paxos_client_memory_bytes").await < LIMIT as u64 / 2)
-        .await;
+    until("client memory is freed", async || {
+        gauge(http, "paxos_client_memory_bytes").await < LIMIT as u64 / 2
+    })
+    .await;
 }
 
 /// PITFALLS 45: for OVERLOAD_SECONDS, more than twice as many writes arrive as the cluster can
 /// execute. The leader must stay within its memory limits and execute as many writes as before. It
-/// may refuse writes with an error, but must not close connections. Afterwards, writes must be as
+/// may reject writes with an error, but must not close connections. Afterwards, writes must be as
 /// fast as before.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn overload_stays_within_the_memory_limits() {
@@ -142,8 +145,8 @@ async fn overload_stays_within_the_memory_limits() {
         spec.behaviour.clients_bytes_max = CLIENTS_LIMIT as u64;
     })
     .await;
-    // Slow down the disks. Then the disks limit the number of writes per second, and other programs
-    // on this machine hardly change this number.
+    // Slow down the disks, so that they limit write throughput and other processes on this machine
+    // barely affect it.
     slow_disks(&cluster, lasts);
     let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
     let address = cluster.node(leader).listen.client;
@@ -168,33 +171,34 @@ async fn overload_stays_within_the_memory_limits() {
     }
     let arrived = arriving.await.unwrap();
     let mut after = Duration::ZERO;
-    until("writes as quick as before", async || {
+    until("writes are as fast as before", async || {
         after = latency_of_one(&cluster).await;
         after < 3 * before + Duration::from_millis(250)
     })
     .await;
     let growth = resident.saturating_sub(resident_before);
     show(&format!(
-        "{capacity:.0} writes/s can be done. {rate:.0} of them for {lasts:?}: {arrived:?}; the leader grew by \
-         {growth} bytes, clients held {held}; a write took {before:?} before and {after:?} after"
+        "capacity {capacity:.0} writes/s. Offered {rate:.0} writes/s for {lasts:?}: {arrived:?}; \
+         the leader grew by {growth} bytes, clients held {held}; a write took {before:?} before \
+         and {after:?} after"
     ));
     let excess = (arrived.count - arrived.done) * arrivals::VALUE_BYTES as u64;
     assert!(arrived.count > 2 * arrived.done, "{arrived:?}: the cluster was not overloaded");
     assert!(excess > GROWTH_MAX, "{excess} waiting bytes are too few to show a leak");
     assert!(growth < GROWTH_MAX, "{growth} bytes");
     assert!(held <= (CLIENTS_LIMIT + 2 * MIB) as u64, "{held} bytes");
-    // Overload must not reduce the work of the node to almost nothing. Require only a tenth of the
-    // capacity, because a busy machine may slow down the node too.
+    // Overload must not make throughput collapse. Require only a tenth of the capacity, because a
+    // busy machine may also slow the node down.
     assert!(
         arrived.done as f64 > capacity * lasts.as_secs_f64() / 10.0,
-        "overload reduced the work too much"
+        "throughput collapsed under overload"
     );
     assert!(arrived.refused.keys().all(|word| word == "TRYAGAIN"), "{:?}", arrived.refused);
-    assert_eq!(arrived.unanswered, 0, "every write that was sent needs an answer");
+    assert_eq!(arrived.unanswered, 0, "every write that was sent must get a reply");
     cluster.wait_until_caught_up(SOON).await.unwrap();
 }
 
-/// Makes each sync of all nodes take 50 ms longer, until after the end of the test.
+/// Adds 50 ms to every fsync on all nodes for the rest of the test.
 fn slow_disks(cluster: &TestCluster, lasts: Duration) {
     for id in 1..=3 {
         admin(cluster, id, &format!("chaos disk 50 {}", lasts.as_secs() + 120)).unwrap();
@@ -212,7 +216,7 @@ async fn latency_of_one(cluster: &TestCluster) -> Duration {
     latency
 }
 
-/// Connects and sends a `SET` command that lacks its last byte.
+/// Connects and sends a `SET` command without its last byte.
 fn begin(address: SocketAddr, frame: usize) -> Option<TcpStream> {
     let mut stream = TcpStream::connect(address).ok()?;
     stream.set_write_timeout(Some(Duration::from_millis(500))).ok()?;

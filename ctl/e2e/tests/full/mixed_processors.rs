@@ -1,4 +1,4 @@
-//! A cluster with an emulated ARM node beside two nodes of this machine.
+//! Tests a cluster that combines an emulated ARM node with two native nodes.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ use e2e::local_cluster::{
 const X86: u32 = 1;
 const OTHER_X86: u32 = 2;
 const ARM: u32 = 3;
-/// The number of requests of all types that must have an effect under each leader.
+/// Number of requests, across all data types, that must take effect under each leader.
 const VARIED_MIN: u64 = 200;
 
 async fn run_load_of_all_types(cluster: &mut TestCluster, leader: u32) {
@@ -44,7 +44,7 @@ async fn run_load_of_all_types(cluster: &mut TestCluster, leader: u32) {
     })
     .await;
 
-    // The clients send the missing kinds of requests before they stop.
+    // Before they stop, the clients send any request kinds that are not yet covered.
     let ((shared, history), mut finished, (delivery, _)) =
         tokio::join!(mixed.stop(), load.stop(), actors.finish(SOON));
     cluster.nobody_died().unwrap();
@@ -57,7 +57,7 @@ async fn run_load_of_all_types(cluster: &mut TestCluster, leader: u32) {
     show(&format!("leader n{leader}: {writes} checked writes, {varied} requests of all types"));
 }
 
-/// Returns true if this node leads. Otherwise asks the leader for a transfer.
+/// Returns true if this node is the leader, or if a leadership transfer to it succeeds.
 async fn keep_leader(cluster: &mut TestCluster, id: u32) -> bool {
     cluster.nobody_died().unwrap();
     let Some(leader) = current_leader(cluster).await else { return false };
@@ -71,7 +71,7 @@ async fn send_snapshot(cluster: &mut TestCluster, sender: u32, receiver: u32) {
     // Now the data can only come from the sender.
     cluster.node(OTHER_X86).kill();
     cluster.node(receiver).start().unwrap();
-    until(&format!("a snapshot of n{sender} at n{receiver}"), async || {
+    until(&format!("n{receiver} installs a snapshot from n{sender}"), async || {
         cluster.nobody_died().unwrap();
         metric(cluster.node(receiver).listen.http, INSTALLED).await >= Some(1.0)
     })
@@ -79,12 +79,13 @@ async fn send_snapshot(cluster: &mut TestCluster, sender: u32, receiver: u32) {
     cluster.node(OTHER_X86).start().unwrap();
 }
 
-/// Nodes show the hashes of only some slots. So this function fills slots until all show a new one.
+/// Nodes publish state hashes for only some slots, so this keeps writing until all of them have
+/// published a new one.
 async fn wait_for_equal_states(cluster: &mut TestCluster) {
     let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
     let slot = status_of(cluster, leader).await.chosen_slot;
     let mut client = Client::new(cluster.target(), 0);
-    until("the same state hash at all nodes", async || {
+    until("the same state hash on all nodes", async || {
         call(&mut client, &[b"INCR", b"filler"]).await;
         cluster.nobody_died().unwrap();
         let mut statuses = cluster.statuses().await;
@@ -104,7 +105,7 @@ mod manual {
     #[ignore = "it needs a node for ARM; `cargo xtask test-arm` runs it"]
     async fn arm_node_keeps_the_state_hash_as_follower_as_leader_and_through_snapshots() {
         let program =
-            std::env::var_os("EMULATED_NODE").expect("`cargo xtask test-arm` names the node");
+            std::env::var_os("EMULATED_NODE").expect("`cargo xtask test-arm` sets EMULATED_NODE");
         let mut cluster = start(3, |spec| spec.peers = config::PeerSecurity::Tls).await;
         cluster.node(ARM).kill();
         cluster.node(ARM).binary = program.into();

@@ -16,7 +16,7 @@ use e2e::local_cluster::{
     SOON, TestCluster, admin, assert_no_lost_writes, call, start, status_of, wait_for_writes,
 };
 
-/// With these settings, a node begins segments, writes snapshots and trims its log all the time.
+/// With these settings, a node constantly starts new segments, writes snapshots and trims its log.
 fn small_files(spec: &mut Spec) {
     spec.behaviour.snapshot_every_bytes = 1 << 20;
     spec.behaviour.segment_bytes = 64 << 10;
@@ -59,9 +59,9 @@ async fn nodes_survive_renames_of_their_data_directories_and_lose_no_write() {
     let load = start_load(&cluster).await;
     let dirs = [1, 2, 3].map(|id| cluster.node(id).data_dir());
     let away = |dir: &Path| fs::rename(dir, dir.with_extension("moved")).unwrap();
-    // This fails if a node has created files in the place of its directory.
+    // This fails if a node has created files at its directory's original path.
     let back = |dir: &Path| fs::rename(dir.with_extension("moved"), dir).unwrap();
-    // Short renames fall between any two file operations of a node.
+    // Brief renames can land between any two of a node's file operations.
     for _ in 0..20 {
         let enough = load.stats().total().writes_ok + 10;
         dirs.iter().for_each(|dir| away(dir));
@@ -117,7 +117,7 @@ async fn nodes_survive_the_deletion_of_their_data_directories() {
     }
 }
 
-/// Shows the directory `volume` at another path, until this value is dropped.
+/// Bind-mounts the directory `volume` at another path until this value is dropped.
 struct Mount<'p>(&'p Path);
 
 impl<'p> Mount<'p> {
@@ -154,11 +154,11 @@ async fn node_survives_a_lazy_unmount_and_writes_nothing_into_the_mount_point() 
     drop(mount);
     await_report(&mut cluster, 1, true).await;
     wait_for_writes(&load, 50).await;
-    // Each node records a change of the leader in a small file.
+    // Each node records a leader change in a small file.
     let leader = cluster.wait_for_leader(SOON, |id| id != 1).await.unwrap();
     let changes = || fs::read(volume.join("leader_changes")).unwrap_or_default();
     let before = changes();
-    until("a transfer of leadership", async || {
+    until("a leadership transfer", async || {
         admin(&cluster, leader, &format!("transfer {}", 5 - leader)).is_ok() || changes() != before
     })
     .await;

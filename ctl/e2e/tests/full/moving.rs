@@ -1,5 +1,5 @@
-//! `paxosctl import` and `export`, between real servers and the cluster of `paxosctl run`. `cargo xtask move` does the
-//! same with real job queues.
+//! Tests `paxosctl import` and `export` between real servers and a `paxosctl run` cluster.
+//! `cargo xtask move` does the same with real job queues.
 
 mod assumptions;
 mod connections;
@@ -44,7 +44,7 @@ FUNCTION LOAD "#!lua name=lib\nredis.register_function('answer', function() retu
 SELECT 5
 SET city Edam"##;
 
-/// What `DEBUG DIGEST` does not cover.
+/// Queries for the details that `DEBUG DIGEST` does not cover.
 const DETAILS: &str = r##"
 PEXPIRETIME short
 PEXPIRETIME z
@@ -78,7 +78,7 @@ fn all_types_move_in_and_out_without_a_difference() {
         for lines in ["DEBUG DIGEST", "XINFO GROUPS jobs", DETAILS] {
             assert_eq!(new.call(lines), old.call(lines), "{name}: {lines}");
         }
-        cluster.ctl(&["import", &old.url]).expect(7).says("has 15 keys already");
+        cluster.ctl(&["import", &old.url]).expect(7).says("already has 15 keys");
         cluster.ctl(&["export", &new.url]).expect(7).says("--delete");
     }
 }
@@ -93,7 +93,10 @@ fn hash_field_expires_after_its_import() {
     eventually("the code expires", || (cluster.call("HKEYS otp") == "later user").then_some(()));
 
     let older = Redis::start("redis-8.8", "--rename-command HPEXPIRETIME unknown").unwrap();
-    cluster.ctl(&["export", &older.url]).expect(2).says("the target has no expiry of hash fields");
+    cluster
+        .ctl(&["export", &older.url])
+        .expect(2)
+        .says("the target does not support hash field expiry");
 }
 
 #[test]
@@ -142,7 +145,7 @@ fn lines_of_the_guide_move_in_and_out_through_kills_of_the_tool_and_the_leader()
     drop(cluster.follow(&import));
     redis.call("DEL done\nLPOP jobs");
     cluster.ctl(&import).expect(2).says("replace up to 2 keys and delete 1 key?");
-    cluster.ctl(&[&import[..], &["--yes"]].concat()).expect(2).says("stdin has ended");
+    cluster.ctl(&[&import[..], &["--yes"]].concat()).expect(2).says("stdin is closed");
     assert_eq!(redis.call("CONFIG GET min-replicas-to-write"), "min-replicas-to-write 0");
 
     let following = cluster.follow(&[&import[..], &["--yes", "--block-source"]].concat());
@@ -154,7 +157,7 @@ fn lines_of_the_guide_move_in_and_out_through_kills_of_the_tool_and_the_leader()
 
     let export = [line("paxosctl export redis://old --follow --delete"), vec!["--yes"]].concat();
     cluster.call("DEL kept");
-    cluster.ctl(&export).expect(4).says("if an import has blocked this server");
+    cluster.ctl(&export).expect(4).says("if an import blocked this server");
     redis.call("CONFIG SET min-replicas-to-write 0");
     let following = cluster.follow(&export);
     cluster.kill_leader();
@@ -171,9 +174,9 @@ fn block_without_effect_and_early_worker_are_reported() {
     let import = ["import", &redis.url, "--follow", "--block-source", "--yes"];
     let following = cluster.follow(&import);
     cluster.call("LPOP jobs");
-    following.end().expect(4).says("the key \"jobs\" has changed at the cluster");
+    following.end().expect(4).says("the key \"jobs\" changed on the cluster");
     let said = cluster.follow(&import).switch();
-    said.says("so it still accepts writes").never_says("now refuses writes");
+    said.says("so it still accepts them").never_says("now rejects writes");
 }
 
 #[test]
@@ -183,9 +186,9 @@ fn write_after_the_switch_is_reported() {
         let mut following =
             cluster.follow(&["import", &redis.url, "--follow", "--replace", "--watch=5m"]);
         following.press_enter();
-        following.until("start your programs");
+        following.until("Now start your programs");
         redis.call(write);
-        following.end().expect(9).says("it has changed the key \"late\"");
+        following.end().expect(9).says("it changed the key \"late\"");
     }
 }
 
@@ -197,22 +200,22 @@ fn dry_run_names_each_obstacle_and_unsupported_keys_need_consent() {
     };
     redis.call("SET k v\nVADD vectors VALUES 1 0.5 a\nSETRANGE huge 70000000 x\nDEBUG SLEEP 0");
     let said = cluster.ctl(&["import", &redis.url, "--dry-run"]).expect(7).says("found 3 problems");
-    said.says("problem  commands: the target lacks VADD")
-        .says("which mostly tools use: COMMAND DOCS, DEBUG")
+    said.says("problem  commands: the target does not support VADD")
+        .says("which are mostly used by tools: COMMAND DOCS, DEBUG")
         .says("\"vectors\": the type vectorset belongs to a module")
-        .says("\"huge\": the target accepts no string or element above")
+        .says("\"huge\": the target does not accept strings or elements larger than")
         .says("the source may evict keys")
         .says("the source has notify-keyspace-events xE");
-    cluster.ctl(&["import", &redis.url]).expect(2).says("\"huge\"").says("the copy is unfinished");
+    cluster.ctl(&["import", &redis.url]).expect(2).says("\"huge\"").says("the copy is incomplete");
     let said = cluster.ctl(&["import", &redis.url, "--skip-unsupported", "--yes"]).expect(0);
-    said.says("left out: 2");
+    said.says("skipped: 2");
     assert_eq!(cluster.call("KEYS *"), "k");
 
     redis.call("SELECT 3\nSET third 3\nCONFIG SET requirepass secret");
     let third = ["import", &format!("{}/3", redis.url), "--replace"];
     cluster.ctl(&third).expect(4).says("REDISCLI_AUTH");
     let said = Said::of(cluster.command(&third).env("REDISCLI_AUTH", "secret").output().unwrap());
-    said.expect(0).says("these databases stay behind: 0").says("other keys at the target: 1");
+    said.expect(0).says("these databases are not copied: 0").says("other keys on the target: 1");
     assert_eq!(cluster.call("MGET k third"), "v 3");
 }
 
@@ -246,7 +249,9 @@ fn rdb_file_is_recognised_and_the_hint_imports_it() {
         let folder = redis.folder.path().display();
         let file = format!("{folder}/dump.rdb");
         let said = paxosctl(&["-i", inventory.to_str().unwrap(), "restore", &file]).expect(2);
-        said.says("it is an RDB file").says("--dir FOLDER --dbfilename NAME").never_says("damaged");
+        said.says("it is a Redis or Valkey RDB file")
+            .says("--dir DIR --dbfilename NAME")
+            .never_says("corrupt");
         cluster.ctl(&["import", &file]).expect(2).says("--dbfilename");
         let loaded = Redis::start(name, &format!("--dir {folder} --dbfilename dump.rdb")).unwrap();
         eventually("the file is loaded", || (loaded.call("DBSIZE") == "1").then_some(()));

@@ -1,6 +1,6 @@
-//! Tests that no write is left in doubt. Clients write and read at all nodes, while nodes are
-//! killed, frozen and cut off. A client whose own node was not killed must get the exact reply to
-//! every command: no error, and no closed connection.
+//! Tests that no write ends with an unknown outcome. Clients read and write on all nodes while
+//! nodes are killed, frozen and partitioned. A client whose node was not killed must get the exact
+//! reply to every command, with no errors and no closed connections.
 //!
 //! `ROUNDS=100 cargo xtask test no_doubt::` injects 100 faults.
 
@@ -24,9 +24,9 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 const NODES: usize = 3;
-/// Client number n stays at node `n % NODES + 1`.
+/// Client n always connects to node `n % NODES + 1`.
 const CLIENTS: usize = 4 * NODES;
-/// The faults in their order, each with true if it must cause a change of the leader.
+/// The faults in order, each paired with whether it must cause a leader change.
 const FAULTS: [(Fault, bool); 10] = [
     (Fault::KillLeader, true),
     (Fault::PauseLeader, true),
@@ -37,7 +37,7 @@ const FAULTS: [(Fault, bool); 10] = [
     (Fault::KillLeader, true),
     (Fault::LeaderDeaf, true),
     (Fault::LeaderInMajority, false),
-    // With three nodes, this fault isolates every node. So there is no majority for a while.
+    // With three nodes, this fault isolates every node, so there is no majority for a while.
     (Fault::Halves, false),
 ];
 /// The counter that all clients increment.
@@ -46,10 +46,10 @@ const COMMON: &str = "common";
 /// State that the test and all clients share.
 #[derive(Default)]
 struct Shared {
-    /// For each node, a number that grows before each kill and after each restart. So it is odd
-    /// while the node is down.
+    /// For each node, a counter that is incremented before each kill and after each restart, so it
+    /// is odd while the node is down.
     lives: [AtomicU64; NODES],
-    /// For each client, the number of answered requests. A request is one command or one pipeline.
+    /// For each client, the number of completed requests. A request is one command or one pipeline.
     requests: [AtomicU64; CLIENTS],
     /// The highest value of [`COMMON`] that a client has received.
     highest: AtomicI64,
@@ -60,7 +60,7 @@ struct Shared {
 struct Results {
     /// The replies to all increments of [`COMMON`].
     increments: Vec<i64>,
-    /// Number of connections that have ended because their node was killed.
+    /// Number of connections that were closed because their node was killed.
     killed: usize,
     longest_wait: Duration,
 }
@@ -106,12 +106,12 @@ async fn clients_of_surviving_nodes_get_exact_replies_through_all_faults() {
     }
     show(&format!(
         "{rounds} faults, {CLIENTS} clients: {} requests with exact replies; longest wait {:?}; \
-         {killed} connections ended with their own node, no other one; the running nodes have sent \
-         {resent} batches again",
+         {killed} connections closed, all because their node was killed; the running nodes resent \
+         {resent} batches",
         shared.requests.iter().map(|count| count.load(SeqCst)).sum::<u64>(),
         results.iter().map(|one| one.longest_wait).max().unwrap(),
     ));
-    assert!(resent > 0.0, "no batch had to be sent again: the test proves nothing");
+    assert!(resent > 0.0, "no batch had to be resent, so the test proves nothing");
     cluster.nobody_died().unwrap();
 }
 
@@ -120,14 +120,14 @@ async fn all_clients_continue(shared: &Shared, clients: &mut JoinSet<Results>) {
     let counts = || shared.requests.iter().map(|count| count.load(SeqCst));
     let before: Vec<u64> = counts().collect();
     until("more replies to every client", async || {
-        assert!(clients.try_join_next().is_none(), "a client has failed, see above");
+        assert!(clients.try_join_next().is_none(), "a client failed, see above");
         counts().zip(&before).all(|(now, before)| now >= before + 20)
     })
     .await;
 }
 
-/// Injects a fault and ends it after the time `lasts`. With `deposes`, this time begins when another
-/// node leads.
+/// Injects a fault and clears it after `lasts`. With `deposes`, that time starts once another node
+/// is the leader.
 async fn inject(
     cluster: &mut TestCluster,
     shared: &Shared,
@@ -169,7 +169,7 @@ async fn inject(
     }
 }
 
-/// Sends requests to one node until the test ends. Connects again only if this node was killed.
+/// Sends requests to one node until the test ends. Reconnects only if this node was killed.
 async fn run_client(number: usize, address: String, shared: Arc<Shared>) -> Results {
     let lives = &shared.lives[number % NODES];
     let mut results = Results::default();
@@ -183,7 +183,11 @@ async fn run_client(number: usize, address: String, shared: Arc<Shared>) -> Resu
         // Use new keys, because the last write to a killed node may still be executed.
         let keys = OwnKeys { name: format!("{number}:{life}"), count: 0, text: String::new() };
         if let Err(lost) = send_requests(number, connection, keys, &shared, &mut results).await {
-            assert_ne!(lives.load(SeqCst), life, "client {number}: {lost}, but {address} runs");
+            assert_ne!(
+                lives.load(SeqCst),
+                life,
+                "client {number}: {lost}, but {address} is running"
+            );
             results.killed += 1;
         }
     }
@@ -201,7 +205,8 @@ async fn send_requests(
     while !shared.stopping.load(SeqCst) {
         let (highest, began) = (shared.highest.load(SeqCst), Instant::now());
         match rng.random_range(0..6) {
-            // The common counter shows whether a node lacks a write that another node has answered.
+            // The shared counter reveals whether a node is missing a write that another node has
+            // acknowledged.
             0 => {
                 let reply = connection.call(&[b"INCR", COMMON.as_bytes()]).await?;
                 let Reply::Integer(value) = reply else { panic!("client {number}: {reply:?}") };
@@ -232,7 +237,7 @@ async fn send_requests(
     Ok(())
 }
 
-/// A counter and a text that only one connection writes. So the client knows each reply in advance.
+/// A counter and a string that only one connection writes, so the client can predict every reply.
 struct OwnKeys {
     name: String,
     count: i64,

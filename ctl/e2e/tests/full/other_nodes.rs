@@ -7,8 +7,8 @@ use std::thread;
 use crate::inventory;
 use crate::lab_site::Said;
 
-/// Starts a server that answers the first request of each connection with `reply`, and then closes
-/// the connection. Returns its port.
+/// Starts a server that replies to the first request of each connection with `reply`, and then
+/// closes the connection. Returns its port.
 fn server(ip: &str, reply: &'static str) -> u16 {
     let listener = TcpListener::bind((ip, 0)).unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -51,15 +51,15 @@ fn call_tries_the_next_node_only_if_the_command_was_not_executed() {
     }
     let said = paxosctl([server("127.0.0.1", NO_LEADER), server("127.0.0.2", NO_LEADER)], &set);
     said.expect(5).says("CLUSTERDOWN").says("the command was not executed");
-    // The first node has received the command and sends no reply. It may have executed the command,
-    // so no other node may get the command.
+    // The first node received the command but sends no reply. It may have executed the command, so
+    // it must not be sent to another node.
     paxosctl([server("127.0.0.1", ""), good], &set).expect(11).says("the outcome is unknown");
 }
 
 #[test]
 fn import_uses_another_node_if_the_first_is_unreachable() {
     let empty = server("127.0.0.2", ":0\r\n");
-    // No program listens on port 1. The command asks the cluster first, and then the Redis server.
+    // Nothing listens on port 1. The command contacts the cluster first, and then the Redis server.
     let said = paxosctl([1, empty], &["import", "redis://127.0.0.1:1"]);
     said.expect(4).says("cannot connect to the Redis server");
 }

@@ -1,4 +1,4 @@
-//! Opens the page `/` of a node in a real browser, while nodes are killed.
+//! Opens a node's status page (`/`) in a real browser while nodes are killed.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use test_support::wait::until;
 
-/// A page in headless Chromium. The browser reads commands from its file descriptor 3, and writes
-/// answers to 4. Each is a JSON text that ends with a zero byte (Chrome DevTools Protocol).
+/// A page in headless Chromium. The browser reads commands from file descriptor 3 and writes
+/// responses to 4. Each message is JSON terminated by a zero byte (Chrome DevTools Protocol).
 struct Browser {
     process: Child,
     commands: ChildStdin,
@@ -46,11 +46,11 @@ impl Browser {
         if let Some(session) = &self.session {
             command["sessionId"] = json!(session);
         }
-        self.commands.write_all(format!("{command}\0").as_bytes()).expect("the browser runs");
+        self.commands.write_all(format!("{command}\0").as_bytes()).expect("the browser is running");
         loop {
             let mut answer = Vec::new();
-            self.answers.read_until(0, &mut answer).expect("the browser runs");
-            assert_eq!(answer.pop(), Some(0), "the browser has ended");
+            self.answers.read_until(0, &mut answer).expect("the browser is running");
+            assert_eq!(answer.pop(), Some(0), "the browser exited");
             let answer: Value = serde_json::from_slice(&answer).unwrap();
             if answer["id"] == 1 {
                 return answer["result"].clone();
@@ -69,7 +69,7 @@ impl Browser {
         self.evaluate("document.body.innerText").as_str().unwrap_or_default().to_owned()
     }
 
-    /// Moves the mouse to the first place where `word` has a dotted underline, if there is one.
+    /// Hovers over the first occurrence of `word` with a dotted underline, if there is one.
     fn point_at(&mut self, word: &str) {
         let place = self.evaluate(&format!(
             "{{
@@ -114,11 +114,10 @@ async fn page_shows_a_killed_leader_and_keeps_its_last_picture() {
 
     cluster.node(leader).kill();
     let start = format!("paxosctl start -n n{leader}");
-    until_shown(&["Degraded", "2/3 up", "DOWN", &start, &format!("n{leader} is not connected")])
-        .await;
+    until_shown(&["Degraded", "2/3 up", "DOWN", &start, &format!("n{leader} disconnected")]).await;
 
     cluster.node(own).kill();
-    until_shown(&["No answer from this node since", "Degraded", "2/3 up"]).await;
+    until_shown(&["No response from this node since", "Degraded", "2/3 up"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -132,12 +131,12 @@ async fn page_explains_its_terms_in_tooltips() {
         ("ballot", "c2/6.2 means configuration 2, round 6"),
         ("chosen", "The log is final up to this slot"),
         ("can lose", "How many more voters may fail"),
-        ("INSECURE", "switch off a protection"),
+        ("INSECURE", "disable a security feature"),
         ("clients=open", "Clients need no password"),
         ("LEADER", "decides the order of all writes"),
-        ("slots behind", "this node still lacks"),
+        ("slots behind", "this node is still missing"),
     ] {
-        assert!(!browser.text().contains(meaning), "{word} is explained before it is pointed at");
+        assert!(!browser.text().contains(meaning), "{word} is explained before it is hovered over");
         until(&format!("the page explains {word}"), async || {
             browser.point_at(word);
             browser.text().contains(meaning)
@@ -146,14 +145,15 @@ async fn page_explains_its_terms_in_tooltips() {
     }
 }
 
-/// The restarted node has recorded nothing about the first leader, so its graphs need its peers.
+/// The restarted node has recorded nothing about the first leader, so its graphs depend on data
+/// from its peers.
 #[tokio::test(flavor = "multi_thread")]
 async fn page_of_a_restarted_leader_draws_the_time_before_its_start() {
     let mut cluster = start(3, |_| {}).await;
     let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
     let before = status_of(&cluster, leader).await.leader_changes;
     let peer = cluster.node(leader % 3 + 1).listen.http.to_string();
-    until("a peer has recorded a whole step with the first leader", async || {
+    until("a peer has recorded a full interval under the first leader", async || {
         let history = monitoring::http::get(&peer, "/history", SOON).await.unwrap();
         let points: Vec<Point> = serde_json::from_str(&history.text).unwrap();
         points.iter().skip(1).any(|point| point.leader_changes == Some(before))

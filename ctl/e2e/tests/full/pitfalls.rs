@@ -1,6 +1,6 @@
-//! Checks the tables of promises, protocol rules and pitfalls. Every row must name a test, a
-//! script, a rule or a mutant (code that breaks a rule on purpose), or say why the problem cannot
-//! happen. Every name in a row must exist.
+//! Checks the tables of guarantees, protocol rules and pitfalls. Every row must name a test,
+//! script, rule or mutant (code that deliberately breaks a rule), or explain why the problem cannot
+//! happen. Everything that a row names must exist.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -27,7 +27,7 @@ fn no_promise_is_without_its_test() {
 fn no_promise_about_security_is_without_its_test() {
     let repository = Repository::new();
     let text = repository.read("deploy/SECURITY.md");
-    let (_, promises) = text.split_once("| promise | tests |").expect("a table of promises");
+    let (_, promises) = text.split_once("| promise | tests |").expect("a table of guarantees");
     let promises = promises.split("\n## ").next().expect("a first part");
     for row in rows(promises, "| promise") {
         repository.holds(cells(row)[1], row);
@@ -48,8 +48,8 @@ fn each_wait_in_the_design_names_a_test() {
     }
 }
 
-/// Every protocol rule must have a mutant, which is code that breaks the rule on purpose, or a
-/// reason why there is none. For a rule of leases, a test is enough.
+/// Every protocol rule must have a mutant (code that deliberately breaks the rule) or a reason for
+/// not having one. For lease rules, a test is enough.
 #[test]
 fn no_rule_of_the_protocol_is_without_its_mutant() {
     each_row("rules.md", "| rule");
@@ -63,8 +63,8 @@ fn no_rule_of_the_protocol_is_without_its_mutant() {
     }
 }
 
-/// Returns true if the row of a protocol rule names the mutant that breaks this rule on purpose, or
-/// says why there is none.
+/// Returns true if a protocol rule's row names the mutant that breaks the rule, or explains why
+/// there is none.
 fn can_be_broken(row: &str) -> bool {
     ["rule `", "mutant `", "no mutant: "].iter().any(|word| row.contains(word))
 }
@@ -79,7 +79,7 @@ fn each_row(table: &str, head: &str) {
     }
 }
 
-/// Returns the rows of all tables in `text`, without the header rows, which begin with `head`.
+/// Returns the rows of all tables in `text`, without the header rows, which start with `head`.
 fn rows<'a>(text: &'a str, head: &str) -> Vec<&'a str> {
     let rows: Vec<&str> =
         text.lines().filter(|line| line.starts_with("| ") && !line.starts_with(head)).collect();
@@ -98,8 +98,8 @@ fn read(root: &Path, path: &str) -> String {
 
 struct Repository {
     root: PathBuf,
-    /// The text of the source files that list the protocol rules. A test can switch off each of
-    /// these rules.
+    /// The text of the source files that list the protocol rules. A test can disable each of these
+    /// rules.
     rules: String,
     /// The text of the source files that define the mutants.
     mutants: String,
@@ -152,7 +152,7 @@ impl Repository {
                 let attributes = before.rsplit("\n\n").next().unwrap_or_default();
                 let is_test =
                     attributes.contains("#[test]") || attributes.contains("#[tokio::test");
-                assert!(is_test, "{test} of {file} is no test: {row}");
+                assert!(is_test, "{test} of {file} is not a test: {row}");
             }
         }
     }

@@ -21,9 +21,9 @@ async fn transfer(cluster: &mut TestCluster) {
     cluster.wait_for_leader(SOON, |id| id == to).await.unwrap();
 }
 
-/// The libraries increment a counter at a follower without a pause, while the leader is killed. They
-/// would repeat a write if its connection closed (PITFALLS 82). Each client stops at the first reply
-/// that is not the next number, and reports by how much this reply is too high.
+/// Each library increments a counter on a follower in a tight loop while the leader is killed. They
+/// would retry a write if its connection closed (PITFALLS 82). Each client stops at the first reply
+/// that is not the next number, and reports by how much it is too high.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn libraries_at_a_follower_count_exactly_when_the_leader_is_killed() {
     /// The test adds this number to each counter, to stop its client.
@@ -69,8 +69,8 @@ async fn all_counters_grow(client: &mut Client, keys: &[&str]) {
     }
 }
 
-/// redis-py sends `INCR`, pipelines and transactions with `WATCH` to every node, during changes of
-/// the leader. Each command must be executed exactly once, and none may fail.
+/// redis-py sends `INCR`, pipelines and transactions with `WATCH` to every node, across leader
+/// changes. Each command must be executed exactly once, and none may fail.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn redis_py_works_at_every_node_through_changes_of_leader() {
     let Some(python) = python() else { return };
@@ -92,7 +92,7 @@ async fn redis_py_works_at_every_node_through_changes_of_leader() {
     }
     let mut done = 0;
     for (mut client, mut said) in clients {
-        let last = said.next().expect("no command failed").unwrap();
+        let last = said.next().expect("no command may fail").unwrap();
         done += last.parse::<i64>().unwrap();
         assert!(client.wait().unwrap().success());
     }

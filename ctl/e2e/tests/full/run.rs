@@ -1,4 +1,4 @@
-//! Tests `paxosctl run` as a person would use it.
+//! Tests `paxosctl run` from a user's point of view.
 
 mod faults;
 mod logs;
@@ -17,13 +17,13 @@ use e2e::binaries::{node_binary, paxosctl_binary};
 use rustix::process::{Pid, Signal, kill_process};
 use test_support::wait::blocking::eventually;
 
-/// Runs `paxosctl` until it ends. It must end within ten minutes, with this exit code.
+/// Runs `paxosctl` to completion. It must exit within ten minutes, with this exit code.
 fn paxosctl(args: &[impl AsRef<OsStr>], code: i32) -> Said {
     let output = Command::new("timeout").args(["600", paxosctl_binary()]).args(args).output();
     Said::of(output.unwrap()).expect(code)
 }
 
-/// Runs a command that must be refused because of wrong arguments, and returns its error message.
+/// Runs a command that must fail with a usage error, and returns the error message.
 fn refusal(args: &[impl AsRef<OsStr>]) -> String {
     let said = paxosctl(args, 2);
     assert_eq!(said.stdout, "");
@@ -57,9 +57,9 @@ fn a_taken_port_is_found_before_anything_starts() {
     assert!(said.contains(&format!("127.0.0.1:{port} is used by")), "{said}");
     assert!(said.contains(&format!("(pid {})", std::process::id())), "{said}");
     assert!(said.contains("hint: "), "{said}");
-    // The system has chosen this port, so it also uses it for outgoing connections.
-    assert!(said.contains("on for outgoing connections"), "{said}");
-    assert!(!dir.exists(), "nothing was made");
+    // The kernel assigned this port, so it is in the ephemeral range used for outgoing connections.
+    assert!(said.contains("and above for outgoing connections"), "{said}");
+    assert!(!dir.exists(), "nothing may be created");
 }
 
 /// Returns the arguments for a run in `dir` with the current `paxos-node`.
@@ -81,7 +81,7 @@ fn start(args: &[String]) -> Child {
     command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
 }
 
-/// Returns the process ids of the nodes in `dir`, which are found by their command lines.
+/// Returns the process ids of the nodes in `dir`, identified by their command lines.
 pub(crate) fn nodes_of(dir: &Path) -> Vec<u32> {
     let mark = dir.to_str().unwrap();
     let processes = std::fs::read_dir("/proc").unwrap().flatten();
@@ -105,28 +105,31 @@ fn runs_end_with_a_summary_and_a_verdict_and_can_go_on() {
     };
     // Without clients, the summary contains no writes and no verdict.
     let (out, _) = run(&["--duration", "1200ms", "--clients", "0"]);
-    assert!(out.contains("leader n") && !out.contains("writes") && !out.contains("proof"), "{out}");
+    assert!(
+        out.contains("leader n") && !out.contains("writes") && !out.contains("check   "),
+        "{out}"
+    );
 
     let (out, talk) = run(&["--duration", "3s", "--clients", "4"]);
     assert!(out.contains("leader n") && out.contains("writes/s") && out.contains("lag n"), "{out}");
-    assert!(out.contains("proof   passed: "), "{out}");
+    assert!(out.contains("check   passed: "), "{out}");
     assert!(!talk.contains("warning"), "{talk}");
     let data = dir.path().join(port.to_string());
     let removed = format!("removed the data of the previous run in {} (`--keep`", data.display());
     assert!(talk.contains(&removed), "{talk}");
-    assert_eq!(nodes_of(dir.path()), Vec::<u32>::new(), "no process is left");
+    assert_eq!(nodes_of(dir.path()), Vec::<u32>::new(), "no process may be left");
 
     let (out, talk) = run(&["--duration", "3s", "--clients", "4", "--keep"]);
-    assert!(out.contains("proof   passed: ") && !talk.contains("removed"), "{out}\n{talk}");
-    // The existing data belongs to a cluster with another number of servers, so the command is
-    // refused.
+    assert!(out.contains("check   passed: ") && !talk.contains("removed"), "{out}\n{talk}");
+    // The existing data belongs to a cluster with a different number of servers, so the command is
+    // rejected.
     let others = args(dir.path(), port, &["--keep", "--servers", "5", "--duration", "1s"]);
     let said = refusal(&others);
     assert!(said.contains("a cluster of 3") && said.contains("KEEP"), "{said}");
 
     let more = ["--servers", "2", "--config", "highest-id", "--duration", "2s", "-o", "json"];
     let (out, talk) = run(&[&more[..], &["--clients", "4"]].concat());
-    assert!(talk.contains("warning: a cluster of 2 servers survives no more failures"), "{talk}");
+    assert!(talk.contains("warning: a cluster of 2 servers tolerates no more failures"), "{talk}");
     let last: serde_json::Value = serde_json::from_str(out.lines().last().unwrap()).unwrap();
     crate::compatibility::check_json("run", &last.to_string());
     assert_eq!(last["event"], "result", "{out}");
@@ -138,26 +141,29 @@ fn lines_until(voice: &mut impl BufRead, word: &str) -> String {
     let mut said = String::new();
     loop {
         let before = said.len();
-        assert!(voice.read_line(&mut said).unwrap() > 0, "it ended without `{word}`:\n{said}");
+        assert!(
+            voice.read_line(&mut said).unwrap() > 0,
+            "the output ended without `{word}`:\n{said}"
+        );
         if said[before..].contains(word) {
             return said;
         }
     }
 }
 
-/// Runs the Python program of README.
+/// Runs the Python example from the README.
 pub(crate) fn connect_as_in_readme(page: &str, gateway_port: u16) {
-    let (_, program) = page.split_once("```python\n").expect("a program in Python");
-    let (program, _) = program.split_once("```").expect("an end of the program");
+    let (_, program) = page.split_once("```python\n").expect("a Python example");
+    let (program, _) = program.split_once("```").expect("a closing fence");
     let program = program.replace("7500", &gateway_port.to_string());
     let Some(python) = python() else { return };
     let output = Command::new(python).args(["-c", &program]).output().unwrap();
     assert_eq!(String::from_utf8_lossy(&output.stdout), "True hello\n", "{output:?}");
 }
 
-/// Follows README: connects a program, then kills the leader. The cluster must elect another leader,
-/// and the end of the log of the dead node must be shown. SIGTERM must end the run like Ctrl-C, with
-/// its summary.
+/// Follows the README: connects a client, then kills the leader. The cluster must elect a new
+/// leader, and the tail of the dead node's log must be shown. SIGTERM must stop the run like
+/// Ctrl-C, with a summary.
 #[test]
 fn run_survives_its_leader_as_readme_says() {
     let page = std::fs::read_to_string(checkout().join("README.md")).unwrap();
@@ -182,7 +188,7 @@ fn run_survives_its_leader_as_readme_says() {
     assert_eq!(count(), 1);
     kill_process(Pid::from_raw(victim as i32).unwrap(), Signal::KILL).unwrap();
     assert_eq!(count(), 2);
-    talk += &lines_until(&mut stderr, "has exited");
+    talk += &lines_until(&mut stderr, " exited (");
     out += &lines_until(&mut stdout, &format!("{leader} down"));
     out += &lines_until(&mut stdout, "leader n");
     let log_file =
@@ -192,19 +198,19 @@ fn run_survives_its_leader_as_readme_says() {
     stdout.read_to_string(&mut out).unwrap();
     stderr.read_to_string(&mut talk).unwrap();
     let status = child.wait().unwrap();
-    assert!(out.contains("proof   passed: "), "{out}\n{talk}");
-    assert!(out.contains("refused 0, unknown outcome 0\n"), "{out}");
+    assert!(out.contains("check   passed: "), "{out}\n{talk}");
+    assert!(out.contains("rejected 0, unknown outcome 0\n"), "{out}");
     assert!(status.success(), "{status}\n{out}\n{talk}");
-    assert!(talk.contains("has exited (signal: 9 (SIGKILL)); the end of"), "{talk}");
+    assert!(talk.contains("exited (signal: 9 (SIGKILL)); last lines of"), "{talk}");
     assert!(
         talk.contains(&format!("\n  {}\n", log_file.lines().last().unwrap())),
-        "its last log lines are shown: {talk}"
+        "the last log lines must be shown: {talk}"
     );
-    assert_eq!(nodes_of(&dir), Vec::<u32>::new(), "no process is left");
+    assert_eq!(nodes_of(&dir), Vec::<u32>::new(), "no process may be left");
     terminal.finds_the_run_ended();
 }
 
-/// If `paxosctl` is killed, the kernel must end its nodes.
+/// If `paxosctl` is killed, the kernel must kill its nodes too.
 #[test]
 fn no_node_outlives_a_run_that_is_killed() {
     let dir = tempfile::tempdir().unwrap();
@@ -212,5 +218,5 @@ fn no_node_outlives_a_run_that_is_killed() {
     eventually("three nodes", || (nodes_of(dir.path()).len() == 3).then_some(()));
     child.kill().unwrap();
     child.wait().unwrap();
-    eventually("the end of every node", || nodes_of(dir.path()).is_empty().then_some(()));
+    eventually("every node has exited", || nodes_of(dir.path()).is_empty().then_some(()));
 }

@@ -1,5 +1,5 @@
-//! Scenarios with ssh hosts, containers, make targets and benchmarks. Many of them take minutes, so
-//! Most of them need root. `make test-full` runs them.
+//! End-to-end scenarios that use ssh hosts, containers, make targets and benchmarks. Many take
+//! minutes, and most need root. Run them with `make test-full`.
 
 mod backup;
 mod bench;

@@ -1,5 +1,5 @@
-//! Nodes find and repair damage to any of their files, while clients use a gateway.
-//! `damage/table.rs` has the outcome for each file.
+//! Tests that nodes detect and repair corruption in any of their files while clients use a gateway.
+//! `damage/table.rs` lists the outcome for each file.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,7 +18,7 @@ use test_support::wait::until;
 use crate::damage::folder::used_offsets;
 use e2e::local_cluster::{SOON, TestCluster, scrub, start, wait_for_writes};
 
-/// The beginnings of the paths of all files that a start needs.
+/// Path prefixes of all files that a node needs at startup.
 const KINDS: [&str; 6] = [
     "journal/segment-",
     "snapshots/snapshot-",
@@ -37,7 +37,7 @@ fn files(data_dir: &Path, kind: &str) -> Vec<PathBuf> {
     all.filter(|path| is_of_kind(path.to_str().unwrap())).collect()
 }
 
-/// Harms a byte within the first `percent` of the content.
+/// Corrupts the file at a random byte within the first `percent` of its content.
 fn spoil(path: &Path, harm: &str, percent: usize, random: &mut SmallRng) {
     let bytes = fs::read(path).unwrap();
     let used = used_offsets(&bytes);
@@ -55,13 +55,13 @@ fn copy_folder(from: &Path, to: &Path) {
     assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
 }
 
-/// Three nodes under a checked load through a gateway.
+/// Three nodes under a verified workload that runs through a gateway.
 struct Experiment {
     cluster: TestCluster,
     load: Load,
     _gateway: LocalGateway,
     random: SmallRng,
-    /// How often a kind of file had an outcome.
+    /// How often each outcome occurred for each kind of file.
     counts: BTreeMap<(&'static str, &'static str), u32>,
 }
 
@@ -78,7 +78,7 @@ impl Experiment {
         Experiment { cluster, load, _gateway: gateway, random, counts: BTreeMap::new() }
     }
 
-    /// A node without a snapshot gets its journal damaged instead.
+    /// Picks a random file of this kind. Falls back to the journal if the node has no snapshot.
     fn choose_file(&mut self, id: u32, kind: &'static str) -> (&'static str, PathBuf) {
         match files(&self.cluster.node(id).data_dir(), kind).choose(&mut self.random) {
             Some(path) => (kind, path.clone()),
@@ -89,14 +89,15 @@ impl Experiment {
     async fn damage_running(&mut self, id: u32, kind: &'static str, harm: &str) {
         let before = scrub(&self.cluster, id).await;
         let (kind, path) = self.choose_file(id, kind);
-        // The end of a segment may not be synced yet.
+        // The end of a segment may not be fsynced yet.
         spoil(&path, harm, 50, &mut self.random);
         assert_eq!(scrub(&self.cluster, id).await, before + 1, "{} was {harm}", path.display());
         *self.counts.entry(("running, repaired", kind)).or_default() += 1;
         wait_for_writes(&self.load, 20).await;
     }
 
-    /// If the node needs a rebuild, it gets its whole files back. `scenarios/damaged_disks.rs` rebuilds nodes.
+    /// If the node needs a rebuild, its intact files are restored instead.
+    /// `scenarios/damaged_disks.rs` tests real rebuilds.
     async fn damage_stopped(&mut self, id: u32, kind: &'static str, harm: &str, is_killed: bool) {
         let node = self.cluster.node(id);
         if is_killed {
@@ -104,7 +105,7 @@ impl Experiment {
         } else {
             node.terminate()
         }
-        until("the end of the node", async || self.cluster.node(id).has_ended()).await;
+        until("the node exits", async || self.cluster.node(id).has_ended()).await;
         let data_dir = self.cluster.node(id).data_dir();
         let copy = data_dir.with_extension("whole");
         copy_folder(&data_dir, &copy);
@@ -127,7 +128,7 @@ impl Experiment {
     async fn start_damaged(&mut self, id: u32) -> bool {
         let node = self.cluster.node(id);
         node.start().unwrap();
-        until("a verdict on the disk", async || {
+        until("the node serves or exits", async || {
             if node.has_ended() {
                 let said = last_lines(&node.log_path(), 20);
                 let code = node.exit_status().and_then(|status| status.code());
@@ -146,7 +147,7 @@ impl Experiment {
         node.has_ended()
     }
 
-    /// No client has noticed anything, and all nodes start from their disks.
+    /// Checks that no client saw an error, and that all nodes can restart from their disks.
     async fn finish(self) {
         let Experiment { mut cluster, load, counts, .. } = self;
         let mut finished = load.stop().await;
@@ -178,7 +179,7 @@ async fn clients_notice_no_repair_at_any_node() {
     assert_eq!(
         scrub(&experiment.cluster, 1).await,
         before + 2,
-        "the folder of the snapshots was removed"
+        "the snapshot directory was removed"
     );
     experiment.damage_stopped(2, KINDS[0], "changed", false).await;
     experiment.damage_stopped(3, KINDS[1], "cut", true).await;
@@ -188,7 +189,8 @@ async fn clients_notice_no_repair_at_any_node() {
 mod long_runs {
     use super::*;
 
-    /// Two of three damages hit the journal or a snapshot, because these have nearly all bytes.
+    /// Two out of three corruptions hit the journal or a snapshot, because those hold nearly all
+    /// the bytes.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "long run"]
     async fn two_hundred_random_damages_stay_unnoticed() {

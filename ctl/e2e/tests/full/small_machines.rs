@@ -1,5 +1,5 @@
-//! Tests that nodes with little memory refuse new data early enough, so that the kernel does not
-//! kill them. Each node runs in its own control group, with the memory of a small machine.
+//! Tests that nodes with little memory reject new data early enough that the kernel does not kill
+//! them. Each node runs in its own control group, with the memory of a small machine.
 //!
 //! The environment variable `SMALL_MACHINES` selects other memory sizes in MiB, such as `512,1024`.
 
@@ -27,8 +27,8 @@ const LARGE_BYTES: usize = 2_000_000;
 /// A cluster in which each node has `mib` MiB of memory.
 struct SmallMachines {
     mib: u64,
-    // The nodes are declared before their control groups, so that the processes end first. A group
-    // that contains a process cannot be removed.
+    // The nodes are declared before their control groups so that the processes are killed first. A
+    // group that still contains a process cannot be removed.
     cluster: TestCluster,
     groups: Vec<Group>,
     /// The highest memory use of any node so far, in bytes, including nodes that were killed.
@@ -69,7 +69,7 @@ impl SmallMachines {
         show(&format!(
             "{mib} MiB: at most {peak} MiB resident after {after}, {kills} nodes killed"
         ));
-        assert_eq!(kills, 0, "the kernel has killed nodes after {after}");
+        assert_eq!(kills, 0, "the kernel killed nodes after {after}");
         for node in &mut self.cluster.nodes {
             node.still_runs().unwrap_or_else(|error| panic!("{error}"));
         }
@@ -112,7 +112,7 @@ async fn overwrite(target: &Target, bytes: u64) {
     writers.join_all().await;
 }
 
-/// Writes new keys until the cluster refuses one. Returns the number of keys written.
+/// Writes new keys until the cluster rejects one. Returns the number of keys written.
 async fn fill(target: &Target, value_bytes: usize) -> usize {
     const PIPELINE: usize = 200;
     let value = vec![b'v'; value_bytes];
@@ -129,9 +129,9 @@ async fn fill(target: &Target, value_bytes: usize) -> usize {
         {
             return first + done;
         }
-        assert!(began.elapsed() < 2 * SOON, "{first} keys, and still no refusal");
+        assert!(began.elapsed() < 2 * SOON, "{first} keys, and still no write was rejected");
     }
-    unreachable!("it ends by a refusal")
+    unreachable!("the loop returns at the first rejection")
 }
 
 /// Deletes keys while the memory is full. The deletions must succeed and make room for new data.
@@ -143,7 +143,7 @@ async fn delete_and_go_on(target: &Target, count: usize, value_bytes: usize) {
         let results = client.run(some).await;
         assert!(
             !results.contains(&CommandResult::Refused("OOM".to_owned())),
-            "a deletion was refused"
+            "a deletion was rejected"
         );
     }
     let value = vec![b'v'; value_bytes];
@@ -176,13 +176,13 @@ async fn holds(mib: u64) {
     machines.check("writing 1.5 times the memory size to 10 keys");
 
     let count = fill(&target, 1_000).await;
-    machines.check(&format!("{count} new keys of 1 KB, then a refusal"));
-    assert!(count as u64 * 1_000 > mib * MIB / 10, "{count} keys are few for this memory");
+    machines.check(&format!("{count} new keys of 1 KB, then a rejection"));
+    assert!(count as u64 * 1_000 > mib * MIB / 10, "{count} keys are too few for this memory");
 
     delete_and_go_on(&target, count, 1_000).await;
     machines.check("deletions");
 
-    // A follower misses much. It catches up first from the journals, and then from a snapshot.
+    // A follower falls far behind. It catches up first from the journals, and then from a snapshot.
     for needs_snapshot in [false, true] {
         let leader = machines.leader().await;
         let away = if leader == 3 { 2 } else { 3 };
@@ -211,7 +211,7 @@ async fn holds(mib: u64) {
     }
 }
 
-/// Until `end`, connects again and again, sends `request`, and holds the connection for a while
+/// Until `end`, repeatedly connects, sends `request`, and holds the connection open for a while
 /// without reading.
 fn be_greedy(node: SocketAddr, request: &[u8], end: Instant) {
     while Instant::now() < end {
@@ -235,8 +235,8 @@ mod long_runs {
         }
     }
 
-    /// Clients of all nodes write and read the longest values at the same time, beside much data. Together
-    /// they send more than the memory for clients holds.
+    /// Clients on all nodes concurrently write and read maximum-size values, on top of a large data
+    /// set. Together they send more than fits in the client memory limit.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "long run"]
     async fn writers_of_the_longest_values_are_all_served_within_the_memory() {
@@ -262,8 +262,9 @@ mod long_runs {
         }
     }
 
-    /// The memory for data is full. Then 70 clients take as much memory as they can, each kind in its own
-    /// way. At last, the followers get 15 000 idle clients. `GREEDY_SECONDS` makes the test longer.
+    /// The data memory is full. Then 70 clients use as much memory as they can, each kind in its
+    /// own way. Finally, the followers get 15,000 idle clients. `GREEDY_SECONDS` makes the test
+    /// longer.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "long run"]
     async fn greedy_and_idle_clients_get_no_node_killed() {

@@ -1,4 +1,4 @@
-//! Tests snapshots of real nodes: damaged files, and the trimming of the log.
+//! Tests snapshots on real nodes: corrupt files and log trimming.
 
 mod long_runs;
 
@@ -29,7 +29,7 @@ async fn small_snapshots() -> TestCluster {
     start(3, small).await
 }
 
-/// Writes values to `keys` keys in turn, until `mebibytes` MiB are written.
+/// Writes values round-robin to `keys` keys, until `mebibytes` MiB are written.
 async fn overwrite(client: &mut Client, keys: usize, mebibytes: usize, round: u8) {
     let value = vec![round; VALUE_BYTES];
     let count = mebibytes * MIB / VALUE_BYTES;
@@ -44,7 +44,7 @@ async fn overwrite(client: &mut Client, keys: usize, mebibytes: usize, round: u8
         for (command, result) in batch.iter().zip(client.run(&batch).await) {
             match result {
                 CommandResult::Done(_) => done += 1,
-                // Repeat the write. Writing the same value twice does no harm.
+                // Retry the write. Writing the same value twice is safe.
                 CommandResult::Refused(_) | CommandResult::Unknown(_) => {
                     let words: Vec<&[u8]> = command.iter().map(|word| &word[..]).collect();
                     assert_eq!(call(client, &words).await, Reply::Simple("OK".into()));
@@ -55,7 +55,7 @@ async fn overwrite(client: &mut Client, keys: usize, mebibytes: usize, round: u8
     }
 }
 
-/// Writes until the other two nodes have trimmed log entries that the node `absent` lacks.
+/// Writes until the other two nodes have trimmed log entries that the node `absent` is missing.
 async fn trim_entries_that_are_missing(
     cluster: &TestCluster,
     absent: u32,
@@ -65,7 +65,7 @@ async fn trim_entries_that_are_missing(
     let others = [absent % 3 + 1, (absent + 1) % 3 + 1];
     let last_slot = status_of(cluster, others[0]).await.chosen_slot;
     for other in others {
-        until("the trimming of entries that the absent node lacks", async || {
+        until("entries that the absent node is missing are trimmed", async || {
             overwrite(client, keys, 1 + keys * VALUE_BYTES / MIB / 8, b't').await;
             status_of(cluster, other).await.first_kept_slot > last_slot + 1
         })
@@ -108,9 +108,9 @@ async fn is_needed_and_there(cluster: &mut TestCluster, node: u32) {
     cluster.wait_until_caught_up(SOON).await.unwrap();
 }
 
-/// The newest snapshot of a stopped node is damaged. The older snapshot and the log after it are
-/// intact, so the node must start from them and catch up. The peers must not mistake its data for
-/// an old copy, which they would refuse (PITFALLS 7, 10).
+/// A stopped node's newest snapshot is corrupt. The older snapshot and the log after it are intact,
+/// so the node must start from them and catch up. Its peers must not mistake its data for a stale
+/// disk, which they would reject (PITFALLS 7, 10).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_starts_from_the_older_snapshot_if_the_newest_is_damaged() {
     let mut cluster = small_snapshots().await;
@@ -131,15 +131,15 @@ async fn node_starts_from_the_older_snapshot_if_the_newest_is_damaged() {
     cluster.node(victim).start().unwrap();
     is_needed_and_there(&mut cluster, victim).await;
     let log = fs::read_to_string(cluster.node(victim).log_path()).unwrap();
-    assert!(log.contains("a damaged snapshot; trying the previous one"), "{log}");
+    assert!(log.contains("a corrupt snapshot at startup; trying the previous one"), "{log}");
     let name = newest.file_name().unwrap().to_str().unwrap();
-    assert!(log.contains(name), "the bad file is named: {log}");
+    assert!(log.contains(name), "the log must name the corrupt file: {log}");
 }
 
-/// The newest snapshot of a node came from a peer, and its file is damaged. The node also has an
-/// older snapshot, but not the log entries that follow it. Only a record in the journal shows up to
-/// which slot the node had data. Without this record, the peers would mistake its data for an old
-/// copy and refuse the node.
+/// A node's newest snapshot came from a peer and is corrupt. The node also has an older snapshot,
+/// but not the log entries that follow it. Only a journal record shows up to which slot the node
+/// had data. Without that record, its peers would mistake its data for a stale disk and reject the
+/// node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_with_a_damaged_received_snapshot_is_not_refused() {
     let mut cluster = small_snapshots().await;
@@ -169,7 +169,7 @@ async fn node_with_a_damaged_received_snapshot_is_not_refused() {
     cluster.wait_until_caught_up(SOON).await.unwrap();
     until("two files", async || snapshots(&data_dir).len() == 2).await;
     // The peers must know up to which slot the node has data. The node reports this to them twice a
-    // second, so wait for some reports.
+    // second, so wait for a few reports.
     tokio::time::sleep(Duration::from_secs(2)).await;
     cluster.node(victim).kill();
     let log = fs::read_to_string(cluster.node(victim).log_path()).unwrap();
@@ -179,18 +179,18 @@ async fn node_with_a_damaged_received_snapshot_is_not_refused() {
     assert!(slot_of(installed) > own && log.contains("snapshot installed"), "{files:?}: {log}");
     rot(installed);
     cluster.node(victim).start().unwrap();
-    // No client writes now, so the node can catch up only if it asks for the missing data.
+    // No client is writing now, so the node can catch up only by requesting the missing data.
     let caught_up = cluster.wait_until_caught_up(SOON).await;
     let log = fs::read_to_string(cluster.node(victim).log_path()).unwrap();
-    assert!(log.contains("a damaged snapshot; trying the previous one"), "{log}");
+    assert!(log.contains("a corrupt snapshot at startup; trying the previous one"), "{log}");
     if let Err(error) = caught_up {
         panic!("{error}\n{}", last_lines(&cluster.node(victim).log_path(), 20));
     }
     is_needed_and_there(&mut cluster, victim).await;
 }
 
-/// The newest snapshots of two running nodes are damaged. These nodes must not send the damaged
-/// files. The third node, which needs a snapshot, must still catch up (PITFALLS 6, 68).
+/// The newest snapshots of two running nodes are corrupt, and must not be sent. The third node,
+/// which needs a snapshot, must still catch up (PITFALLS 6, 68).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damaged_snapshot_is_not_sent() {
     let mut cluster = small_snapshots().await;
@@ -226,7 +226,7 @@ async fn damaged_snapshot_is_not_sent() {
     let log = |id: u32| fs::read_to_string(cluster.nodes[id as usize - 1].log_path()).unwrap();
     let found =
         others.iter().filter(|id| log(**id).contains("cannot read the snapshot that a peer needs"));
-    assert!(found.count() > 0, "no node has checked its damaged snapshot: {}", log(leader));
+    assert!(found.count() > 0, "no node detected its corrupt snapshot: {}", log(leader));
     assert!(!log(victim).contains("receive a snapshot"), "{}", log(victim));
     is_needed_and_there(&mut cluster, victim).await;
     cluster.nobody_died().unwrap();
@@ -255,7 +255,7 @@ async fn log_is_trimmed_while_a_peer_is_dead() {
     // A node keeps the log after its second newest snapshot. If a snapshot was slow, this log is
     // long, and only further writes cause the snapshots that trim it.
     let most = before + (WRITTEN_MIB * MIB) as u64;
-    until("disks that hold no more than before", async || {
+    until("disk usage is no higher than before", async || {
         overwrite(&mut client, KEYS, 1, b'f').await;
         held() <= most
     })

@@ -1,4 +1,4 @@
-//! Reads the crates of the workspace and their product code, for tests of its structure.
+//! Reads the workspace's crates and their non-test code, for tests of the code structure.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -47,7 +47,7 @@ impl Package {
         Package::all().into_iter().find(|package| package.name == name).expect(name)
     }
 
-    /// Returns the files of the library and of the programs.
+    /// Returns the source files of the library and binary targets.
     pub(crate) fn sources(&self) -> Vec<Source> {
         let targets = self.targets.iter().filter(|it| it.kind == ["lib"] || it.kind == ["bin"]);
         targets.flat_map(|it| read(&it.src_path, it.src_path.parent().unwrap(), "crate")).collect()
@@ -70,7 +70,7 @@ fn read(file: &Path, folder: &Path, module: &str) -> Vec<Source> {
     sources
 }
 
-/// A file of Rust, without its comments and its `#[cfg(test)]` items.
+/// A Rust source file, without its comments and its `#[cfg(test)]` items.
 #[derive(Default)]
 pub(crate) struct Source {
     /// For example, `crate::log::entry`.

@@ -1,5 +1,5 @@
-//! Tests with a real sshd on this machine: successful commands, refused connections, error
-//! messages, and steps of `deploy` that need a host.
+//! Tests against a real sshd on this machine: successful commands, failed connections, error
+//! messages, and `deploy` steps that need a host.
 
 mod trials;
 
@@ -32,7 +32,7 @@ async fn a_script_runs_and_says_how_it_ended() {
     assert_eq!(output.stderr, "oops\n");
 }
 
-/// ssh ends after ten idle seconds. A user may need longer to answer a question.
+/// ssh exits after ten idle seconds, but a user may take longer than that to answer a prompt.
 #[tokio::test]
 async fn idle_connection_stays_open_until_it_is_dropped() {
     let Some(sshd) = Sshd::start() else { return };
@@ -128,7 +128,7 @@ async fn host_that_never_answers_has_a_time_limit() {
     assert!(signal("-KILL"));
     let error = answer.unwrap_err();
     assert!(error.kind == Kind::Ssh && error.causes.len() == 1, "{error:?}");
-    assert!(error.causes[0].to_string().contains("gave no answer within"), "{error:?}");
+    assert!(error.causes[0].to_string().contains("did not respond within"), "{error:?}");
 }
 
 #[tokio::test]
@@ -143,10 +143,10 @@ async fn endless_answer_of_a_host_is_refused() {
     let Some(sshd) = Sshd::start() else { return };
     let session = Session::connect(&sshd.trusted()).await.unwrap();
     let error = exec(&session, "yes", 60).await.unwrap_err();
-    assert_eq!(error.causes, ["the command has a longer output than 16 MiB".into()]);
+    assert_eq!(error.causes, ["the command produced more than 16 MiB of output".into()]);
     // This command writes to the connection itself, as a hostile `paxos-host` would.
     let error = exec(&session, "cat /dev/zero > /proc/$PPID/fd/1", 60).await.unwrap_err();
-    assert_eq!(error.causes, ["the host sent a longer answer than 16384 KiB".into()]);
+    assert_eq!(error.causes, ["the host's response exceeds 16384 KiB".into()]);
 }
 
 /// Before the key exchange, the server sends packets of an unknown type. ssh logs a line for each.
@@ -182,14 +182,12 @@ async fn pitfall_95_remote_command_ends_at_its_timeout() {
     assert_eq!(error.kind, Kind::Remote);
     let pid = fs::read_to_string(&pid_file).unwrap();
     let program = format!("/proc/{}/exe", pid.trim());
-    test_support::wait::until("the end of the remote command", async || {
-        !Path::new(&program).exists()
-    })
-    .await;
+    test_support::wait::until("the remote command exits", async || !Path::new(&program).exists())
+        .await;
 }
 
-/// A command is killed, but its request still changes the host. The next command must wait until
-/// this request has ended. Later requests of the killed command must do nothing.
+/// A command is killed while one of its requests is still changing the host. The next command must
+/// wait for that request to finish. Later requests from the killed command must have no effect.
 #[tokio::test]
 async fn pitfall_95_requests_of_a_killed_command_do_not_disturb_the_next_one() {
     let Some(sshd) = Sshd::start() else { return };
@@ -205,7 +203,7 @@ async fn pitfall_95_requests_of_a_killed_command_do_not_disturb_the_next_one() {
     let first = under_lock(&inventory, &killed, "first", &silent, async |fleet: &Fleet| {
         exec(&fleet.members[0].session, &line, 120).await
     });
-    // `select!` drops the first command as soon as its request has begun.
+    // `select!` drops the first command as soon as its request has started.
     tokio::select! {
         _ = first => panic!("the request ended too early"),
         () = await_file(&said) => {}
@@ -226,7 +224,7 @@ async fn pitfall_95_requests_of_a_killed_command_do_not_disturb_the_next_one() {
     assert_eq!(fs::read_to_string(&said).unwrap(), "begin\nend\nsecond\n");
 }
 
-/// The disk of n2 is read-only. A command that skips n2 must be able to change n1.
+/// n2's disk is read-only. A command that skips n2 must be able to change n1.
 #[tokio::test]
 async fn host_without_a_writable_folder_can_be_skipped() {
     let Some(sshd) = Sshd::start() else { return };
@@ -242,7 +240,7 @@ async fn host_without_a_writable_folder_can_be_skipped() {
     assert_eq!((fleet.members.len(), errors.len()), (1, 1), "{errors:?}");
     assert_eq!(errors[0].host.as_deref(), Some("n2"));
     assert!(errors[0].to_string().contains("/sys"), "{errors:?}");
-    assert!(fs::read_dir(path("n1")).unwrap().next().is_none(), "the check has left a file");
+    assert!(fs::read_dir(path("n1")).unwrap().next().is_none(), "the check left a file behind");
 }
 
 #[tokio::test]
@@ -252,7 +250,7 @@ async fn files_arrive_whole_or_not_at_all() {
     let session = Session::connect(&sshd.trusted()).await.unwrap();
     session.ask("take the lock", TakeLock(Default::default())).await.unwrap();
     let clear = deploy::protocol::ClearRecovery { keeps_folder: true };
-    session.ask("create the folder", clear).await.unwrap();
+    session.ask("create the directory", clear).await.unwrap();
     let source = sshd.folder.path().join("source");
     let target = sshd.folder.path().join("n1-data").join(deploy::layout::recovered_log(2));
     let upload = async |bytes: &[u8], expected: &[u8]| {
@@ -283,7 +281,7 @@ async fn pitfall_93_a_host_key_must_be_known() {
     fs::write(&unknown.ssh.known_hosts, format!("{}\n", keys[0].line)).unwrap();
     Session::connect(&unknown).await.unwrap();
 
-    // Record another key, as if the key of the host had changed.
+    // Record a different key, as if the host key had changed.
     let other = sshd.folder.path().join("other_key");
     keygen(&other);
     let text = fs::read_to_string(other.with_extension("pub")).unwrap();
@@ -291,7 +289,10 @@ async fn pitfall_93_a_host_key_must_be_known() {
     fs::write(&unknown.ssh.known_hosts, format!("[127.0.0.1]:{} {key}\n", sshd.port)).unwrap();
     let error = Session::connect(&unknown).await.unwrap_err();
     assert!(
-        error.causes.iter().any(|cause| cause.to_string().contains("another key")),
+        error
+            .causes
+            .iter()
+            .any(|cause| cause.to_string().contains("key differs from the recorded one")),
         "{error:?}"
     );
     assert!(error.advice().to_string().contains("--replace"), "{error:?}");
@@ -320,8 +321,8 @@ async fn refused_connections_suggest_a_solution() {
     assert!(error.causes[0].to_string().contains("refused"), "{error:?}");
 }
 
-/// A value of an inventory may contain options or line breaks. It must not add a setting to ssh,
-/// because settings can run commands on this machine.
+/// An inventory value may contain options or line breaks. It must not be able to inject an ssh
+/// option, because options can run commands on this machine.
 #[tokio::test]
 async fn destination_cannot_run_code_on_this_machine() {
     let Some(sshd) = Sshd::start() else { return };

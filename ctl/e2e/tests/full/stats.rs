@@ -1,4 +1,5 @@
-//! Compares leader changes, chosen slots and replication lag with what a test counts from outside.
+//! Compares the reported leader changes, chosen slots and replication lag with what the test
+//! observes externally.
 
 use ctl::local::{LocalCluster, metric};
 use redis_client::{Client, CommandResult, Target};
@@ -9,12 +10,12 @@ use e2e::local_cluster::{SOON, TestCluster, admin, as_by_default, call, start, s
 
 const LEADER_CHANGES: &str = "paxos_leader_changes_total";
 
-/// Counts the leader changes in the logs: each node logs when it begins to lead.
+/// Counts the leader changes in the logs: each node logs when it becomes the leader.
 fn logged_changes(cluster: &LocalCluster) -> u64 {
     let mut leaders: Vec<(String, u32)> = Vec::new();
     for node in &cluster.nodes {
         let log_file = std::fs::read_to_string(node.log_path()).unwrap();
-        // Each line begins with its time.
+        // Each line starts with a timestamp.
         let lines = log_file.lines().filter(|line| line.contains("this node leads ballot="));
         leaders.extend(lines.map(|line| (line.to_owned(), node.id)));
     }
@@ -22,10 +23,10 @@ fn logged_changes(cluster: &LocalCluster) -> u64 {
     leaders.windows(2).filter(|pair| pair[0].1 != pair[1].1).count() as u64
 }
 
-/// Waits until all nodes report the count of the logs.
+/// Waits until every node reports the same count as the log files.
 async fn until_counts_agree(cluster: &mut TestCluster, after: &str) {
     cluster.wait_until_caught_up(SOON).await.unwrap();
-    until(&format!("all nodes count like their log files after {after}"), async || {
+    until(&format!("all counts match the log files after {after}"), async || {
         let logged = logged_changes(cluster);
         for node in &cluster.nodes {
             if metric(node.listen.http, LEADER_CHANGES).await != Some(logged as f64) {
@@ -53,7 +54,7 @@ async fn all_nodes_count_leader_changes_like_an_observer_through_cuts_and_restar
         })
         .await;
         admin(&cluster, follower, "chaos heal").unwrap();
-        until_counts_agree(&mut cluster, "a cut").await;
+        until_counts_agree(&mut cluster, "a partition").await;
     }
 
     // A killed leader misses the change that it causes.
@@ -112,7 +113,7 @@ async fn lag_of_a_dead_follower_equals_the_slots_since_its_death_or_is_unknown()
     let new_leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
     let http = if new_leader == leader { of_leader } else { of_other };
     assert_eq!(metric(http, "paxos_is_leader").await, Some(1.0));
-    assert_eq!(metric(http, &lag).await, None, "the whole log is not its lag");
+    assert_eq!(metric(http, &lag).await, None, "the entire log must not be reported as its lag");
     let page = monitoring::http::get(&http.to_string(), "/cluster", SOON).await.unwrap();
     let graph = &serde_json::from_str::<Value>(&page.text).unwrap()["graphs"][2];
     assert!(graph["text"] == "unknown" && graph["values"][0].is_null(), "{graph}");

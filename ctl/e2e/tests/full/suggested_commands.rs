@@ -19,7 +19,8 @@ fn is_accepted(arguments: &str) -> bool {
         return SAMPLES.iter().any(|sample| is_accepted(&format!("{before}{sample}{after}")));
     }
     let Some(mut words) = shlex::split(arguments) else { return false };
-    // `call`, and `exec` without `--`, would pass on the `--help` of `refusal`, and really run.
+    // `call`, and `exec` without `--`, would treat the `--help` that `refusal` appends as an
+    // argument, and actually run.
     let passes_on = |word: &String| word == "call" || word == "exec" && !arguments.contains(" -- ");
     if let Some(verb) = words.iter().position(passes_on) {
         words.truncate(verb + 1);
@@ -31,7 +32,7 @@ fn is_accepted(arguments: &str) -> bool {
 fn assert_accepted(mut commands: BTreeSet<String>) {
     assert!(commands.contains("status"), "the test finds only {commands:?}");
     commands.retain(|arguments| !is_accepted(arguments));
-    assert!(commands.is_empty(), "paxosctl refuses these suggested commands: {commands:#?}");
+    assert!(commands.is_empty(), "paxosctl rejects these suggested commands: {commands:#?}");
 }
 
 #[test]
@@ -77,8 +78,8 @@ fn paxosctl_accepts_every_verb_of_a_command_value() {
     }
 }
 
-/// The tests of the rules have the commands with filled templates. The tests of `monitoring` check
-/// that each alert fires there, and that Prometheus produces these commands.
+/// The alert rule tests contain the commands with their templates expanded. The `monitoring` tests
+/// check that each alert fires there, and that Prometheus produces these commands.
 #[test]
 fn paxosctl_accepts_the_commands_in_alerts() {
     let mut commands = BTreeSet::new();

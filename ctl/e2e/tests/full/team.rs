@@ -1,5 +1,5 @@
-//! Two colleagues work in one checkout. It has the mode 2775 and their common group, and their umask
-//! is 002.
+//! Tests two colleagues who share one checkout. It has mode 2775 and belongs to their common group,
+//! and their umask is 002.
 
 use std::fs::{self, Permissions};
 use std::io::{BufRead, BufReader, Read};
@@ -15,7 +15,7 @@ use crate::lab_site::Said;
 use crate::make_target::{checkout, free_base_port};
 use e2e::binaries::{node_binary, paxosctl_binary};
 
-/// Ann has made the checkout, and Bob is her colleague.
+/// Ann created the checkout, and Bob is her colleague.
 const ANN: u32 = 54_321;
 const BOB: u32 = 54_322;
 const TEAM: u32 = 54_320;
@@ -44,7 +44,8 @@ impl Checkout {
             (paxosctl_binary().into(), "paxosctl", 0o775),
             (node_binary().into(), "paxos-node", 0o775),
         ] {
-            // A copy by this process could still be open in a child of another test, and so could not run.
+            // Copy with `cp`. If this process wrote the file, a child of another test could inherit
+            // the open descriptor, and the file could not be executed.
             assert!(
                 Command::new("cp").arg(from).arg(shared.path(name)).status().unwrap().success()
             );
@@ -79,14 +80,14 @@ impl Checkout {
         self.ctl(account, words).expect(0).never_says("warning")
     }
 
-    /// Calls `meanwhile` while this account runs a cluster. `more` has further options of `run`.
+    /// Calls `meanwhile` while this account runs a cluster. `more` holds extra options for `run`.
     fn while_running(&self, account: u32, more: &str, meanwhile: impl FnOnce()) {
         let words = format!("run --clients 0 --duration 5m --base-port {} {more}", self.port);
         let mut run = self.command(account, &words);
         let mut run = run.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
         let (mut talk, mut said) = (BufReader::new(run.stderr.take().unwrap()), String::new());
         while !said.contains("in another terminal") {
-            assert!(talk.read_line(&mut said).unwrap() > 0, "`run` has ended:\n{said}");
+            assert!(talk.read_line(&mut said).unwrap() > 0, "`run` exited:\n{said}");
         }
         self.works(account, "status --wait healthy").says("3/3 up");
         meanwhile();
@@ -174,5 +175,5 @@ fn default_inventory_must_be_the_users_own_in_a_folder_that_is_not_world_writabl
     chown(default, Some(0), None).unwrap();
     shared.works(BOB, render);
     fs::set_permissions(shared.path(".run/ssh"), Permissions::from_mode(0o1777)).unwrap();
-    is_refused(BOB, "every account can write to");
+    is_refused(BOB, "is world-writable");
 }

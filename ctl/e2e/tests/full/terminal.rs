@@ -11,10 +11,10 @@ use e2e::binaries::{host_binary, node_binary, paxosctl_binary};
 use test_support::wait::blocking::eventually;
 use tmux::Tmux;
 
-/// The widths that each test goes through. They get narrower and wider.
+/// The terminal widths that each test cycles through, both narrowing and widening.
 const WIDTHS: [usize; 5] = [80, 200, 60, 200, 80];
 
-/// Opens a terminal in `dir`, where the program has the same path as after `make run`.
+/// Opens a terminal in `dir`, where `paxosctl` has the same path as after `make run`.
 fn open(dir: &Path, columns: usize) -> Option<Tmux> {
     let programs = dir.join("target/debug");
     if !programs.exists() {
@@ -31,8 +31,8 @@ fn start_run(terminal: &Tmux, port: u16, more: &str) {
     terminal.enter(&format!("{PAXOSCTL} run --binary $PWD/paxos-node --base-port {port} {more}"));
 }
 
-/// Returns whether the screen has each text exactly once, and no line from the first of these texts
-/// on is wider than the terminal.
+/// Returns true if each string appears exactly once on the screen, and no line from the first match
+/// onward is wider than the terminal.
 fn fits(screen: &str, columns: usize, texts: &[impl AsRef<str>]) -> bool {
     let texts: Vec<&str> = texts.iter().map(AsRef::as_ref).collect();
     let mut view = screen.lines().skip_while(|line| !texts.iter().any(|text| line.contains(text)));
@@ -40,9 +40,9 @@ fn fits(screen: &str, columns: usize, texts: &[impl AsRef<str>]) -> bool {
         && view.all(|line| line.trim_end().chars().count() <= columns)
 }
 
-/// Returns the texts that the view of `run` must show at every width.
+/// Returns the strings that the `run` view must show at every width.
 fn essentials_of_run(port: u16, servers: u16) -> Vec<String> {
-    let mut texts = ["leader n", "writes/s", "refused", "CLIENTS AT", "LEADER", "= log slots"]
+    let mut texts = ["leader n", "writes/s", "rejected", "CLIENTS AT", "LEADER", "= log slots"]
         .map(str::to_owned)
         .to_vec();
     for client in (0..servers).map(|index| port + 10 * index) {
@@ -53,7 +53,7 @@ fn essentials_of_run(port: u16, servers: u16) -> Vec<String> {
     texts
 }
 
-/// Waits until the clock in the view of `run` has changed. So the view was drawn again.
+/// Waits until the clock in the `run` view changes, which proves that the view was redrawn.
 fn until_next_second(terminal: &Tmux) {
     let clock = |screen: &str| {
         let line = screen.lines().rfind(|line| line.contains("  chosen ") && line.contains("s  "));
@@ -64,7 +64,7 @@ fn until_next_second(terminal: &Tmux) {
         .until("the next second", |screen| clock(screen).is_some_and(|now| Some(now) != before));
 }
 
-/// Ends `run` as soon as it has enough writes for a verdict, and returns the last screen.
+/// Stops `run` as soon as it has enough writes for a verdict, and returns the last screen.
 fn stop_run(terminal: &Tmux) -> String {
     let chosen = |line: &str| line.split_once("  chosen ")?.1.replace(' ', "").parse::<u64>().ok();
     terminal.until("500 slots", |screen| screen.lines().filter_map(chosen).any(|slot| slot >= 500));
@@ -82,12 +82,17 @@ fn run_fits_each_width_follows_resizes_and_leaves_its_last_view() {
     until_next_second(&terminal);
     until_next_second(&terminal);
     let history = terminal.history();
-    assert_eq!(history.matches("leader n").count(), 1, "no copy has scrolled away:\n{history}");
+    assert_eq!(
+        history.matches("leader n").count(),
+        1,
+        "no old copy of the view may scroll into the history:\n{history}"
+    );
     assert!(terminal.screen().contains("starting 3 servers"), "{history}");
     for columns in WIDTHS {
         terminal.resize(columns);
         terminal.until(&format!("one view in {columns} columns"), |screen| {
-            // Until tmux reports its new width, it cuts the rows of the former view. They fit too.
+            // Until tmux reports its new width, it truncates the rows of the previous view, which
+            // then also fit.
             let last_title = if columns == 200 { " FSYNC p99" } else { " LAG" };
             let is_whole = |line: &str| line.starts_with("NODE ") && line.ends_with(last_title);
             fits(screen, columns, &texts)
@@ -96,11 +101,12 @@ fn run_fits_each_width_follows_resizes_and_leaves_its_last_view() {
         });
     }
     let screen = stop_run(&terminal);
-    assert!(fits(&screen, 80, &["CLIENTS AT", "proof   passed: "]), "{screen}");
+    assert!(fits(&screen, 80, &["CLIENTS AT", "check   passed: "]), "{screen}");
     assert!(!screen.contains("Ctrl-C stops"), "{screen}");
 }
 
-/// A terminal that was made narrower reports its former width for a moment. Here, this moment lasts.
+/// After being narrowed, a terminal briefly reports its previous width. This test prolongs that
+/// state.
 #[test]
 fn view_for_an_outdated_width_leaves_no_line_behind() {
     let dir = tempfile::tempdir().unwrap();
@@ -153,20 +159,20 @@ fn nine_nodes_and_their_hints_fit_into_24_rows() {
     for columns in WIDTHS {
         watch.resize(columns);
         watch.until(&format!("one status in {columns} columns"), |screen| {
-            // In 80 columns, the growing lag of the dead nodes takes the room of RTT at some time.
+            // At 80 columns, the growing lag of the dead nodes eventually displaces the RTT column.
             let has_right_columns = columns == 80 || screen.contains("RTT") == (columns > 60);
             fits(screen, columns, &texts) && has_right_columns
         });
     }
     watch.press_ctrl_c();
-    watch.until("the end", |screen| screen.contains("\nexit code "));
-    // The last view has all hints, so it may be higher than the terminal.
+    watch.until("the command exits", |screen| screen.contains("\nexit code "));
+    // The last view has all hints, so it may be taller than the terminal.
     let history = watch.history();
     let last = &history[history.rfind("cluster local").expect(&history)..];
     let terms = ["= election round", "chosen = log slots", "INSECURE = clients need no password"];
     assert!(fits(last, 80, &[&texts[4..], &terms].concat()), "{last}");
     run.press_ctrl_c();
-    run.until("the end", |screen| screen.contains("\nexit code "));
+    run.until("the command exits", |screen| screen.contains("\nexit code "));
 }
 
 #[test]
@@ -184,7 +190,7 @@ fn run_with_chaos_tells_its_faults_above_the_view() {
         });
     }
     let screen = stop_run(&terminal);
-    assert!(screen.contains("No confirmed write was lost."), "{screen}");
+    assert!(screen.contains("No acknowledged write was lost."), "{screen}");
 }
 
 /// Returns the percentage and the width of each bar of `name`.
@@ -203,7 +209,8 @@ fn each_host_has_a_bar_that_fits_and_ends_with_its_copy() {
     let Some(site) = Site::new("bars", 2) else { return };
     let Some(terminal) = open(site.folder.path(), 80) else { return };
     let paxosctl = format!("{PAXOSCTL} -i {}", site.open_inventory().display());
-    // The link to n2 gets very slow after `paxos-host` and the beginning of the release.
+    // The link to n2 becomes very slow once `paxos-host` and the first part of the release are
+    // uploaded.
     let fast_bytes = host_binary().metadata().unwrap().len() + (2 << 20);
     let rule = format!(
         "type filter hook input priority 0; \

@@ -18,14 +18,14 @@ use tokio::net::TcpStream;
 use e2e::local_cluster::{APP, PASSWORD, SOON, TestCluster, start_with_users};
 use test_support::wait::until;
 
-/// Makes a certificate of a year with the CA in `folder`, as if this had happened `age_days` ago.
+/// Issues a one-year certificate from the CA in `folder`, backdated by `age_days` days.
 pub(crate) fn issue(folder: &Path, address: &str, age_days: u64) -> Pair {
     let authority = Authority::load(&folder.join("ca.pem"), &folder.join("ca.key")).unwrap();
     let made = SystemTime::now() - Duration::from_secs(age_days * 24 * 60 * 60);
     authority.issue(&[address], made).unwrap()
 }
 
-/// A cluster with one user, and a CA in its folder.
+/// A cluster with one user, and a CA in its directory.
 pub(crate) struct Encrypted {
     pub(crate) cluster: TestCluster,
     pub(crate) ca: PathBuf,
@@ -112,7 +112,7 @@ async fn reload_replaces_the_certificate_and_keeps_the_connections() {
 
     site.reload(&site.issue(0), false).unwrap();
     let error = site.reload(&Pair { key: expired.key, ..site.issue(0) }, false).unwrap_err();
-    assert!(error.to_string().contains("does not belong to the certificate"), "{error}");
+    assert!(error.to_string().contains("does not match the certificate"), "{error}");
     assert!(works(&mut older).await && works(&mut site.log_in(Some(&site.tls)).await).await);
 
     site.reload(&site.issue(0), false).unwrap();
@@ -122,8 +122,9 @@ async fn reload_replaces_the_certificate_and_keeps_the_connections() {
     assert!(works(&mut site.log_in(Some(&site.tls)).await).await);
 }
 
-/// The login shares a record with many requests, but the node reads little from an unauthenticated
-/// client. The replies do not fit into the socket, and the connection ends behind them.
+/// `AUTH` shares a TLS record with many requests, but the node reads only a little from an
+/// unauthenticated client. The replies do not fit in the socket buffer, and the connection closes
+/// after them.
 #[tokio::test]
 async fn long_pipeline_gets_all_replies_before_the_connection_ends() {
     let site = Encrypted::start(1).await;
@@ -167,7 +168,8 @@ async fn blocked_client_keeps_its_next_requests_and_a_gone_one_takes_no_element(
     }
 }
 
-/// The hello announces 60 KB. The node must close the connection before it has all of them.
+/// The ClientHello announces 60 KB. The node must close the connection before it has received that
+/// much.
 #[tokio::test]
 async fn long_hello_of_an_unauthenticated_client_is_not_read() {
     let site = Encrypted::start(1).await;
@@ -176,7 +178,8 @@ async fn long_hello_of_an_unauthenticated_client_is_not_read() {
     unauthenticated_client.write_all(&[&head[..], &[0; 10_000]].concat()).await.unwrap();
     let _ = unauthenticated_client.read_to_end(&mut Vec::new()).await;
     let log = site.cluster.nodes[0].log_path();
-    let is_logged = async || fs::read_to_string(&log).unwrap().contains("client is too long");
+    let is_logged =
+        async || fs::read_to_string(&log).unwrap().contains("client's handshake is too long");
     until("the reason in the log", is_logged).await;
     assert!(works(&mut site.log_in(Some(&site.tls)).await).await);
 }

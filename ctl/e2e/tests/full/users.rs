@@ -1,4 +1,4 @@
-//! Tests `paxosctl user` with the cluster of `paxosctl run`.
+//! Tests `paxosctl user` against a `paxosctl run` cluster.
 
 use std::fs::{self, Permissions};
 use std::io::{BufRead, BufReader, Write};
@@ -16,7 +16,7 @@ use crate::make_target::free_base_port;
 use e2e::binaries::{node_binary, paxosctl_binary};
 use test_support::wait::blocking::eventually;
 
-/// The folder of a running cluster.
+/// The directory of a running cluster.
 struct Cluster<'a>(&'a Path);
 
 #[test]
@@ -71,12 +71,12 @@ impl Cluster<'_> {
 
     fn life_of_a_user(&self) {
         let added = self.ctl(&["user", "add", "app", "--rules", "~own:* +@all"]).expect(0);
-        let old = &added.says("this cluster is open").says("with the first user").stdout;
+        let old = &added.says("this cluster is open").says("once the first user exists").stdout;
         assert_eq!(old.len(), 65, "one line with 256 bits in hex");
-        self.ctl(&["user", "add", "app"]).expect(2).says("exists already");
+        self.ctl(&["user", "add", "app"]).expect(2).says("already exists");
         self.call_as_app(old, "SET own:k v").expect(0);
         self.call_as_app(old, "SET other v").expect(4).says("NOPERM");
-        // No program on the way may take the first rule for its option `-c`.
+        // No process along the way may mistake the first rule for its `-c` option.
         self.ctl(&["user", "rules", "app", "-copy  ~* +get"])
             .expect(0)
             .says("rules app '~own:* +@all'`");
@@ -108,7 +108,7 @@ impl Cluster<'_> {
         };
         let old = self.ctl(&["user", "add", "app"]).expect(0).stdout;
         let new = self.ctl(&["user", "rotate", "app"]).expect(0).stdout;
-        // Two programs are at different nodes, and two are behind the gateway.
+        // Two clients are connected directly to different nodes, and two through the gateway.
         let outdated = [0, 20, 3].map(|offset| log_in(offset, &old));
         let _current = log_in(3, &new);
         self.ctl(&["user", "list"]).expect(0).says("3 old, 1 new");
@@ -126,8 +126,8 @@ impl Cluster<'_> {
         self.ctl(&["user", "remove", "app", "--allow", "lockout"]).expect(0);
     }
 
-    /// A copy of `paxosctl` gets a node program beside it that makes the change, but never answers.
-    /// Then the operator presses Ctrl-C.
+    /// A copy of `paxosctl` finds a `paxos-node` wrapper next to it that applies the change but
+    /// never responds. The operator then presses Ctrl-C.
     fn password_is_shown_if_the_outcome_is_unknown(&self) {
         let (copy, script) = (self.0.join("paxosctl"), self.0.join("paxos-node"));
         let node = node_binary();

@@ -1,7 +1,7 @@
-//! Tests a fail-over of real processes with round trips of 200 ms and the preset `wan`.
+//! Tests a failover between real processes with 200 ms round trips and the `wan` preset.
 //!
-//! `node/paxos/tests/liveness.rs` checks that the leader stays with this timing. It uses virtual
-//! time, because a busy machine can cause an election too.
+//! `node/paxos/tests/liveness.rs` checks that the leader stays stable with this timing. It uses
+//! virtual time, because a busy machine can also cause an election.
 
 use std::fs;
 use std::time::Duration;
@@ -42,7 +42,7 @@ async fn leader_is_replaced_with_200_ms_round_trips() {
     let next = cluster.wait_for_leader(SOON, |id| id != leader).await.unwrap();
     wait_for_writes(&load, 150).await;
     let gap = load.stats().longest_gap();
-    show(&format!("n{leader} killed: n{next} leads, no write for {gap:?}"));
+    show(&format!("n{leader} killed: n{next} is the leader, no write for {gap:?}"));
 
     cluster.node(leader).start().unwrap();
     let finished = load.stop().await;
@@ -51,7 +51,7 @@ async fn leader_is_replaced_with_200_ms_round_trips() {
     cluster.nobody_died().unwrap();
 }
 
-/// Starts three nodes with the preset `wan`. Peers reach each node through a relay, which delays
+/// Starts three nodes with the `wan` preset. Peers reach each node through a relay, which delays
 /// their messages.
 async fn start() -> (TestCluster, Vec<Relay>) {
     let dir = tempfile::TempDir::with_prefix("paxos-test-").unwrap();

@@ -1,11 +1,12 @@
-//! Compares the direct clients with those behind the gateway.
+//! Compares direct clients with clients that use the gateway.
 
 use proof::delivery::Record;
 use proof::routes::{Incident, Route, Routes, Trouble};
 
 use super::report::{Compared, Problem};
 
-/// Each row has two counts: for the direct clients, and for those behind the gateway.
+/// Returns the rows of the comparison table. Each has two counts: for direct clients and for
+/// gateway clients. The titles are also JSON keys.
 pub fn rows(routes: &Routes, record: &Record) -> Vec<Compared> {
     let tallies = Route::ALL.map(|route| routes.tally(route));
     let tallies = tallies.each_ref();
@@ -29,17 +30,17 @@ pub fn rows(routes: &Routes, record: &Record) -> Vec<Compared> {
     rows
 }
 
-/// Describes the first failures that clients behind the gateway have seen, if there are any.
+/// Describes the first failures that gateway clients saw, if any.
 pub fn problem(routes: &Routes) -> Option<Problem> {
     let incidents = routes.tally(Route::Gateway).incidents;
     let time_and_text =
         |it: &Incident| (format!("{:.3} s", it.time_ns.end as f64 / 1e9), it.to_string());
     (!incidents.is_empty()).then(|| Problem {
-        title: "Clients behind the gateway have noticed a fault".to_owned(),
+        title: "A fault was visible to gateway clients".to_owned(),
         story: incidents.iter().take(5).map(time_and_text).collect(),
         conclusion:
-            "A majority of the nodes worked. Then a client behind the gateway may notice a \
-                     pause, and nothing else."
+            "A majority of the nodes was working, so a gateway client should have seen nothing \
+                     more than a pause."
                 .to_owned(),
     })
 }

@@ -1,4 +1,4 @@
-//! Injects one fault into the nodes of a local cluster, and ends it.
+//! Injects one fault into the nodes of a local cluster, and heals it.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::FileExt;
@@ -13,30 +13,30 @@ use crate::error::Result;
 use crate::error::file_error;
 use crate::local::LocalCluster;
 
-/// How much longer each sync of a slow disk takes.
+/// Extra latency of each fsync on a slow disk.
 const SLOWER_MS: u64 = 700;
-/// If this program is killed, the nodes end with it. If it hangs, a node ends its fault after this
-/// time, in seconds.
+/// A node heals its fault automatically after this many seconds, in case this process hangs. If
+/// this process is killed, the nodes exit with it.
 const SECONDS_MAX: u64 = 30;
 
-/// A fault, and the nodes that it hits.
+/// A fault and the nodes that it affects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hit {
     pub harm: Harm,
-    /// The ids of the nodes that are named as the victims.
+    /// The ids of the nodes that are reported as affected.
     pub nodes: Vec<u32>,
-    /// What happens now, for the terminal.
+    /// Present-tense description, for the terminal.
     pub doing: String,
-    /// What has happened, for the report. The duration follows.
+    /// Past-tense description, for the report. The duration is appended to it.
     pub done: String,
     pub takes_majority: bool,
-    /// For each node that receives no messages: the senders of these messages.
+    /// For each partitioned node, the peers whose messages it drops.
     deaf: BTreeMap<u32, Vec<u32>>,
 }
 
 impl Hit {
-    /// Chooses the victims of `fault`, and the links to cut.
-    /// `all` holds the ids of all nodes, the leader first.
+    /// Chooses the nodes that `fault` affects, and the connections to cut. `all` holds the ids of
+    /// all nodes, leader first.
     pub fn new(fault: Fault, all: &[u32]) -> Hit {
         let (leader, minority_size) = (all[0], (all.len() - 1) / 2);
         let harm = match fault {
@@ -66,7 +66,7 @@ impl Hit {
         Hit { harm, nodes, doing, done, takes_majority: fault == Fault::KillAll, deaf }
     }
 
-    /// Injects the fault: harms the victims, and cuts the links of a partition.
+    /// Injects the fault into the affected nodes. For a partition, cuts their connections.
     pub fn begin(&self, cluster: &mut LocalCluster) -> Result<()> {
         for id in &self.nodes {
             match self.harm {
@@ -79,7 +79,7 @@ impl Hit {
                 }
                 Harm::DamagedDisk => {
                     let folder = cluster.node(*id).data_dir().join("journal");
-                    damage_journal(&folder).map_err(file_error("damage a file in", &folder))?;
+                    damage_journal(&folder).map_err(file_error("corrupt a file in", &folder))?;
                 }
             }
         }
@@ -91,7 +91,7 @@ impl Hit {
         Ok(())
     }
 
-    /// Undoes the fault. A node with a damaged disk is told to repair its files.
+    /// Heals the fault. A node with a corrupt disk is told to scrub and repair its files.
     pub fn end(&self, cluster: &mut LocalCluster) -> Result<()> {
         for id in &self.nodes {
             match self.harm {
@@ -111,7 +111,8 @@ impl Hit {
     }
 }
 
-/// Changes a byte in the first group of the oldest segment. The next start would need this group.
+/// Changes one byte in the first group of the oldest segment, which the node would need at its next
+/// startup.
 fn damage_journal(folder: &Path) -> io::Result<()> {
     let names = fs::read_dir(folder)?.flatten().map(|entry| entry.file_name());
     let oldest = names.filter(|name| name.to_string_lossy().starts_with("segment-")).min();
@@ -126,7 +127,7 @@ fn damage_journal(folder: &Path) -> io::Result<()> {
     file.write_all_at(&[byte[0].wrapping_add(1)], FIRST_GROUP_OFFSET)
 }
 
-/// Returns what happens now, and the same in the past tense.
+/// Describes the fault in the present tense and in the past tense.
 fn describe(fault: Fault, harm: Harm, leader: u32, nodes: &[u32]) -> (String, String) {
     let name = |id: &u32| match *id == leader {
         true => format!("n{id}, the leader,"),
@@ -138,24 +139,24 @@ fn describe(fault: Fault, harm: Harm, leader: u32, nodes: &[u32]) -> (String, St
     let were = if nodes.len() == 1 { "was" } else { "were" };
     match (fault, harm) {
         (Fault::KillAll, _) => (
-            "killing all nodes at once, on purpose".to_owned(),
-            "All nodes were killed at once, and were down".to_owned(),
+            "deliberately killing all nodes at once".to_owned(),
+            "All nodes were killed at once and stayed down".to_owned(),
         ),
         (Fault::Bridge, _) => (
-            format!("cutting the links between {object}"),
+            format!("cutting the connection between {object}"),
             format!("{subject} could not reach each other"),
         ),
         (_, Harm::Killed) => {
-            (format!("killing {object}"), format!("{subject} {were} killed, and down"))
+            (format!("killing {object}"), format!("{subject} {were} killed and stayed down"))
         }
         (_, Harm::Frozen) => (format!("freezing {object}"), format!("{subject} {were} frozen")),
         (_, Harm::CutOff) => (
-            format!("cutting off {subject} from the other nodes"),
-            format!("{subject} {were} cut off from the other nodes"),
+            format!("partitioning {subject} from the other nodes"),
+            format!("{subject} {were} partitioned from the other nodes"),
         ),
         (_, Harm::DamagedDisk) => (
-            format!("damaging the journals of {object}"),
-            format!("{subject} ran with damaged journals"),
+            format!("corrupting the journals of {object}"),
+            format!("{subject} ran with corrupt journals"),
         ),
         (_, Harm::SlowDisk) => {
             (format!("slowing down the disk of {object}"), format!("{subject} had a slow disk"))
@@ -170,8 +171,8 @@ mod tests {
     #[test]
     fn hits_name_the_nodes_and_leave_a_majority() {
         let hit = Hit::new(Fault::LeaderInMinority, &[2, 3, 1]);
-        assert_eq!(hit.doing, "cutting off n2, the leader, from the other nodes");
-        assert_eq!(hit.done, "n2, the leader, was cut off from the other nodes");
+        assert_eq!(hit.doing, "partitioning n2, the leader, from the other nodes");
+        assert_eq!(hit.done, "n2, the leader, was partitioned from the other nodes");
         assert_eq!(hit.deaf, BTreeMap::from([(1, vec![2]), (2, vec![1, 3]), (3, vec![2])]));
         let hit = Hit::new(Fault::Bridge, &[2, 3, 1]);
         assert_eq!(hit.done, "n2, the leader, and n3 could not reach each other");

@@ -1,12 +1,12 @@
-//! The report of `paxosctl run --chaos`: one HTML file without scripts and without other files. It
-//! is written for readers who do not know this project. `maud` escapes all text.
+//! The report of `paxosctl run --chaos`: a single self-contained HTML file without scripts, written
+//! for readers who do not know this project. `maud` escapes all text.
 
 mod picture;
 
 use api::format::grouped;
 use maud::{Markup, html};
 
-/// What was done to nodes.
+/// The kind of fault that was injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Harm {
     Killed,
@@ -20,18 +20,18 @@ impl Harm {
     const ALL: [Harm; 5] =
         [Harm::Killed, Harm::Frozen, Harm::CutOff, Harm::SlowDisk, Harm::DamagedDisk];
 
-    /// The words of the legend. They complete "this node was …".
+    /// The label in the chart legend.
     pub fn words(self) -> &'static str {
         match self {
             Harm::Killed => "killed",
             Harm::Frozen => "frozen",
-            Harm::CutOff => "cut off",
-            Harm::SlowDisk => "given a slow disk",
-            Harm::DamagedDisk => "given a damaged disk",
+            Harm::CutOff => "partitioned",
+            Harm::SlowDisk => "slow disk",
+            Harm::DamagedDisk => "corrupt disk",
         }
     }
 
-    /// The CSS class, which sets the colour.
+    /// The CSS class, which sets the color.
     fn class(self) -> &'static str {
         match self {
             Harm::Killed => "killed",
@@ -47,7 +47,7 @@ impl Harm {
 #[derive(Clone, Debug)]
 pub struct Strike {
     pub harm: Harm,
-    /// Indexes in [`Report::nodes`].
+    /// Indexes into [`Report::nodes`].
     pub nodes: Vec<usize>,
     pub from_s: f64,
     pub to_s: f64,
@@ -55,20 +55,20 @@ pub struct Strike {
     pub what: String,
     /// How the cluster and its clients reacted.
     pub noticed: String,
-    /// Whether too few nodes were left to confirm writes. The schedule does this on purpose.
+    /// Whether too few nodes were left to acknowledge writes. The schedule does this deliberately.
     pub takes_majority: bool,
 }
 
-/// The speed of the clients and the leader during one short interval.
+/// Client throughput, latency and the leader during one short interval.
 #[derive(Clone, Debug, Default)]
 pub struct Sample {
     /// The end of the interval.
     pub at_s: f64,
     pub writes_per_second: f64,
     pub reads_per_second: f64,
-    /// `None` if no request has succeeded.
+    /// `None` if no request succeeded.
     pub p99_ms: Option<f64>,
-    /// Index in [`Report::nodes`].
+    /// Index into [`Report::nodes`].
     pub leader: Option<usize>,
 }
 
@@ -79,7 +79,7 @@ pub enum Outcome {
     Undecided,
 }
 
-/// An error of the cluster, for readers who do not know the code.
+/// A failure of the cluster, explained for readers who do not know the code.
 #[derive(Clone, Debug, Default)]
 pub struct Problem {
     pub title: String,
@@ -88,13 +88,13 @@ pub struct Problem {
     pub conclusion: String,
 }
 
-/// One row of the table that compares the clients.
+/// One row of the table that compares direct clients with gateway clients.
 #[derive(Clone, Copy, Debug)]
 pub struct Compared {
     pub title: &'static str,
-    /// For the direct clients, and for those behind the gateway.
+    /// The count for direct clients, then the count for gateway clients.
     pub counts: [usize; 2],
-    /// Whether the second count breaks a promise.
+    /// Whether the gateway count violates a guarantee.
     pub is_bad: bool,
 }
 
@@ -103,23 +103,23 @@ pub struct Report {
     pub outcome: Outcome,
     /// The verdict in one sentence.
     pub verdict: String,
-    /// The start of the run, as text.
+    /// The formatted start time of the run.
     pub began: String,
     pub version: String,
-    /// The command that repeats this run.
+    /// The command line that reproduces this run.
     pub command: String,
-    /// The folder with the logs of the nodes.
+    /// The directory that holds the node logs.
     pub logs: String,
     pub clients: usize,
     pub nodes: Vec<String>,
     pub seconds: f64,
     /// Number of random commands that had an effect. Their results are not in the history.
     pub varied: u64,
-    /// Number of elements that blocking pops have got.
+    /// Number of elements that blocking pops received.
     pub elements: u64,
-    /// Number of messages that subscribers have got.
+    /// Number of messages that subscribers received.
     pub messages: u64,
-    /// The most important numbers: each a value, its name, and whether it is as it should be.
+    /// The headline numbers, each as (value, label, whether the value is good).
     pub numbers: Vec<(String, &'static str, bool)>,
     pub comparison: Vec<Compared>,
     pub problems: Vec<Problem>,
@@ -155,14 +155,16 @@ impl Report {
                 p.mark { span { (outcome_word) } " " time { (self.began) } }
                 h1 { (self.verdict) }
                 p.lead {
-                    (clients) " clients wrote to and read from a database of " (nodes)
-                    " nodes for " (format!("{:.0}", self.seconds)) " seconds. Meanwhile, "
-                    (faults) " faults hit the nodes. At the end, the data was read and compared \
-                    with the answers that the clients had got. The clients also sent "
-                    (grouped(self.varied)) " random commands of all types and scripts. For these, \
-                    the data of the nodes was compared with each other. Waiting clients got "
-                    (grouped(self.elements)) " elements of queues, and subscribers got "
-                    (grouped(self.messages)) " messages. These were checked too."
+                    (clients) " clients read from and wrote to a cluster of " (nodes)
+                    " nodes for " (format!("{:.0}", self.seconds)) " seconds, while "
+                    (faults) " faults were injected. At the end, the data was read back and \
+                    compared with the replies that the clients had received. The clients also sent \
+                    "
+                    (grouped(self.varied)) " random commands and scripts covering all data types, \
+                    which were verified by comparing the data across nodes. Blocked clients \
+                    received "
+                    (grouped(self.elements)) " queue elements, and subscribers received "
+                    (grouped(self.messages)) " messages. Both were verified as well."
                 }
                 dl {
                     @for (value, name, is_good) in &self.numbers {
@@ -193,15 +195,15 @@ impl Report {
 
     fn what_clients_noticed(&self) -> Markup {
         html! {
-            h2 { "What clients noticed" }
+            h2 { "What clients saw" }
             p {
-                "A direct client notices when its own node fails. A client behind the gateway must \
-                 notice only a pause, as long as a majority of the nodes works. A client that is cut \
-                 off can lose an element or miss messages. The table leaves out the direct clients \
-                 that measure the speed."
+                "A direct client sees a failure when the node it is connected to fails. A gateway \
+                 client must see nothing more than a pause, as long as a majority of the nodes is \
+                 working. A client that is disconnected can lose an element or miss messages. The \
+                 table omits the direct clients that measure throughput."
             }
             table {
-                tr { td {} th { "direct" } th { "behind the gateway" } }
+                tr { td {} th { "direct" } th { "via the gateway" } }
                 @for Compared { title, counts, is_bad } in &self.comparison {
                     tr {
                         th { (title) }
@@ -213,7 +215,7 @@ impl Report {
         }
     }
 
-    /// Lists each injected fault with its time, and with its effect on the clients.
+    /// Lists each injected fault with its time and its effect on the clients.
     fn faults(&self) -> Markup {
         html! {
             h2 { "The " (self.strikes.len()) " faults" }
@@ -224,7 +226,7 @@ impl Report {
                         p {
                             (strike.what)
                             @if strike.takes_majority {
-                                " " em { "On purpose, no majority was left." }
+                                " " em { "This deliberately left no majority." }
                             }
                         }
                         p.noticed { (strike.noticed) }
@@ -236,17 +238,18 @@ impl Report {
 
     fn how_to_repeat(&self) -> Markup {
         html! {
-            h2 { "Repeat it" }
+            h2 { "Reproduce this run" }
             pre { code { (self.command) } }
             p {
-                "The seed decides which fault comes when, and how long it lasts. Which node leads at \
-                 that moment also depends on the machine. The nodes ran on one machine, with version "
+                "The seed determines the order, timing and duration of the faults. Which node is \
+                 the leader at any moment also depends on the machine. All nodes ran on one \
+                 machine, with version "
                 (self.version) ". Their logs are in " code { (self.logs) } "."
             }
             p {
-                b { "Linearizable" } " means: all answers are as if there were only one copy of the \
-                data, and every request took effect at one moment between its sending and its answer. \
-                A read never returns old data, on no node."
+                b { "Linearizable" } " means that the database behaves as if there were a single \
+                copy of the data, and each request took effect at one instant between being sent \
+                and being replied to. No node ever returns stale data."
             }
         }
     }
@@ -256,7 +259,7 @@ impl Report {
 mod tests {
     use super::*;
 
-    /// Keys, values and the last words of a node can contain any text.
+    /// Keys, values and a node's last log line can contain arbitrary text.
     #[test]
     fn all_text_is_escaped() {
         let evil = || "<img src=x>\" onload='y'".to_owned();

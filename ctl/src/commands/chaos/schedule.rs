@@ -1,4 +1,4 @@
-//! The schedule of `paxosctl run --chaos`. It depends only on the seed.
+//! The fault schedule of `paxosctl run --chaos`. It depends only on the seed.
 
 use std::time::Duration;
 
@@ -21,22 +21,22 @@ const FAULTS: [Fault; 11] = [
     Fault::DamagedDisk,
 ];
 const FIRST_AFTER: Duration = Duration::from_millis(1_500);
-/// Time from the beginning of one fault to the beginning of the next one, in ms.
+/// Time from the start of one fault to the start of the next, in ms.
 const APART_MS: std::ops::Range<u64> = 2_000..2_600;
 const LASTS_MS: std::ops::Range<u64> = 600..1_500;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// Earliest time for this fault. It begins later if the cluster still recovers from the fault
-    /// before it.
+    /// Earliest start time of this fault. It starts later if the cluster is still recovering from
+    /// the previous one.
     pub at: Duration,
     pub fault: Fault,
     pub lasts: Duration,
-    /// Chooses the followers that the fault hits.
+    /// Selects the followers that the fault affects.
     pub first_follower: usize,
 }
 
-/// All steps, in order. The schedule has no end.
+/// An endless sequence of steps.
 #[derive(Clone, Debug)]
 pub struct Schedule {
     rng: SmallRng,
@@ -60,7 +60,7 @@ impl Iterator for Schedule {
         let step = Step {
             at: self.at,
             fault,
-            // Without a majority, no client can write. So restart all nodes at once.
+            // No client can write without a majority, so restart the nodes immediately.
             lasts: if fault == Fault::KillAll { Duration::ZERO } else { lasts },
             first_follower: self.rng.random_range(0..1_000),
         };

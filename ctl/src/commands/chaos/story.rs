@@ -1,4 +1,4 @@
-//! Explains a violation to readers who do not know the commands of Redis.
+//! Explains a consistency violation to readers who do not know the Redis commands.
 
 use api::format::grouped;
 use proof::check::{self, Verdict};
@@ -8,7 +8,7 @@ use proof::verify::{Proof, READER};
 
 use super::report::Problem;
 
-/// Describes what the final check has found: contradictory answers, and the first wrong values.
+/// Describes what the final check found: contradictory replies, and the first few wrong values.
 pub fn errors_in_data(proof: &Proof, finished: &Finished) -> Vec<Problem> {
     let mut problems = Vec::new();
     let contradicting = match proof.verdict {
@@ -21,10 +21,10 @@ pub fn errors_in_data(proof: &Proof, finished: &Finished) -> Vec<Problem> {
     if !proof.audit.findings.is_empty() {
         let finding = |finding: &String| (String::new(), finding.clone());
         problems.push(Problem {
-            title: format!("Wrong values at the end: {}", grouped(proof.audit.findings_count)),
+            title: format!("Wrong final values: {}", grouped(proof.audit.findings_count)),
             story: proof.audit.findings.iter().take(5).map(finding).collect(),
-            conclusion: "Each line names a key, its value at the end, and the writes that the \
-                         database had confirmed."
+            conclusion: "Each line shows a key, its final value, and the writes that the database \
+                         had acknowledged."
                 .to_owned(),
         });
     }
@@ -33,10 +33,10 @@ pub fn errors_in_data(proof: &Proof, finished: &Finished) -> Vec<Problem> {
 
 pub fn impossible_replies(replies: &[String]) -> Option<Problem> {
     (!replies.is_empty()).then(|| Problem {
-        title: format!("Impossible answers: {}", grouped(replies.len() as u64)),
+        title: format!("Impossible replies: {}", grouped(replies.len() as u64)),
         story: replies.iter().take(5).map(|reply| (String::new(), reply.clone())).collect(),
-        conclusion: "A correct database never gives these answers. For example, NOSCRIPT means \
-                     that it has lost a script that it had confirmed."
+        conclusion: "A correct database never sends these replies. For example, NOSCRIPT means \
+                     that it lost a script that it had acknowledged."
             .to_owned(),
     })
 }
@@ -44,15 +44,15 @@ pub fn impossible_replies(replies: &[String]) -> Option<Problem> {
 pub fn wrong_delivery(verdict: &Verdict) -> Option<Problem> {
     let Verdict::Violated(finding) = verdict else { return None };
     Some(Problem {
-        title: "A waiting client or a subscriber was served wrongly".to_owned(),
+        title: "Incorrect delivery to a blocked client or a subscriber".to_owned(),
         story: vec![(String::new(), finding.clone())],
-        conclusion: "Each element of a queue must go to one waiting client. Each subscriber must \
-                     get all messages in order, or be disconnected."
+        conclusion: "Each queue element must be delivered to exactly one blocked client. Each \
+                     subscriber must receive all messages in order, or be disconnected."
             .to_owned(),
     })
 }
 
-/// Explains why the answers to these operations cannot all be correct. `operations` comes from
+/// Explains why the replies to these operations cannot all be correct. `operations` comes from
 /// [`proof::check::contradiction`].
 fn contradiction(operations: &[Operation]) -> Problem {
     let mut keys: Vec<String> =
@@ -64,44 +64,44 @@ fn contradiction(operations: &[Operation]) -> Problem {
         (at, sentence(operation))
     });
     Problem {
-        title: format!("Contradictory answers about the key {}", keys.join(", ")),
+        title: format!("Contradictory replies for the key {}", keys.join(", ")),
         story: story.collect(),
         conclusion: conclusion(operations).to_owned(),
     }
 }
 
-/// Names the likely fault behind operations whose answers contradict each other.
+/// Returns the likely cause of a set of contradictory replies.
 fn conclusion(operations: &[Operation]) -> &'static str {
     let answers: Vec<&Outcome> = operations.iter().map(|operation| &operation.outcome).collect();
     let all_are = |action: &Action| operations.iter().all(|operation| operation.action == *action);
     match (operations, &answers[..]) {
         ([_], _) => {
-            "No request that was accepted can have caused this answer. The database has shown a \
-             write that it had refused, has executed a write twice, or has lost a write."
+            "No accepted request can explain this reply. The database exposed a write that it had \
+             rejected, executed a write twice, or lost a write."
         }
         (_, [first, second]) if first == second && all_are(&Action::Incr) => {
-            "Two additions cannot have the same result. So the database has lost one of them, \
-             although it had confirmed both."
+            "Two increments cannot return the same value. The database acknowledged both, but lost \
+             one of them."
         }
         ([.., last], _) if last.action == Action::Get => {
-            "The last answer misses a write that the database had confirmed before. So this write \
-             was lost, or the reader got old data."
+            "The last reply does not reflect a write that the database had already acknowledged. \
+             Either the write was lost, or the read returned stale data."
         }
         _ => {
-            "There is no order of these requests in which all answers are correct. So the database \
-             has lost a confirmed write, has executed a write twice, or has shown old data."
+            "No ordering of these requests makes all replies correct. The database lost an \
+             acknowledged write, executed a write twice, or returned stale data."
         }
     }
 }
 
-/// Says what a client has asked in this operation, and which answer it got.
+/// Describes in one sentence what the client sent in this operation and which reply it received.
 fn sentence(operation: &Operation) -> String {
     let who = match operation.client {
         READER => "The final check".to_owned(),
         client => format!("Client {client}"),
     };
     let Outcome::Ok(answer) = &operation.outcome else {
-        unreachable!("an operation without an answer contradicts nothing")
+        unreachable!("an operation without a reply contradicts nothing")
     };
     let answers = match answer {
         Answer::All(answers) => answers.iter().collect(),
@@ -114,27 +114,31 @@ fn sentence(operation: &Operation) -> String {
     format!("{who}{together} {}.", steps.join(", and "))
 }
 
-/// Completes a sentence whose subject is the client.
+/// Describes one step of an operation, as a phrase whose subject is the client.
 fn step(key: &[u8], action: &Action, answer: &Answer) -> String {
     let key = text(key);
     match (action, answer) {
         (Action::Get, Answer::Value(Some(value))) => {
             format!("read {key} and got “{}”", text(value))
         }
-        (Action::Get, _) => format!("read {key} and got the answer that it does not exist"),
+        (Action::Get, _) => format!("read {key} and was told that it does not exist"),
         (Action::Set(value), _) => {
-            format!("wrote “{}” to {key}, which was confirmed", text(value))
+            format!("wrote “{}” to {key}, which was acknowledged", text(value))
         }
         (Action::SetIfEq(old, new), Answer::Stored) => {
-            format!("replaced “{}” in {key} by “{}”, which was confirmed", text(old), text(new))
+            format!(
+                "replaced “{}” in {key} with “{}”, which was acknowledged",
+                text(old),
+                text(new)
+            )
         }
         (Action::SetIfEq(old, _), _) => {
             format!("was told that {key} does not contain “{}”", text(old))
         }
         (Action::Del, Answer::Number(0)) => {
-            format!("tried to delete {key} and got the answer that it does not exist")
+            format!("tried to delete {key} and was told that it does not exist")
         }
-        (Action::Del, _) => format!("deleted {key}, which was confirmed"),
+        (Action::Del, _) => format!("deleted {key}, which was acknowledged"),
         (Action::Incr, Answer::Number(number)) => {
             format!("added 1 to {key} and got the new value {number}")
         }
@@ -164,7 +168,7 @@ mod tests {
             outcome: Outcome::Ok(Answer::Number(7)),
         };
         let problem = contradiction(&[add(3), add(4)]);
-        assert_eq!(problem.title, "Contradictory answers about the key c:1");
+        assert_eq!(problem.title, "Contradictory replies for the key c:1");
         let told = "Client 3 added 1 to c:1 and got the new value 7.";
         assert_eq!(problem.story[0], ("1.500 s".to_owned(), told.to_owned()));
         assert!(problem.conclusion.contains("lost one of them"), "{}", problem.conclusion);

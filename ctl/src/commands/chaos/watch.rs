@@ -1,4 +1,4 @@
-//! Measures the speed of the clients, and asks the nodes who leads, while the faults are active.
+//! Samples client throughput and polls the nodes for the current leader while faults are injected.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -13,11 +13,12 @@ use super::report::Sample;
 use crate::local::status;
 
 const EVERY: Duration = Duration::from_millis(250);
-/// A frozen node does not answer. The next sample must not wait for it.
+/// Timeout for a status request. A frozen node never responds, and must not delay the next sample.
 const ANSWERS_WITHIN: Duration = Duration::from_millis(200);
 
-/// Shows a sample to the user. It gets the status of each node that has answered, the counters of the
-/// clients, and their counts since the previous sample with the seconds since then.
+/// Callback that displays a sample. It receives the status of each node that responded, the
+/// cumulative client counters, the counts since the previous sample, and the seconds since that
+/// sample.
 pub type Show = Box<dyn Fn(&[Option<NodeStatus>], &Stats, &Counts, f64) + Send>;
 
 /// Takes a sample several times a second, until [`Watch::stop`].
@@ -28,18 +29,18 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// `nodes` holds the addresses of the status pages.
+    /// `nodes` holds the HTTP addresses of the nodes.
     pub fn start(nodes: Vec<SocketAddr>, stats: Arc<Stats>, show: Show) -> Watch {
         let samples: Arc<Mutex<Vec<Sample>>> = Arc::default();
         let task = tokio::spawn(watch(nodes, stats, samples.clone(), show));
         Watch { samples, task }
     }
 
-    /// Returns all samples. Nothing is shown after this call.
+    /// Stops sampling and returns all samples. Nothing is displayed after this call.
     pub async fn stop(self) -> Vec<Sample> {
         self.task.abort();
         let _ = self.task.await;
-        self.samples.lock().expect("no holder of this lock panics").clone()
+        self.samples.lock().expect("the lock is never poisoned").clone()
     }
 }
 
@@ -62,7 +63,7 @@ async fn watch(
             .collect();
         let mut statuses = Vec::new();
         for answer in status_requests {
-            statuses.push(answer.await.expect("no request panics").ok().flatten());
+            statuses.push(answer.await.expect("status requests do not panic").ok().flatten());
         }
         let at_s = stats.elapsed().as_secs_f64();
         let counts = stats.interval();
@@ -75,7 +76,7 @@ async fn watch(
             p99_ms: (counts.latencies.count() > 0).then_some(p99.as_secs_f64() * 1e3),
             leader: leader(statuses.iter().flatten()).map(|leader| leader.id as usize - 1),
         };
-        samples.lock().expect("no holder of this lock panics").push(sample);
+        samples.lock().expect("the lock is never poisoned").push(sample);
         show(&statuses, &stats, &counts, at_s - previous_sample_s);
         previous_sample_s = at_s;
     }

@@ -1,4 +1,4 @@
-//! `paxosctl check --trust`: records the ssh keys of hosts.
+//! `paxosctl check --trust`: records ssh host keys.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -16,16 +16,16 @@ use crate::files;
 use crate::job::Context;
 use crate::ui::{Cell, Style};
 
-/// The key of a node's host, or of a jump host on the way to it.
+/// The ssh key of a node's host, or of a jump host on the route to it.
 struct NodeKey {
     node: String,
-    /// The file that gets new keys.
+    /// The file to which new keys are added.
     known_hosts: PathBuf,
     found: HostKey,
 }
 
-/// Shows the keys of the hosts, and records the new ones if the user confirms them. `replace` also
-/// allows keys that have changed. `parallel` is the maximum number of logins at the same time.
+/// Shows the host keys, and records the new ones if the user confirms them. `replace` also accepts
+/// keys that have changed. `parallel` is the maximum number of concurrent logins.
 pub async fn hosts(
     hosts: Vec<Destination>,
     parallel: usize,
@@ -47,35 +47,40 @@ pub async fn hosts(
         nodes
     };
     if let Some(host) = with_two_keys(&keys) {
-        return Err(Error::new(Kind::Ssh, format!("{host} has presented two different ssh keys"))
-            .because("either several machines use this address, or an attacker intercepts the connection")
-            .hint("log in to this host once with `ssh`, and compare the fingerprint that it shows"));
-    }
-    let revoked = nodes_with(&[State::Revoked]);
-    if !revoked.is_empty() {
-        return Err(Error::new(Kind::Ssh, "the ssh key of the host is revoked")
-            .on(revoked.join(","))
-            .because("a line with `@revoked` in a known_hosts file forbids this key")
-            .hint("create new keys on the host: somebody else may have the revoked key"));
-    }
-    let changed = nodes_with(&[State::Changed]);
-    if !changed.is_empty() && !replace {
-        return Err(Error::new(Kind::Ssh, "the ssh key of the host has changed")
-            .on(changed.join(","))
+        return Err(Error::new(Kind::Ssh, format!("{host} presented two different ssh keys"))
             .because(
-                "either a new machine uses the old address, or an attacker intercepts the \
+                "either several machines share this address, or an attacker is intercepting the \
                  connection",
             )
             .hint(
-                "if you know why the key has changed, compare the fingerprint of the new key with \
-                 the output of `ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub` on the host. If \
-                 both are equal, run the command again with `--replace`",
+                "log in to this host once with `ssh`, and verify the fingerprint that it shows",
+            ));
+    }
+    let revoked = nodes_with(&[State::Revoked]);
+    if !revoked.is_empty() {
+        return Err(Error::new(Kind::Ssh, "the ssh host key is revoked")
+            .on(revoked.join(","))
+            .because("a `@revoked` line in a known_hosts file forbids this key")
+            .hint("generate new keys on the host: the revoked key may be compromised"));
+    }
+    let changed = nodes_with(&[State::Changed]);
+    if !changed.is_empty() && !replace {
+        return Err(Error::new(Kind::Ssh, "the ssh host key has changed")
+            .on(changed.join(","))
+            .because(
+                "either a new machine has the old address, or an attacker is intercepting the \
+                 connection",
+            )
+            .hint(
+                "if you know why the key changed, compare the fingerprint of the new key with the \
+                 output of `ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub` on the host. If they \
+                 match, run the command again with `--replace`",
             ));
     }
     let unconfirmed = nodes_with(&[State::New, State::Changed]);
     let unsaved = nodes_with(&[State::New, State::Changed, State::TrustedLocally]);
     if !unsaved.is_empty() && !context.global.dry_run {
-        // The user has confirmed a locally trusted key before, so it needs no question.
+        // A locally trusted key was already confirmed by the user, so it needs no prompt.
         if !unconfirmed.is_empty() {
             context.ui.confirm(&format!("Trust the keys of {}?", unconfirmed.join(", ")))?;
         }
@@ -83,13 +88,13 @@ pub async fn hosts(
         let reached = host_count - failures.len();
         context.ui.say(format!("saved the keys of {} of {reached} hosts", unsaved.len()));
     } else if unsaved.is_empty() && failures.is_empty() {
-        context.ui.say("the keys of all hosts are trusted already");
+        context.ui.say("all host keys are already trusted");
     }
     Error::merge(failures)
 }
 
-/// Returns a host whose scans have found different keys, which are not all trusted. A jump host is scanned
-/// once for each node behind it, and the user may compare only one of these rows.
+/// Returns a host whose scans found different keys, not all of them trusted. A jump host is scanned
+/// once for each node behind it, and the user might verify only one of those rows.
 fn with_two_keys(keys: &[NodeKey]) -> Option<&str> {
     let has_conflicting_scan = |untrusted: &&NodeKey| {
         keys.iter().any(|it| {
@@ -109,7 +114,7 @@ async fn keys_of(host: Destination) -> Result<Vec<NodeKey>> {
 }
 
 impl NodeKey {
-    /// Returns the address in the form of known_hosts files: `name` or `[name]:port`.
+    /// Returns the address in known_hosts format: `name` or `[name]:port`.
     fn host(&self) -> &str {
         address(&self.found.line)
     }
@@ -124,17 +129,17 @@ impl NodeKey {
         }
     }
 
-    /// Returns the lines that the new key replaces. A line without the port of this host stays, because
-    /// it may belong to another sshd. ssh ignores it as soon as another line has the port.
+    /// Returns the lines that the new key replaces. A line without this host's port is kept,
+    /// because it may belong to another sshd. ssh ignores it once another line specifies the port.
     fn replaced(&self) -> impl Iterator<Item = &Recorded> {
         self.found.former.iter().filter(|old| old.host == self.host())
     }
 
-    /// Returns the new content of a known_hosts file. ssh accepts any bytes there, for example a
-    /// comment in Latin-1, so all other lines stay as they are.
+    /// Returns the new content of a known_hosts file. ssh allows arbitrary bytes in it, such as a
+    /// Latin-1 comment, so all other lines are preserved byte for byte.
     fn updated(&self, file: &Path, old: &[u8]) -> Vec<u8> {
-        // Remove all former keys of the host, because otherwise ssh would still accept them. Lines
-        // with a mark stay: they forbid keys, or trust an authority for many hosts.
+        // Remove all of the host's previous keys, or ssh would still accept them. Keep lines with a
+        // marker: they revoke keys, or trust a certificate authority for many hosts.
         let is_former = |line: &str| {
             mark(line).is_empty() && self.replaced().any(|old| old.file == file && old.line == line)
         };
@@ -157,7 +162,7 @@ impl NodeKey {
 fn show(context: &Context, keys: &[NodeKey]) {
     let mut items = Vec::new();
     for key in keys {
-        // Show a former key before the new one, so that the user can compare the fingerprints.
+        // Show a previous key before the new one, so that the user can compare the fingerprints.
         let former =
             key.found.former.iter().map(|old| (&old.line, ("recorded before", Style::Plain)));
         for (line, (state, style)) in former.chain([(&key.found.line, key.shown_state())]) {
@@ -179,21 +184,22 @@ fn fingerprint(line: &str) -> Option<String> {
     let mut file = tempfile::NamedTempFile::new().ok()?;
     writeln!(file, "{line}").ok()?;
     let output = Command::new("ssh-keygen").arg("-lf").arg(file.path()).output().ok()?;
-    // The output is the length of the key, the fingerprint, the host and the type of the key.
+    // The output fields are: key length, fingerprint, host, key type.
     String::from_utf8_lossy(&output.stdout).split_whitespace().nth(1).map(str::to_owned)
 }
 
-/// Writes the key into its known_hosts file, and removes the keys that it replaces from all files.
+/// Adds the key to its known_hosts file, and removes the keys that it replaces from all files.
 fn save(key: &NodeKey) -> Result<()> {
-    // Keep a line that names several hosts. Otherwise their changed keys would look like new ones.
+    // Never remove a line that covers several hosts, or their changed keys would look like new
+    // ones.
     let is_shared = |line| mark(line).is_empty() && address(line).contains([',', '*', '?']);
     if let Some(Recorded { file, line, .. }) = key.replaced().find(|old| is_shared(&old.line)) {
         let (file, hosts) = (file.display(), address(line));
-        return Err(Error::usage(format!("one line in {file} names several hosts: {hosts}"))
-            .hint(format!("take {} out of this line, then run the command again", key.host())));
+        return Err(Error::usage(format!("one line in {file} covers several hosts: {hosts}"))
+            .hint(format!("remove {} from that line, then run the command again", key.host())));
     }
     let folder = key.known_hosts.parent().unwrap_or(Path::new("."));
-    std::fs::create_dir_all(folder).map_err(file_error("create the folder", folder))?;
+    std::fs::create_dir_all(folder).map_err(file_error("create the directory", folder))?;
     let files = key.replaced().map(|old| &old.file).chain([&key.known_hosts]);
     for path in files.collect::<BTreeSet<_>>() {
         // Treat only a missing file as empty. If an existing file cannot be read, replacing it

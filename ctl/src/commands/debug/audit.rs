@@ -7,10 +7,10 @@ use crate::error::{Error, Result};
 use crate::job::Context;
 use crate::ui::{Cell, Style};
 
-/// Show who changed the cluster, when, and with which result.
+/// Show who changed the cluster, when, and with what result.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Number of newest entries to show from each host.
+    /// Number of most recent entries to show from each host.
     #[arg(long, default_value_t = 20, value_name = "N")]
     last: usize,
 }
@@ -18,7 +18,7 @@ pub struct Args {
 /// Shown as the result of a command that was killed before it could write its result.
 const BROKEN_OFF: &str = "broken off";
 
-/// Prints the audit logs of the hosts as one table, and marks the commands that were killed.
+/// Prints the hosts' audit logs as one table, and marks the commands that were killed.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = cluster::load_inventory_quietly(context)?;
     let fleet =
@@ -27,8 +27,8 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let mut errors = fleet.unasked.clone();
     let (found, failed) = fleet
         .gather(|member| async move {
-            // Read the entries before and after the lock, because `was_killed` compares both with
-            // the lock.
+            // Read the entries both before and after reading the lock, because `was_killed` needs
+            // both.
             let earlier = audit::read(&member, args.last).await?;
             let lock = lock::look(&member).await?;
             Ok((earlier, lock, audit::read(&member, args.last).await?))
@@ -55,8 +55,9 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     Error::merge(errors)
 }
 
-/// Returns the entries in the `logs` of all hosts by time, each with the names of its hosts. Only equal
-/// entries are shown as one, and none is left out. So one host cannot change or hide those of the others.
+/// Merges the `logs` of all hosts in time order, listing the hosts that have each entry. Only
+/// identical entries are merged and none is dropped, so one host cannot alter or hide the entries
+/// of the others.
 fn merge(logs: Vec<(String, Vec<Entry>)>) -> Vec<(Entry, Vec<String>)> {
     let mut merged: Vec<(Entry, Vec<String>)> = Vec::new();
     for (host, entries) in logs {
@@ -72,11 +73,11 @@ fn merge(logs: Vec<(String, Vec<Entry>)>) -> Vec<(Entry, Vec<String>)> {
 }
 
 /// Returns true if the command of `entry` was killed before it could write its result. `started`
-/// has the ids of the entries that were read before the operator lock, and `holders` the ids of the
-/// commands that held the lock. `entry` was read after the lock.
+/// holds the ids of the entries read before the operator lock was read, and `holders` the ids of
+/// the commands that held the lock. `entry` was read after the lock.
 ///
-/// A command takes the lock before it writes its first entry, and releases the lock after it has
-/// written its result. So a command that had started and did not hold the lock has ended.
+/// A command acquires the lock before it writes its first entry, and releases it after writing its
+/// result. A command that has started and does not hold the lock must therefore have exited.
 fn was_killed(entry: &Entry, started: &[String], holders: &[String]) -> bool {
     entry.result == audit::RUNNING && started.contains(&entry.id) && !holders.contains(&entry.id)
 }

@@ -16,19 +16,19 @@ use crate::error::file_error;
 use crate::files::backup_file;
 use crate::job::Context;
 
-/// Write one archive with status, metrics, logs, settings and machine facts of all nodes.
+/// Collect status, metrics, logs, settings and host details from all nodes into one archive.
 ///
-/// The archive contains no data of clients, no keys and no passwords. Hosts that cannot be reached
-/// do not stop the command: the file PROBLEMS.txt in the archive lists everything that is missing.
+/// The archive contains no client data, keys or passwords. Unreachable hosts do not stop the
+/// command: PROBLEMS.txt in the archive lists everything that is missing.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// File for the archive [default: a file in the current folder].
+    /// Archive file to write [default: a file in the current directory].
     file: Option<PathBuf>,
 }
 
 const PAGE_WITHIN: Duration = Duration::from_secs(3);
 
-/// Collects the files of the selected hosts, and writes them into a new tar archive.
+/// Collects the files from the selected hosts and writes them to a new tar archive.
 pub async fn run(Args { file }: Args, context: &Context) -> Result<()> {
     let inventory = cluster::load_inventory(context)?;
     let hosts = cluster::select(context, &inventory)?;
@@ -49,7 +49,7 @@ pub async fn run(Args { file }: Args, context: &Context) -> Result<()> {
     let text = problems.join("\n") + "\n";
     items.push(Item { name: "PROBLEMS.txt".to_owned(), text, problem: None });
     let archive = tar(&folder, &items).map_err(file_error("write", &path))?;
-    // Only this user may read the archive, because it describes the machines in detail.
+    // Make the archive readable only by this user, because it describes the machines in detail.
     let created = File::options().write(true).create_new(true).mode(0o600).open(&path);
     let written = created.and_then(|mut file| file.write_all(&archive));
     written.map_err(file_error("write", &path))?;
@@ -60,7 +60,7 @@ pub async fn run(Args { file }: Args, context: &Context) -> Result<()> {
     }
     context.ui.data(path.display().to_string());
     context.ui.say(format!(
-        "saved {count} files of {} hosts, {}; PROBLEMS.txt lists {} missing or incomplete items",
+        "saved {count} files from {} hosts, {}; PROBLEMS.txt lists {} missing or incomplete items",
         hosts.len(),
         mebibytes(bytes as u64),
         problems.len()
@@ -68,7 +68,7 @@ pub async fn run(Args { file }: Args, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// Reads the status and the metrics of a node over HTTP. Used for hosts that ssh cannot reach.
+/// Fetches a node's status and metrics over HTTP. Used for hosts that are unreachable by ssh.
 async fn pages(host: &Host, routes: &Routes) -> Vec<Item> {
     let mut items = Vec::new();
     for (name, page) in [("status.json", "/status"), ("metrics.txt", "/metrics")] {
@@ -76,7 +76,7 @@ async fn pages(host: &Host, routes: &Routes) -> Vec<Item> {
         let (text, problem) = match answer {
             Ok(answer) if answer.code == 200 => (answer.text, None),
             Ok(answer) => {
-                (answer.text, Some(format!("the node answers with HTTP {}", answer.code)))
+                (answer.text, Some(format!("the node responded with HTTP {}", answer.code)))
             }
             Err(error) => (String::new(), Some(error.to_string())),
         };
@@ -85,7 +85,8 @@ async fn pages(host: &Host, routes: &Routes) -> Vec<Item> {
     items
 }
 
-/// Returns a tar archive with one file in `folder` for each item. Only its owner may read a file.
+/// Returns a tar archive with one file per item under `folder`. The files are readable only by
+/// their owner.
 fn tar(folder: &str, items: &[Item]) -> io::Result<Vec<u8>> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let mut archive = tar::Builder::new(Vec::new());

@@ -10,19 +10,20 @@ use crate::error::{Error, Result};
 use crate::job::Context;
 use crate::ui::{Cell, Style};
 
-/// Show or release the lock that keeps two operators from changing the cluster at the same time.
+/// Show or release the operator lock, which prevents concurrent changes to the cluster.
 #[derive(Debug, Subcommand)]
 pub enum Action {
     /// Show who holds the lock, since when, and for which command.
     Show,
     /// Release the lock, even if another operator holds it.
     ///
-    /// Usually this is not needed, because a host frees the lock when its command has ended, or 30
-    /// seconds after the connection was lost.
+    /// This is rarely needed: a host releases the lock when the command exits, or 30 seconds after
+    /// the connection is lost.
     Release,
 }
 
-/// Shows the operator lock, or releases it after a question. A release needs all selected hosts.
+/// Shows the operator lock, or releases it after confirmation. Releasing requires all selected
+/// hosts to be reachable.
 pub async fn run(action: Action, context: &Context) -> Result<()> {
     let inventory = cluster::load_inventory_quietly(context)?;
     let fleet =
@@ -43,7 +44,7 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
         return Ok(());
     };
     context.ui.confirm(&format!(
-        "{} holds the operator lock for {:?} since {}. Release the lock?",
+        "{} has held the operator lock for {:?} since {}. Release the lock?",
         holder.who, holder.what, holder.since
     ))?;
     let release = |member: Member| async move { lock::force_release(&member).await };

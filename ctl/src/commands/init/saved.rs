@@ -1,8 +1,8 @@
-//! `paxosctl init --from`: gets a lost inventory back from the copies that `up` saves on the hosts.
+//! `paxosctl init --from`: recovers a lost inventory from the copies that `up` saves on the hosts.
 //!
-//! A host may be hostile, so no command uses a copy directly. The copies of all named hosts must be
-//! equal, and the operator gets a new file to read. This file has no comments, and no settings that
-//! choose a program, a file or an option of ssh on this machine.
+//! A host may be compromised, so no command uses a copy directly. The copies on all listed hosts
+//! must be identical, and the operator gets a new file to review. That file has no comments, and no
+//! settings that select a binary, a file or an ssh option on this machine.
 
 use std::fs;
 use std::io::Write;
@@ -20,7 +20,7 @@ use crate::error::file_error;
 use crate::error::{Error, Kind, Result};
 use crate::job::Context;
 
-/// The settings file of the nodes has this name on the hosts, and beside the new inventory.
+/// The name of the node settings file, both on the hosts and next to the new inventory.
 const PRESET: &str = "preset.toml";
 const FILE_BYTES_MAX: usize = 64 << 10;
 
@@ -28,14 +28,14 @@ const FILE_BYTES_MAX: usize = 64 << 10;
 #[derive(Debug, PartialEq)]
 struct Saved {
     inventory: Table,
-    /// The settings file of the nodes, if the inventory names one.
+    /// The node settings file, if the inventory refers to one.
     preset: Option<String>,
     /// The names of the removed settings.
     left_out: Vec<String>,
 }
 
-/// Prints the inventory that the hosts at `places` have saved, if all copies are equal. Writes its settings
-/// file, if any, into the current folder.
+/// Prints the inventory that is saved on the hosts at `places`, if all copies are identical. Writes
+/// its settings file, if any, to the current directory.
 pub(super) async fn print(
     places: &[String],
     identity_file: Option<&Path>,
@@ -51,8 +51,8 @@ pub(super) async fn print(
         if fetch(host).await? != saved {
             return Err(Error::new(Kind::Guard, "the hosts have different inventories")
                 .because(format!("the copy on {place} differs from the copy on {}", places[0]))
-                .because("one host has missed an `up`, or an attacker has changed its copy")
-                .hint("name other hosts, or get each copy alone and compare the files"));
+                .because("either one host missed an `up`, or an attacker modified its copy")
+                .hint("try other hosts, or fetch each copy separately and compare the files"));
         }
     }
     let Saved { mut inventory, preset, left_out } = saved;
@@ -66,25 +66,27 @@ pub(super) async fn print(
         if let Some(cluster) = table(&mut inventory, "cluster") {
             cluster.insert("config".into(), PRESET.into());
         }
-        context.ui.say(format!("wrote {PRESET}: keep it in the folder of the inventory"));
+        context.ui.say(format!("wrote {PRESET}: keep it in the same directory as the inventory"));
     }
     context.ui.data(inventory.to_string());
     if !left_out.is_empty() {
         let names = Vec::from_iter(left_out.iter().map(|name| harmless(name))).join(", ");
-        context.ui.say(format!("left out, because a host must not choose them: {names}"));
+        context
+            .ui
+            .say(format!("omitted these settings, because a host must not control them: {names}"));
     }
     if hosts.iter().all(|host| host.address == hosts[0].address) {
-        context.ui.warn("no second host has confirmed this inventory, so it may be forged");
+        context.ui.warn("this inventory comes from a single host, so it could be forged");
     }
     context.ui.hint(
-        "read the hosts and folders in the new inventory. Then run `paxosctl -i FILE check \
-         --trust` with this inventory as FILE",
+        "review the hosts and directories in the new inventory. Then run \
+         `paxosctl -i FILE check --trust`, where FILE is this inventory",
     );
     Ok(())
 }
 
-/// Writes the options of ssh that the operator has typed into the inventory. Those of the first of the
-/// `named` hosts also apply to all hosts that the operator has not named.
+/// Adds the ssh options from the command line to the inventory. Hosts that the operator did not
+/// list get the options of the first of the `named` hosts.
 fn add_logins(inventory: &mut Table, named: &[Destination]) {
     for host in tables_with_ssh(inventory).filter(|table| table.contains_key("address")) {
         let address = host.get("address").and_then(Value::as_str);
@@ -93,7 +95,7 @@ fn add_logins(inventory: &mut Table, named: &[Destination]) {
     }
 }
 
-/// Returns the table `ssh` of a host in the inventory.
+/// Returns the `ssh` table for a host in the inventory.
 fn ssh_table(ssh: &Ssh) -> Table {
     let mut table = Table::new();
     if let Some(user) = &ssh.user {
@@ -118,21 +120,22 @@ fn tables_with_ssh(inventory: &mut Table) -> impl Iterator<Item = &mut Table> {
     tables.filter_map(Value::as_table_mut)
 }
 
-/// Reads a `place`, which is `[USER@]HOST[:PORT][/DEPLOY_DIR]`.
+/// Parses a `place` of the form `[USER@]HOST[:PORT][/DEPLOY_DIR]`.
 fn destination(place: &str, identity_file: Option<PathBuf>) -> Result<Destination> {
     let (login, folder) = place.find('/').map_or((place, "/opt/paxos"), |at| place.split_at(at));
     let SshAddress { user, address, port } = ssh_address(login)?;
-    // There is no inventory with a known_hosts file yet, so only the files of plain `ssh` count.
+    // There is no inventory with a known_hosts file yet, so only the default files of `ssh` apply.
     let ssh = Ssh::new("/dev/null".into());
     let ssh = Ssh { port, user: user.map(str::to_owned), identity_file, ..ssh };
     let (name, address) = (address.to_owned(), address.to_owned());
-    // Only the deploy folder is read.
+    // Only the deploy directory is read.
     let (deploy_dir, data_dir) = (folder.into(), folder.into());
     let binary = hosts::Binary::Built;
     Ok(Destination { name, address, ssh, deploy_dir, data_dir, binary, rights: Rights::Owner })
 }
 
-/// Reads the saved inventory and settings file of a host, without what a host must not choose.
+/// Fetches a host's saved inventory and settings file, and strips the settings that a host must not
+/// control.
 async fn fetch(host: &Destination) -> Result<Saved> {
     let session = Session::connect(host).await.map_err(|error| match error.login {
         Some(LoginFailure::UnknownKey) => error.hint(
@@ -154,10 +157,10 @@ async fn fetch(host: &Destination) -> Result<Saved> {
     })
 }
 
-/// Removes the comments and the settings about this machine, and checks the rest.
+/// Removes comments and any settings that affect this machine, and validates the rest.
 fn clean(inventory: &str, preset: Option<&str>) -> Result<Saved, String> {
     if inventory.len().max(preset.map_or(0, str::len)) > FILE_BYTES_MAX {
-        return Err(format!("the host has sent a file of more than {FILE_BYTES_MAX} bytes"));
+        return Err(format!("the host sent a file of more than {FILE_BYTES_MAX} bytes"));
     }
     let text = inventory.trim_start_matches('\u{feff}');
     let mut inventory: Table = match text.trim_start().starts_with('{') {
@@ -165,7 +168,7 @@ fn clean(inventory: &str, preset: Option<&str>) -> Result<Saved, String> {
         false => toml::from_str(text).map_err(|error| error.message().to_owned())?,
     };
     let mut left_out = Vec::new();
-    // List the settings that stay, so that a new setting is not taken from a host by accident.
+    // Use an allowlist, so that a newly added setting is never accepted from a host by accident.
     let mut keep_only = |table: Option<&mut Value>, kept: &[&str]| {
         if let Some(Value::Table(table)) = table {
             left_out.extend(table.keys().filter(|key| !kept.contains(&key.as_str())).cloned());
@@ -178,7 +181,7 @@ fn clean(inventory: &str, preset: Option<&str>) -> Result<Saved, String> {
     for table in tables_with_ssh(&mut inventory) {
         keep_only(table.remove("ssh").as_mut(), &[]);
     }
-    // This table names a command for all hosts, and a file of this machine that they get.
+    // This table specifies a command that runs on all hosts, and a local file that is sent to them.
     left_out.extend(inventory.remove("backup").map(|_| "backup".to_owned()));
     left_out.sort();
     left_out.dedup();
@@ -187,12 +190,12 @@ fn clean(inventory: &str, preset: Option<&str>) -> Result<Saved, String> {
         false => None,
         true => {
             cluster.remove("config");
-            let text = preset.ok_or("the host has lost the settings file of the nodes")?;
+            let text = preset.ok_or("the node settings file is missing on the host")?;
             config::Behaviour::parse(text, PRESET).map_err(|problems| problems.to_string())?;
             Some(text.parse::<Table>().map_err(|error| error.to_string())?.to_string())
         }
     };
-    // Check it as JSON, because TOML repeats the name of a table for each table in it.
+    // Validate it as JSON, because TOML repeats a table's name for each nested table.
     let json = serde_json::to_string(&inventory).map_err(|error| error.to_string())?;
     hosts::parse(&json, "inventory.toml", Path::new("/"))
         .map_err(|problems| problems.to_string())?;
@@ -274,7 +277,7 @@ ssh = { port = 8022, jump = ["evil"], identity_file = "/dev/null" }
             assert_eq!(inventory.local_files().collect::<Vec<_>>(), [&own.known_hosts]);
             assert_eq!(inventory.hosts[0].ssh, own);
         }
-        assert!(clean(HOSTILE, None).unwrap_err().contains("has lost the settings file"));
+        assert!(clean(HOSTILE, None).unwrap_err().contains("settings file is missing"));
         let unknown = format!("{HOSTILE}[other]\nkey = 1");
         assert!(clean(&unknown, Some("hold_ms = 7")).unwrap_err().contains("other"));
     }

@@ -1,4 +1,4 @@
-//! `paxosctl logs` for a cluster of `paxosctl run`. Each node has one file, which only grows.
+//! `paxosctl logs` for a `paxosctl run` cluster. Each node has a single append-only log file.
 
 use std::fs::File;
 use std::time::Duration;
@@ -17,11 +17,11 @@ const READ_EVERY: Duration = Duration::from_millis(200);
 struct NodeLog {
     node: LocalNode,
     tail: Tail,
-    /// The time of the last line.
+    /// The timestamp of the last line.
     time: String,
 }
 
-/// Prints the newest lines of the nodes, sorted by time. With `--follow`, then prints all new lines.
+/// Prints the nodes' most recent lines, sorted by time. With `--follow`, keeps printing new lines.
 pub(super) async fn run(args: &Args, nodes: Vec<LocalNode>, context: &Context) -> Result<()> {
     let open = |node: LocalNode| {
         let file = File::open(node.log_path()).map_err(file_error("read", &node.log_path()))?;
@@ -33,7 +33,7 @@ pub(super) async fn run(args: &Args, nodes: Vec<LocalNode>, context: &Context) -
     loop {
         let (mut lines, mut warnings) = (Vec::new(), Vec::new());
         for NodeLog { node, tail, time } in &mut logs {
-            // One additional line shows whether the limit has cut off older lines.
+            // Read one extra line to detect whether the limit dropped older lines.
             let texts = tail.read(selection.with_one_more());
             let mut texts = texts.map_err(file_error("read", &node.log_path()))?;
             if texts.len() > selection.count {

@@ -11,20 +11,20 @@ use crate::cluster;
 use crate::error::{Error, Kind, Result};
 use crate::job::{self, Context};
 
-/// Transfer the leadership to another node.
+/// Transfer leadership to another node.
 ///
-/// The new leader must be a voter that has caught up. Otherwise the leader does not change. The
-/// command acts at once, without a question.
+/// The new leader must be a voter that has caught up. Otherwise, the leader does not change. The
+/// command does not ask for confirmation.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Name of the new leader [default: the voter that has caught up best].
+    /// Name of the new leader [default: the most up-to-date voter].
     #[arg(value_name = "NODE")]
     to: Option<String>,
     #[command(flatten)]
     lock: LockWait,
 }
 
-/// Transfers the leadership under the operator lock, unless the wanted node leads already.
+/// Transfers leadership under the operator lock, unless the requested node is already the leader.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let doing = "transfer leadership";
     let inventory = cluster::load_inventory_quietly(context)?;
@@ -40,21 +40,19 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let to =
         args.to.as_deref().map(|name| voter_id(name, &inventory, leader_status)).transpose()?;
     if to == Some(leader_status.id) {
-        context.ui.say(format!("{from} is the leader already"));
+        context.ui.say(format!("{from} is already the leader"));
         report(context, &Transfer { from: from.clone(), to: from, took_ms: None }, None);
         return Ok(());
     }
     if to.is_none() && configuration.voters().count() < 2 {
         return Err(Error::new(Kind::Guard, format!("cannot {doing}"))
             .on(from)
-            .because("there is only one voter, so no other node can lead")
+            .because("there is only one voter, so no other node can become the leader")
             .hint("`paxosctl member add NODE` adds a voter"));
     }
     if context.global.dry_run {
-        let to = to.map_or_else(
-            || "the voter that has caught up best".to_owned(),
-            |to| configuration.name_of(to),
-        );
+        let to = to
+            .map_or_else(|| "the most up-to-date voter".to_owned(), |to| configuration.name_of(to));
         context.ui.data(format!("{from} would transfer leadership to {to}"));
         return Ok(());
     }
@@ -81,7 +79,9 @@ fn voter_id(name: &str, inventory: &Inventory, status: &NodeStatus) -> Result<u3
     }
     let voters: Vec<&str> = configuration.voters().map(|member| member.name.as_str()).collect();
     let why = match id {
-        Some(id) if configuration.member(id).is_some() => "the node is a learner, and cannot lead",
+        Some(id) if configuration.member(id).is_some() => {
+            "the node is a learner and cannot become the leader"
+        }
         Some(_) => "the node is not a member of the cluster",
         None => "neither the cluster nor the inventory has a node with this name",
     };
@@ -91,7 +91,7 @@ fn voter_id(name: &str, inventory: &Inventory, status: &NodeStatus) -> Result<u3
         .hint(format!("the voters are {}", voters.join(", "))))
 }
 
-/// Prints the result. `audit_id` is `None` if the node was the leader already.
+/// Prints the result. `audit_id` is `None` if the node was already the leader.
 fn report(context: &Context, transfer: &Transfer, audit_id: Option<&str>) {
     let Transfer { from, to, took_ms } = transfer;
     if audit_id.is_some() && !context.json() {

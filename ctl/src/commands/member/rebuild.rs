@@ -1,4 +1,5 @@
-//! The new id of `paxosctl member rebuild`. It is saved before any host changes, so a second run finds it.
+//! Assigns the new node id for `paxosctl member rebuild`. The id is saved before any host is
+//! changed, so that a rerun picks it up.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,15 +14,15 @@ use crate::error::{Error, Kind, Result};
 use crate::files;
 use crate::job::Context;
 
-/// A change of the inventory that its file does not have yet.
+/// An inventory change that has not been written to the file yet.
 pub(super) struct Edit {
     path: PathBuf,
     former_text: String,
     id: u32,
 }
 
-/// Returns the inventory in which the host `name` has the id of its new node.
-/// The edit is `None` if the file has this id already.
+/// Returns the inventory with the host `name` set to the id of its new node. The edit is `None` if
+/// the file already has that id.
 pub(super) async fn with_new_id(
     context: &Context,
     mut inventory: Inventory,
@@ -37,10 +38,10 @@ pub(super) async fn with_new_id(
         return Ok((inventory, None));
     };
     let path = context.global.inventory.clone();
-    let error = Error::usage(format!("cannot write the new id of {name} into the inventory"))
-        .hint(format!("give {name} the id {id} yourself, and run the command again"));
+    let error = Error::usage(format!("cannot write the new id of {name} to the inventory"))
+        .hint(format!("set the id of {name} to {id} manually, then run the command again"));
     if path == Path::new("-") {
-        return Err(error.because("it comes from stdin"));
+        return Err(error.because("it was read from stdin"));
     }
     let text =
         hosts::edit::set_id(&inventory.text, name, id).map_err(|cause| error.because(cause))?;
@@ -50,20 +51,19 @@ pub(super) async fn with_new_id(
 }
 
 impl Edit {
-    /// Writes the inventory with the new id, unless the user has edited the file meanwhile.
+    /// Writes the inventory with the new id, unless the user has edited the file in the meantime.
     pub(super) fn save(&self, run: &Run<'_>, name: &str) -> Result<()> {
         let Edit { path, former_text, id } = self;
         let has_expected_text = hosts::load(path)
             .is_ok_and(|file| file.text == *former_text || file.text == run.inventory.text);
         if !has_expected_text {
-            let doing = format!("{} was changed while this command ran", path.display());
+            let doing = format!("{} was modified while this command was running", path.display());
             return Err(
                 Error::new(Kind::Guard, doing).hint("nothing was done; run the command again")
             );
         }
         files::write_atomically(path, &run.inventory.text)?;
-        run.progress
-            .step(name, format!("has the id {id} in {} now; commit this file", path.display()));
+        run.progress.step(name, format!("now has id {id} in {}; commit this file", path.display()));
         Ok(())
     }
 }

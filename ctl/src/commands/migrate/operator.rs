@@ -1,4 +1,4 @@
-//! Shows the steps of a move, and passes the answers of the user to it.
+//! Displays the progress of a migration, and relays the user's answers to it.
 
 use std::cell::{Cell, RefCell};
 use std::sync::mpsc::{Receiver, TryRecvError};
@@ -11,7 +11,7 @@ use crate::error::Error;
 use crate::job::Context;
 use crate::ui::Unit;
 
-/// Without a terminal, the progress is a line after each such time.
+/// Interval between progress lines when there is no terminal.
 const LINE_EVERY: Duration = Duration::from_secs(10);
 
 pub(super) struct Terminal<'a> {
@@ -21,11 +21,11 @@ pub(super) struct Terminal<'a> {
     watch: Duration,
     has_written: Cell<bool>,
     last_line_at: Cell<Instant>,
-    /// Gets a message when the user presses Enter.
+    /// Receives a message when the user presses Enter.
     enter: RefCell<Option<Receiver<()>>>,
-    /// For each blocked server: how to undo this.
+    /// For each server whose writes were blocked, a hint on how to unblock it.
     undo_hints: RefCell<Vec<String>>,
-    /// Why the last answer was no.
+    /// The error from the last confirmation prompt, if it was declined.
     refusal: RefCell<Option<Error>>,
     switched_at: Cell<Option<Instant>>,
 }
@@ -59,11 +59,12 @@ impl<'a> Terminal<'a> {
         self.refusal.take()
     }
 
-    /// Adds to an error in which state the move has left both sides.
+    /// Adds hints to `error` about the state in which the migration left the source and the target.
     pub(super) fn with_state(&self, mut error: Error) -> Error {
         if self.has_written.get() {
             error = error.and_hint(
-                "the source has all data, but the copy is unfinished. To continue, run the command again",
+                "the source still has all data, but the copy is incomplete. To resume, run the \
+                 command again",
             );
         }
         self.undo_hints.take().into_iter().fold(error, Error::and_hint)
@@ -75,7 +76,7 @@ impl<'a> Terminal<'a> {
         }
     }
 
-    /// Prints a line of progress, unless a terminal shows the progress live.
+    /// Prints a progress line, unless a terminal is showing live progress.
     fn log(&self, text: &str) {
         if !self.context.ui.stderr_is_live {
             self.last_line_at.set(Instant::now());
@@ -89,7 +90,7 @@ fn describe_pause(expected: Duration) -> String {
 }
 
 impl Operator for Terminal<'_> {
-    /// Shows an event of the move to the user, and records how far the move has come.
+    /// Displays a migration event, and records how far the migration has progressed.
     fn tell(&self, event: Event<'_>) {
         let ui = &self.context.ui;
         match event {
@@ -106,7 +107,7 @@ impl Operator for Terminal<'_> {
             Event::Following { changed_keys, expected_pause } => {
                 let text = format!(
                     "following: {}, {}",
-                    counted(changed_keys, "busy key"),
+                    counted(changed_keys, "changed key"),
                     describe_pause(expected_pause)
                 );
                 ui.tick(self.verb, &text);
@@ -115,13 +116,13 @@ impl Operator for Terminal<'_> {
             Event::StopPrograms { expected_pause } => {
                 self.enter.replace(Some(ui.next_line()));
                 ui.say_wrapped(format!(
-                    "==> ready ({}). When it suits you, stop your programs, and then press Enter",
+                    "==> ready ({}). When convenient, stop your programs, then press Enter",
                     describe_pause(expected_pause)
                 ));
             }
             Event::Blocked { address, undo } => {
                 let hint = format!(
-                    "{} now refuses writes; to undo this, send it `{undo}`",
+                    "{} now rejects writes; to undo this, send it `{undo}`",
                     harmless(address)
                 );
                 if !self.undo_hints.borrow().contains(&hint) {
@@ -129,27 +130,25 @@ impl Operator for Terminal<'_> {
                     self.undo_hints.borrow_mut().push(hint);
                 }
             }
-            Event::LastCheck => self.log("checking that no program writes"),
+            Event::LastCheck => self.log("checking that no client is writing"),
             Event::StartPrograms { skipped } => {
                 self.switched_at.set(Some(Instant::now()));
                 let verdict = match skipped {
-                    0 => "both sides are equal".to_owned(),
-                    _ => format!("the copy is done (left out: {skipped})"),
+                    0 => "the target matches the source".to_owned(),
+                    _ => format!("the copy is done (skipped: {skipped})"),
                 };
                 ui.say_wrapped(format!(
-                    "==> {verdict}. Now start your programs, with the new address"
+                    "==> {verdict}. Now start your programs with the new address"
                 ));
                 let seconds = self.watch.as_secs_f64();
-                ui.step(
-                    self.verb,
-                    &format!("looking for late writes at the source, for {seconds} s"),
-                );
+                ui.step(self.verb, &format!("watching the source for late writes for {seconds} s"));
             }
             Event::Warning(text) => ui.warn(harmless_text(text)),
         }
     }
 
-    /// Asks whether keys at the target may be replaced and deleted. Keeps a no for `take_refusal`.
+    /// Asks whether keys on the target may be replaced and deleted. If the user declines, saves the
+    /// error for `take_refusal`.
     fn allows_overwrite(
         &self,
         is_resumed: bool,
@@ -159,38 +158,39 @@ impl Operator for Terminal<'_> {
     ) -> bool {
         let (replaced, mut deleted) = (counted(replaced, "key"), counted(deleted, "key"));
         if !libraries.is_empty() {
-            deleted += &format!(
-                " and these libraries of functions: {}",
-                harmless_text(&libraries.join(", "))
-            );
+            deleted +=
+                &format!(" and these function libraries: {}", harmless_text(&libraries.join(", ")));
         }
-        let preface = if is_resumed { "This continues an unfinished move. " } else { "" };
+        let preface = if is_resumed { "This resumes an unfinished migration. " } else { "" };
         let question =
-            format!("{preface}At the target, replace up to {replaced} and delete {deleted}?");
+            format!("{preface}On the target, replace up to {replaced} and delete {deleted}?");
         self.refusal.replace(self.context.ui.confirm(&question).err());
         self.refusal.borrow().is_none()
     }
 
-    /// If only a part of the keys moves, the user is not asked, and only `--block-source` decides.
+    /// If only some keys are migrated, there is no prompt, and `--block-source` alone decides.
     fn wants_source_blocked(&self, is_partial: bool) -> bool {
         if is_partial {
             if self.blocks_source {
-                self.context
-                    .ui
-                    .warn("--block-source will also stop the writers of the keys that stay behind");
+                self.context.ui.warn(
+                    "--block-source will also block writes to the keys that are not migrated",
+                );
             }
             return self.blocks_source;
         }
-        let question = "From the switch on, should the source refuse writes, so that a forgotten program \
-                        gets errors and loses no data?";
+        let question = "Make the source reject writes from the cutover on, so that a forgotten \
+                        client gets errors instead of losing data?";
         self.blocks_source || self.context.ui.offer(question)
     }
 
-    /// Returns whether the user has pressed Enter, or `None` if no answer can come from stdin.
+    /// Returns whether the user has pressed Enter, or `None` if stdin cannot provide an answer.
     fn has_stopped_programs(&self) -> Option<bool> {
         match self.enter.borrow().as_ref()?.try_recv() {
             Ok(()) => {
-                self.context.ui.step(self.verb, "the last rounds run; do not start programs yet");
+                self.context.ui.step(
+                    self.verb,
+                    "running the final rounds; do not start your applications yet",
+                );
                 Some(true)
             }
             Err(TryRecvError::Empty) => Some(false),

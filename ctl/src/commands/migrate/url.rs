@@ -1,4 +1,4 @@
-//! The URL of the Redis server in a move, and its options for TLS.
+//! The URL and TLS options of the Redis server in a migration.
 
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
@@ -9,33 +9,35 @@ use deploy::artifacts::certificates::Foreign;
 use crate::error::{Error, Result};
 use crate::files::backup_file::RDB_HINT;
 
-const HEADING: &str = "TLS of the Redis server";
+const HEADING: &str = "Redis server TLS options";
 
-/// The options have the names that redis-cli uses.
+/// The option names match those of redis-cli.
 #[derive(Debug, Default, PartialEq, clap::Args)]
 pub(super) struct TlsOptions {
-    /// Use TLS, like `rediss://`.
+    /// Use TLS. Same as `rediss://`.
     #[arg(long, help_heading = HEADING)]
     tls: bool,
-    /// The certificate of the server's CA, as a PEM file [default: the CAs of this machine].
+    /// The server's CA certificate, as a PEM file [default: this machine's CA certificates].
     #[arg(long, visible_alias = "redis-ca", value_name = "FILE", help_heading = HEADING)]
     cacert: Option<PathBuf>,
-    /// A folder with such files.
+    /// Directory of CA certificates in PEM format.
     #[arg(long, value_name = "FOLDER", help_heading = HEADING)]
     cacertdir: Option<PathBuf>,
-    /// The client certificate, as a PEM file. Redis demands one by default.
+    /// Client certificate, as a PEM file. Redis requires one by default.
     #[arg(long, value_name = "FILE", help_heading = HEADING)]
     cert: Option<PathBuf>,
-    /// Its private key, as a PEM file without a passphrase [default: the file of --cert].
+    /// Private key of the client certificate, as a PEM file without a passphrase [default: the
+    /// --cert file].
     #[arg(long, value_name = "FILE", requires = "cert", help_heading = HEADING)]
     key: Option<PathBuf>,
-    /// The name to ask the server for, and to expect in its certificate [default: its host].
+    /// Server name to request and to expect in the certificate [default: the host in the URL].
     #[arg(long, value_name = "NAME", help_heading = HEADING)]
     sni: Option<String>,
-    /// Accept each certificate of the CA, whatever names it has. redis-cli always does this.
+    /// Accept any certificate signed by the CA, regardless of its names. redis-cli always does
+    /// this.
     #[arg(long, help_heading = HEADING)]
     any_name: bool,
-    /// Accept each certificate. An attacker in the network can then read the password and the data.
+    /// Accept any certificate. An attacker on the network can then read the password and the data.
     #[arg(long, help_heading = HEADING)]
     insecure: bool,
 }
@@ -50,15 +52,15 @@ pub(super) struct Url {
     address: String,
     uses_tls: bool,
     user: Option<String>,
-    /// `None` stands for all databases.
+    /// `None` means all databases.
     database: Option<u32>,
 }
 
 impl Url {
-    /// Parses the URL of a Redis server. `has_password` says whether the environment has a password.
+    /// Parses a Redis server URL. `has_password` is true if the environment provides a password.
     pub(super) fn parse(text: &str, has_password: bool) -> std::result::Result<Url, String> {
         let syntax_hint =
-            "write redis://HOST:PORT, such as redis://127.0.0.1:6379, or unix:///PATH";
+            "expected redis://HOST:PORT, such as redis://127.0.0.1:6379, or unix:///PATH";
         let (scheme, rest) = match text.split_once("://") {
             Some((scheme, rest)) => (scheme.to_ascii_lowercase(), rest),
             None if text.ends_with(".rdb") => return Err(format!("this is a file; {RDB_HINT}")),
@@ -81,9 +83,9 @@ impl Url {
             login.contains('?') || address.contains('?') || database.contains(['?', '&']);
         // Some client libraries take the password from `?password=`, and redis-cli from `PASSWORD@`.
         if login.contains(':') || has_options || (!login.is_empty() && !has_password) {
-            let why = "the URL must have no password and no options, because all accounts of this \
-                       machine can read the arguments of every program. Write the password into \
-                       the environment variable REDISCLI_AUTH";
+            let why = "the URL must not contain a password or options, because other users on this \
+                       machine can see the arguments of every process. Put the password in the \
+                       environment variable REDISCLI_AUTH";
             return Err(why.to_owned());
         }
         let database = match database {
@@ -111,16 +113,19 @@ impl Url {
         })
     }
 
-    /// Returns how to connect to this server, with its TLS options and the password from the environment.
+    /// Returns the connection settings for this server, including its TLS options and the password
+    /// from the environment.
     pub(super) fn endpoint(self, options: &TlsOptions) -> Result<Endpoint> {
         let Url { address, uses_tls, user, database } = self;
         let uses_tls = uses_tls || options.tls;
         if address.starts_with('/') && *options != TlsOptions::default() {
-            return Err(Error::usage("a Unix socket has no TLS").hint("leave out its options"));
+            return Err(
+                Error::usage("a Unix socket does not support TLS").hint("omit the TLS options")
+            );
         }
         if !uses_tls && *options != TlsOptions::default() {
             return Err(Error::usage("options such as --cacert need TLS")
-                .hint("begin the URL with `rediss://`"));
+                .hint("start the URL with `rediss://`"));
         }
         let tls_settings = Foreign {
             ca: options.cacert.as_deref(),
@@ -142,14 +147,14 @@ impl Url {
     }
 }
 
-/// Decodes a user name from a URL, where `%40` stands for `@`.
+/// Percent-decodes the user name in a URL, for example `%40` to `@`.
 fn decode(text: &str) -> std::result::Result<String, String> {
     let mut parts = text.split('%');
     let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
     for part in parts {
         let code = part.get(..2).filter(|code| code.bytes().all(|c| c.is_ascii_hexdigit()));
         let byte = code.and_then(|code| u8::from_str_radix(code, 16).ok());
-        bytes.push(byte.ok_or("write `%` in a user name as `%25`")?);
+        bytes.push(byte.ok_or("encode `%` in a user name as `%25`")?);
         bytes.extend_from_slice(&part.as_bytes()[2..]);
     }
     String::from_utf8(bytes).map_err(|_| "the user name is not valid UTF-8".to_owned())

@@ -1,5 +1,6 @@
-//! Finds out to which cluster a list of nodes belongs. The file of the list and the label `cluster`
-//! have only the name of the cluster, so one folder cannot serve two clusters of the same name.
+//! Determines which cluster a Prometheus target list belongs to. The list's file name and the
+//! `cluster` label contain only the cluster name, so one directory cannot serve two clusters with
+//! the same name.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,18 +12,19 @@ use serde::Deserialize;
 
 use crate::error::{Error, Kind, Result};
 
-/// A cluster that wants to write its list of nodes.
+/// A cluster that is about to write its target list.
 pub(super) struct Owner<'a> {
     pub(super) name: &'a str,
     /// `None` if the nodes cannot be read.
     pub(super) uuid: Option<String>,
-    /// All hosts of the inventory.
+    /// All hosts in the inventory.
     pub(super) hosts: Vec<ScrapeTarget>,
 }
 
 impl Owner<'_> {
-    /// Returns whether the folder has a list of this cluster. Either the uuid or an address shows this,
-    /// because a `restore` changes the uuid, and a move changes the addresses.
+    /// Returns whether the directory has a target list for this cluster. A match on either the uuid
+    /// or an address is enough, because a `restore` changes the uuid, and moving the cluster
+    /// changes the addresses.
     pub(super) fn has_list_in(&self, folder: &Path) -> bool {
         #[derive(Deserialize)]
         struct Group {
@@ -32,7 +34,7 @@ impl Owner<'_> {
         let read = |path: &str| fs::read_to_string(folder.join(path)).ok();
         let Some(list) = read(&self.list_path()) else { return false };
         let groups: Vec<Group> = serde_json::from_str(&list).unwrap_or_default();
-        // The address of a target depends on the route, so compare the address for ssh, and the port.
+        // A target's address depends on the route, so compare the ssh address and the port instead.
         let is_listed = |host: &ScrapeTarget| {
             let of_host = groups.iter().filter(|it| it.labels.get("host") == Some(&host.host));
             let port = host.address.rsplit(':').next();
@@ -42,21 +44,21 @@ impl Owner<'_> {
             || self.uuid_file().is_some_and(|file| read(&file.path) == Some(file.text))
     }
 
-    /// Returns an error if the folder has the list of nodes of another cluster with the same name.
+    /// Returns an error if the directory has the target list of another cluster with the same name.
     pub(super) fn refuse_foreign_list(&self, folder: &Path) -> Result<()> {
         let list = folder.join(self.list_path());
         if !list.exists() || self.has_list_in(folder) {
             return Ok(());
         }
-        Err(Error::new(Kind::Guard, format!("cannot use the folder {}", folder.display()))
+        Err(Error::new(Kind::Guard, format!("cannot use the directory {}", folder.display()))
             .because(format!("it monitors another cluster with the name {}", self.name))
             .hint(format!(
-                "choose another folder with `--dir`. If the other cluster is gone, delete {}",
+                "choose another directory with `--dir`. If the other cluster is gone, delete {}",
                 list.display()
             )))
     }
 
-    /// Returns the file that lies beside the list, and names its owner. Prometheus ignores it.
+    /// Returns the file next to the target list that identifies its owner. Prometheus ignores it.
     pub(super) fn uuid_file(&self) -> Option<File> {
         Some(File { path: self.list_path() + ".uuid", text: self.uuid.clone()? })
     }

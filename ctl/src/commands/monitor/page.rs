@@ -14,20 +14,21 @@ use crate::error::internal;
 use crate::error::{Error, Kind, Result};
 use crate::job::Context;
 
-/// The first local port to try for the tunnel. `paxosctl run` uses the ports from 7379.
+/// The first local port to try for the tunnel. `paxosctl run` uses ports starting at 7379.
 const TUNNEL_PORT: u16 = 17_381;
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 
-/// How a node treats this machine. The best case comes first.
+/// Whether this machine can open a node's status page, ordered from best to worst.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Access {
     Allowed,
-    /// Has the address of this machine as the node sees it. Behind a router, only the node knows it.
+    /// Holds this machine's address as the node sees it. Behind NAT, only the node knows that
+    /// address.
     Refused(IpAddr),
     NoAnswer,
 }
 
-/// Tries the pages of `hosts`, and shows the way to the best one.
+/// Probes the status pages of `hosts`, and prints how to open the most accessible one.
 pub async fn show(context: &Context, inventory: &Inventory, hosts: &[&Host]) {
     let routes = Routes::find(inventory, Port::Http).await;
     let try_page = async |host: &Host| {
@@ -41,7 +42,7 @@ pub async fn show(context: &Context, inventory: &Inventory, hosts: &[&Host]) {
         return context.ui.say(format!("status page: {page}"));
     }
     let local = free_local_address();
-    context.ui.say(format!("status page: http://{local}/ while this tunnel runs:"));
+    context.ui.say(format!("status page: http://{local}/ while this tunnel is open:"));
     context.ui.say(format!(
         "  {}",
         deploy::reach::tunnel::command(host, local, (host.listen, host.http_port).into())
@@ -51,13 +52,13 @@ pub async fn show(context: &Context, inventory: &Inventory, hosts: &[&Host]) {
         scrape_from.retain(|it| inventory.monitor_host().is_none_or(|host| host.advertise != *it));
         scrape_from.push(own_ip.to_string());
         context.ui.hint(format!(
-            "to open {page} without a tunnel, write this line under [security] in the inventory, \
-             and run `paxosctl up`. No node restarts:\n  scrape_from = {scrape_from:?}"
+            "to open {page} without a tunnel, add this line under [security] in the inventory and \
+             run `paxosctl up`. No node is restarted:\n  scrape_from = {scrape_from:?}"
         ));
     }
 }
 
-/// Forwards a local port to a program of the monitor, until Ctrl-C.
+/// Forwards a local port to one of the services on the monitor until Ctrl-C.
 pub async fn run_tunnel(context: &Context, inventory: &Inventory, program: &str) -> Result<()> {
     let doing = format!("cannot open {program}");
     let Some((host, monitor)) = inventory.monitor_host().and_then(|it| Some((it, it.monitor()?)))
@@ -70,24 +71,26 @@ pub async fn run_tunnel(context: &Context, inventory: &Inventory, program: &str)
         report::read_through_ssh(&report::connect(inventory, host).await?.members[0]).await?;
     if !matches!(report, Report::Running(status) if status.programs.iter().any(|it| it == program))
     {
-        let error =
-            Error::new(Kind::Remote, doing).on(&*host.name).because("it does not run on this host");
+        let error = Error::new(Kind::Remote, doing)
+            .on(&*host.name)
+            .because("it is not running on this host");
         return Err(error.hint("`paxosctl status` shows the reason"));
     }
     let commands =
         monitoring::monitor::commands(&host.data_dir, &monitor_settings(inventory, host, monitor));
-    let command = commands.iter().find(|it| it.name == program).expect("clap has checked the name");
+    let command = commands.iter().find(|it| it.name == program).expect("clap validated the name");
     let local = free_local_address();
     let url = command.url.replace(&command.listen.to_string(), &local.to_string());
-    context.ui.say(format!("{program}: {url} while this tunnel runs; Ctrl-C ends it"));
+    context.ui.say(format!("{program}: {url} while this tunnel is open; Ctrl-C closes it"));
     let tunnel = format!("exec {}", deploy::reach::tunnel::command(host, local, command.listen));
     let mut ssh = tokio::process::Command::new("sh");
     let status = ssh.args(["-c", &tunnel]).kill_on_drop(true).status().await;
     let status = status.map_err(internal("run ssh"))?;
-    Err(Error::new(Kind::Ssh, "the tunnel has ended").on(&*host.name).because(status))
+    Err(Error::new(Kind::Ssh, "the tunnel was closed").on(&*host.name).because(status))
 }
 
-/// Tries the status page of a node. A refusal begins with the IP address of this machine.
+/// Probes a node's status endpoint. The body of a 403 response starts with this machine's IP
+/// address.
 async fn access(address: &str) -> Access {
     match http::get(address, "/status", ANSWER_WITHIN).await {
         Ok(answer) if answer.code == 403 => {

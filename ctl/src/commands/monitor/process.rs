@@ -1,5 +1,5 @@
-//! Starts Prometheus and Grafana, which keep running after `paxosctl` has ended. A later command
-//! finds each of them by its mark (see [`marks`]), which contains its pid.
+//! Starts Prometheus and Grafana as detached processes that outlive `paxosctl`. A later command
+//! finds each one by its marker file (see [`marks`]), which contains its pid.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -20,19 +20,20 @@ pub(super) struct Detached {
 }
 
 impl Detached {
-    /// Returns the folders for which the program `name` runs.
+    /// Returns the directories for which a process called `name` is running.
     pub(super) fn folders(name: &str) -> impl Iterator<Item = PathBuf> + use<> {
         marks::folders(&mark_name(name), name).into_iter()
     }
 
-    /// Returns the program `name` if it runs for `dir`. Then it holds its mark, a file with its pid.
+    /// Returns the process `name` if it is running for `dir`. A running process holds its marker
+    /// file, which contains its pid.
     pub(super) fn find(dir: &Path, name: &str) -> Option<Detached> {
         let mark = dir.join(mark_name(name));
         let pid = io::read_to_string(marks::open_held(&mark)?).ok()?;
         Some(Detached { pid: Pid::from_raw(pid.parse().ok()?)?, mark })
     }
 
-    /// Starts the program in its own process group, so that Ctrl-C does not end it.
+    /// Starts the process in its own process group, so that Ctrl-C does not kill it.
     pub(super) fn start(dir: &Path, name: &str, mut command: Command) -> io::Result<Child> {
         // The old log may belong to another account.
         let _ = std::fs::remove_file(log_file(dir, name));
@@ -44,7 +45,7 @@ impl Detached {
             .stderr(output)
             .process_group(0)
             .spawn()?;
-        write!(mark, "{}", child.id().expect("nobody has waited for the child"))?;
+        write!(mark, "{}", child.id().expect("the child has not been reaped yet"))?;
         Ok(child)
     }
 
@@ -52,7 +53,8 @@ impl Detached {
         let _ = kill_process(self.pid, Signal::HUP);
     }
 
-    /// Ends the process. Returns false if it had to be killed after the time `within`.
+    /// Stops the process. Returns false if it had to be killed because it did not exit in the time
+    /// `within`.
     pub(super) async fn stop(self, within: Duration) -> io::Result<bool> {
         match kill_process(self.pid, Signal::TERM) {
             Ok(()) | Err(Errno::SRCH) => {}
@@ -94,7 +96,10 @@ mod tests {
         let found = Detached::find(dir.path(), "watcher").unwrap();
         assert!(Detached::find(dir.path(), "other").is_none());
         assert!(found.stop(Duration::from_secs(10)).await.unwrap());
-        assert!(child.wait().await.unwrap().code().is_none(), "a signal must end the program");
+        assert!(
+            child.wait().await.unwrap().code().is_none(),
+            "the process must be terminated by a signal"
+        );
         assert!(Detached::find(dir.path(), "watcher").is_none());
     }
 }

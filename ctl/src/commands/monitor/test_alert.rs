@@ -11,7 +11,7 @@ use crate::cluster;
 use crate::error::{Error, Kind, Result};
 use crate::job::Context;
 
-/// Lets the monitor send a test alert, and reports the outcome for each receiver.
+/// Has the monitor send a test alert, and reports the outcome for each receiver.
 pub(super) async fn run(context: &Context, within: Duration) -> Result<()> {
     let inventory = cluster::load_inventory_quietly(context)?;
     let Some(host) = inventory.monitor_host() else {
@@ -27,21 +27,22 @@ pub(super) async fn run(context: &Context, within: Duration) -> Result<()> {
     let Some(status) = facts.service_status.as_ref().filter(|status| status.alerts.is_some())
     else {
         return Err(monitor_error("cannot send a test alert")
-            .because("the monitor does not run, or its release is too old")
-            .hint(format!("`paxosctl up -n {name}` updates and starts it")));
+            .because("the monitor is not running, or its release is too old")
+            .hint(format!("`paxosctl up -n {name}` upgrades and starts it")));
     };
-    context.ui.say("sending a test alert to the receivers of the last `up`");
+    context.ui.say("sending a test alert to the receivers configured by the last `up`");
     let deliveries = alerts::send_test(member, within).await?;
     let mut errors = Vec::new();
     if deliveries.is_empty() {
-        let hint = "name a receiver under [monitoring.alerts], and run `paxosctl up`";
-        errors.push(monitor_error("alerts go to nobody").hint(hint));
+        let hint = "add a receiver under [monitoring.alerts], and run `paxosctl up`";
+        errors.push(monitor_error("no alert receivers are configured").hint(hint));
     }
     for Delivery { receiver, outcome } in &deliveries {
         match outcome {
             DeliveryOutcome::Delivered => context.ui.say(format!("delivered to {receiver}")),
             DeliveryOutcome::HandedOver => context.ui.say(format!(
-                "handed over to {receiver}, which confirms no delivery: see whether it arrives"
+                "forwarded to {receiver}, which does not confirm delivery: check that the alert \
+                 arrives"
             )),
             DeliveryOutcome::Failed { reason } => errors.push(
                 monitor_error(&format!("not delivered to {receiver}"))
@@ -50,7 +51,7 @@ pub(super) async fn run(context: &Context, within: Duration) -> Result<()> {
             ),
         }
     }
-    // The test alert does not pass Prometheus, but real alerts do.
+    // The test alert bypasses Prometheus, but real alerts depend on it.
     errors.extend(
         status.problem.iter().map(|it| monitor_error("the monitor is not ready").because(it)),
     );

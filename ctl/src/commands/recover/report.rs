@@ -1,4 +1,4 @@
-//! Tells the user which data `recover` has saved, and which data is lost.
+//! Reports which data `recover` saved and which data is lost.
 
 use api::backup::Merged;
 use deploy::manage::lost_members::LostMember;
@@ -7,32 +7,32 @@ use deploy::manage::lost_members::LostMember;
 pub(super) struct Report {
     /// The nodes whose disks were read.
     pub(super) from: Vec<String>,
-    /// The nodes that have data, but are not named by `--from`.
+    /// The nodes that have data but are not listed in `--from`.
     pub(super) left_out: Vec<String>,
-    /// The nodes in `from` that have refused their data at their last start.
+    /// The nodes in `from` that last refused to start because their data was corrupt or stale.
     pub(super) refusing: Vec<String>,
-    /// The name of each node with a damaged disk, and what could not be read there.
+    /// The name of each node with a corrupt disk, and what could not be read from it.
     pub(super) damages: Vec<(String, String)>,
     /// The members whose disks were not read.
     pub(super) lost: Vec<LostMember>,
-    /// The lost members that may still run.
+    /// The lost members that may still be running.
     pub(super) unknown: Vec<String>,
     pub(super) merged: Merged,
 }
 
 impl Report {
-    /// Returns why the backup may lack more than the last writes of the lost members.
+    /// Returns why the backup may be missing more than just the last writes of the lost members.
     pub(super) fn damage(&self) -> Option<String> {
         let damaged = Vec::from_iter(self.damages.iter().map(|(name, _)| name.as_str()));
         match self.merged.missing {
             0 if damaged.is_empty() => None,
-            0 => Some(format!("a part of the data of {} is unreadable", damaged.join(", "))),
-            slots => Some(format!("the saved data lacks the writes of {slots} slots")),
+            0 => Some(format!("part of the data on {} is unreadable", damaged.join(", "))),
+            slots => Some(format!("the saved data is missing the writes of {slots} slots")),
         }
     }
 
-    /// Tells the user which writes are saved, which are lost, and which risks remain.
-    /// `place` describes the backup, and `time` its last write.
+    /// Explains which writes were saved, which are lost, and which risks remain. `place` describes
+    /// the backup, and `time` is the time of its last write.
     pub(super) fn explain(&self, place: &str, time: Option<String>) -> String {
         let time = time.map_or_else(String::new, |time| format!(" ({time})"));
         let from = self.from.join(", ");
@@ -48,12 +48,12 @@ impl Report {
         }
         if !self.damages.is_empty() && missing == 0 {
             text += &format!(
-                "Together, the disks still have each slot up to slot {last_saved_slot}.\n"
+                "Together, the disks still have every slot up to slot {last_saved_slot}.\n"
             );
         }
         text += &match lost.as_str() {
-            "" => "These writes are lost permanently, because disks are damaged:".to_owned(),
-            lost => format!("Without the disks of {lost}, these writes are lost permanently:"),
+            "" => "These writes are permanently lost because of disk corruption:".to_owned(),
+            lost => format!("Without the disks of {lost}, these writes are permanently lost:"),
         };
         text += &format!(" all writes after slot {last_saved_slot}");
         text += &match missing_last {
@@ -66,40 +66,43 @@ impl Report {
         };
         if unusable > 0 {
             text += &format!(
-                "{unusable} of these slots are on the remaining disks, but cannot be used, because an \
-                 earlier change of the members or settings is lost.\n"
+                "{unusable} of these slots are on the surviving disks, but cannot be used because \
+                 an earlier membership or settings change was lost.\n"
             );
         }
         if unconfirmed > 0 {
             text += &format!(
-                "The last {unconfirmed} slots may contain writes whose clients got no reply.\n"
+                "The last {unconfirmed} slots may contain writes whose clients never received a \
+                 reply.\n"
             );
         }
         if !self.left_out.is_empty() {
             text += &format!(
-                "`--from` leaves out {}. Earlier writes that only these disks hold are lost too.\n",
+                "`--from` excludes {}. Earlier writes that exist only on those disks are also \
+                 lost.\n",
                 self.left_out.join(", ")
             );
         }
         if !self.refusing.is_empty() && self.from.len() > 1 {
             text += &format!(
-                "The data of {} may be an older copy. If clients have written to such a copy, this backup \
-                 mixes two histories. Then do not continue, and choose one history with `--from NODE`.\n",
+                "The data of {} may be stale. If clients wrote to a stale copy, this backup mixes \
+                 two histories. In that case, do not continue; choose one history with \
+                 `--from NODE` instead.\n",
                 self.refusing.join(", ")
             );
         }
         if !self.unknown.is_empty() {
             text += &format!(
-                "It is unknown whether {0} still run. Neither this machine nor the other hosts got a clear \
-                 answer from their addresses. They may still serve clients behind a network failure. Make \
-                 sure that {0} do not run.\n",
+                "Cannot determine whether {0} are still running: neither this machine nor the \
+                 other hosts got a clear response from their addresses. They may still be serving \
+                 clients behind a network partition. Make sure that {0} are stopped.\n",
                 self.unknown.join(", ")
             );
         }
         if !lost.is_empty() {
             text += &format!(
-                "Never start {lost} again with the former data, because they could continue the former \
-                 cluster beside the new one.\n"
+                "Never restart {lost} with the old data, because they could keep the old cluster \
+                 running alongside the new one.\n"
             );
         }
         text

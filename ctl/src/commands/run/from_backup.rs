@@ -1,4 +1,4 @@
-//! `paxosctl run --from`: the nodes on this machine begin with the data of a backup.
+//! `paxosctl run --from`: starts the local nodes from a backup.
 
 use std::path::Path;
 use std::time::Duration;
@@ -11,8 +11,8 @@ use crate::files::backup_file;
 use crate::job::Context;
 use crate::local::Spec;
 
-/// Checks the backup, and says what it holds. Returns the time that the nodes get to load it: one
-/// second for each MiB.
+/// Verifies the backup and prints a summary of it. Returns the time that the nodes get to load it:
+/// one second per MiB.
 pub(super) async fn check(file: &Path, spec: &Spec, context: &Context) -> Result<Duration> {
     let bytes = file.metadata().map_err(file_error("read the backup", file))?.len();
     let releases = deploy::artifacts::release::find(&Binary::File(spec.binary.clone()))?;
@@ -20,7 +20,7 @@ pub(super) async fn check(file: &Path, spec: &Spec, context: &Context) -> Result
         context.ui.say(format!("the backup is intact: {}", backup_file::describe(&found.facts)));
     }
     context.ui.warn(format!(
-        "every account of this machine can read the data without a password. A copy stays in {}",
+        "every user on this machine can read the data without a password. A copy remains in {}",
         spec.dir.display()
     ));
     Ok(Duration::from_secs(bytes >> 20))

@@ -1,5 +1,5 @@
-//! What `paxosctl run` shows on a terminal: the gateway, the speed of the clients, the nodes with their
-//! addresses, and what the user can try.
+//! The terminal display of `paxosctl run`: the gateway, client throughput, the nodes with their
+//! addresses, and things for the user to try.
 
 use std::net::SocketAddr;
 
@@ -25,7 +25,7 @@ const COLUMNS: [&str; 9] = [
     "LAG",
     "FSYNC p99",
 ];
-/// A narrow terminal leaves out these columns, in this order.
+/// Columns to drop on a narrow terminal, in this order.
 const OPTIONAL_COLUMNS: [&str; 6] =
     ["APPLIED", "FSYNC p99", "BALLOT", "CHOSEN", "LAG", "STATUS PAGE"];
 
@@ -36,12 +36,13 @@ pub(super) struct Places {
     nodes: Vec<(String, Listen)>,
     dir: String,
     has_redis_cli: bool,
-    /// The last part of `dir`. `None` if the user should kill no node.
+    /// The last component of `dir`. `None` if the user should not be invited to kill a node.
     folder_to_kill: Option<String>,
 }
 
 impl Places {
-    /// Collects the addresses and folders for the view. A kill is suggested only if the cluster survives it.
+    /// Collects the addresses and directories for the view. Killing a node is suggested only if the
+    /// cluster would survive it.
     pub(super) fn of(cluster: &LocalCluster, has_chaos: bool) -> Places {
         let (gateway, dir) = (cluster.spec.gateway_address(), &cluster.spec.dir);
         let path = std::env::var_os("PATH").unwrap_or_default();
@@ -62,7 +63,8 @@ impl Places {
         format!("connect Redis clients to the gateway: {}", self.gateway)
     }
 
-    /// Returns commands to try in another terminal. They need -i if another cluster has priority.
+    /// Returns commands to try in another terminal. They need -i if another cluster takes
+    /// precedence.
     fn commands(&self) -> String {
         let has_variable = std::env::var_os("PAXOS_INVENTORY").is_some();
         let paxosctl = match has_variable || loopback::state() == State::Running {
@@ -102,7 +104,7 @@ impl Places {
         lines
     }
 
-    /// Returns the live screen: the gateway, the speed, a table of the nodes, and tips.
+    /// Returns the live screen: the gateway, throughput, a table of the nodes, and tips.
     pub(super) fn view(&self, reading: &Reading) -> View {
         let mut view = View::default();
         view.empty_line();
@@ -123,15 +125,15 @@ impl Places {
         view.empty_line();
         view.note([format!("data and logs: {}", self.dir)]);
         view.tip("in another terminal: ", self.commands());
-        // After one more kill, there must still be a majority.
+        // Suggest a kill only if a majority would remain.
         if statuses().count() > self.nodes.len() / 2 + 1
             && let Some(tip) = leader.and_then(|leader| self.how_to_kill(&leader.name))
         {
             view.tip("", tip);
         }
         let check_note =
-            if reading.stats.clients() > 0 { ", and checks that no write was lost" } else { "" };
-        view.tip("", format!("Ctrl-C stops{check_note}"));
+            if reading.stats.clients() > 0 { " and verifies that no write was lost" } else { "" };
+        view.tip("", format!("Ctrl-C stops the run{check_note}"));
         view
     }
 }
@@ -160,16 +162,16 @@ fn row(name: &str, listen: &Listen, status: Option<&NodeStatus>, reading: &Readi
 
 /// The state of the nodes and the clients at one moment.
 pub(super) struct Reading<'a> {
-    /// One status for each node. It is `None` if the node has not answered.
+    /// One status per node, or `None` if the node did not respond.
     pub(super) statuses: &'a [Option<NodeStatus>],
     pub(super) stats: &'a Stats,
-    /// The counters of the clients in the last `recent_seconds`.
+    /// The client counters for the last `recent_seconds`.
     pub(super) recent: &'a Counts,
     pub(super) recent_seconds: f64,
 }
 
 impl Reading<'_> {
-    /// Returns three texts: the elapsed time, the leader, and the highest chosen slot.
+    /// Returns three strings: the elapsed time, the leader, and the highest chosen slot.
     pub(super) fn consensus(&self) -> [String; 3] {
         let leader = match status::leader(self.statuses.iter().flatten()) {
             Some(status) => format!("leader {} ballot {}", status.name, status.ballot),
@@ -179,7 +181,8 @@ impl Reading<'_> {
         [format!("{seconds}s"), leader, format!("chosen {}", grouped(self.chosen_slot()))]
     }
 
-    /// Describes the test clients: their recent speed and latency, and their failures since the start.
+    /// Describes the test clients: their recent throughput and latency, and their failures since
+    /// the start.
     pub(super) fn clients(&self) -> [String; 5] {
         let counts = self.stats.total();
         let p99_ms = self.recent.latencies.percentile(99.0).as_secs_f64() * 1e3;
@@ -188,7 +191,7 @@ impl Reading<'_> {
             format!("{} reads/s", grouped(self.per_second(self.recent.reads_ok) as u64)),
             format!("p99 {p99_ms:.2} ms"),
             format!("outcome unknown {}", counts.unknown),
-            format!("refused {}", counts.failed),
+            format!("rejected {}", counts.failed),
         ]
     }
 
@@ -206,7 +209,7 @@ impl Reading<'_> {
     }
 }
 
-/// Returns this program as the user has called it, because `make run` does not put it into PATH.
+/// Returns this binary's name as the user invoked it, because `make run` does not add it to PATH.
 pub(super) fn program() -> String {
     quote(&std::env::args_os().next().unwrap_or_default().to_string_lossy())
 }

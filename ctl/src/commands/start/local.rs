@@ -1,4 +1,4 @@
-//! `paxosctl start` for a cluster of `paxosctl run`. The nodes must end together with `run`, so this
+//! `paxosctl start` for a `paxosctl run` cluster. The nodes must exit together with `run`, so this
 //! command only asks `run` to start them.
 
 use std::fs::{self, File};
@@ -18,7 +18,8 @@ use crate::local::LocalNode;
 
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// Asks `paxosctl run` to start the selected nodes that are down, with one request file for each.
+/// Asks `paxosctl run` to start the selected nodes that are down, by creating one request file per
+/// node.
 pub(super) async fn run(
     cluster: &RunCluster,
     selected: &[&Host],
@@ -36,14 +37,14 @@ pub(super) async fn run(
             File::create(&path).map_err(file_error("write", &path))?;
         }
         let outcome = until_started(&down, within, context).await;
-        // `run --chaos` starts its nodes by itself, and leaves the requests.
+        // `run --chaos` restarts its nodes automatically and does not remove the request files.
         for node in &down {
             let _ = fs::remove_file(node.start_request_path());
         }
         outcome?;
     }
     let text = match names.join(", ") {
-        _ if down.is_empty() => "No changes. All these nodes run already.".to_owned(),
+        _ if down.is_empty() => "No changes. All selected nodes are already running.".to_owned(),
         names if starts_nodes => format!("started {names}"),
         names => format!("would start {names}"),
     };
@@ -53,7 +54,7 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Waits until all `nodes` answer. The limit `within` counts from the start of the command.
+/// Waits until all `nodes` respond. The timeout `within` is measured from the start of the command.
 async fn until_started(nodes: &[LocalNode], within: Duration, context: &Context) -> Result<()> {
     let poll = Poll::within(within.saturating_sub(context.began.elapsed()), LOOK_EVERY);
     for node in nodes {

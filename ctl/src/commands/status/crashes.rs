@@ -1,12 +1,12 @@
-//! Adds to the status what the hosts know about a request that crashes their nodes.
+//! Extends the status with what the hosts know about a request that crashes their nodes.
 
 use deploy::learn::crashes::{self, Advice};
 use deploy::learn::facts::AllFacts;
 use hosts::Inventory;
 use monitoring::sample::{Failure, Sample};
 
-/// Replaces the samples of the crashing nodes, and returns what the operator can do. `facts` has only
-/// the hosts that were asked through ssh.
+/// Replaces the samples of the crashing nodes, and returns advice for the operator. `facts` covers
+/// only the hosts that were queried over ssh.
 pub(super) fn mark(
     inventory: &Inventory,
     samples: &mut [Sample],

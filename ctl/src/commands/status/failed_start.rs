@@ -10,14 +10,15 @@ use monitoring::health::{ClusterStatus, Hint, State};
 pub(super) struct FailedStart<'a> {
     host: &'a Host,
     hint: Hint,
-    /// True if other hints have their own text for this problem: the peers report a fenced node,
-    /// and a changed installation gets a security warning.
+    /// True if another hint already describes this problem: peers report a fenced node, and a
+    /// modified installation triggers a security warning.
     is_reported: bool,
 }
 
 impl<'a> FailedStart<'a> {
     /// Call this only for a node whose status could not be read, because a running node reports its
-    /// own problems. A process alone proves nothing: the host starts a failing node again and again.
+    /// own problems. The existence of a process proves nothing, because the host keeps restarting a
+    /// failing node.
     pub(super) fn of(host: &'a Host, facts: &Facts) -> Option<FailedStart<'a>> {
         let failure = StartFailure::of(host, facts)?;
         if let (StartFailure::Installation { .. }, Some(warning)) =
@@ -40,12 +41,12 @@ impl<'a> FailedStart<'a> {
         !self.is_reported
     }
 
-    /// Shows this hint instead of those about the consequences.
+    /// Adds this hint in place of the hints about its symptoms.
     pub(super) fn add_to(self, status: &mut ClusterStatus) {
         let row = status.rows.iter().find(|row| row.id == self.host.id);
         match row.map(|row| row.state) {
             _ if self.is_reported => status.replace_advice_to_start(&self.host.name, self.hint),
-            // The error may be that of an earlier process.
+            // The error may come from an earlier process.
             Some(State::Loading | State::Crashing) => {}
             Some(State::NonMember) => status.hints.push(self.hint),
             _ => status.replace_hints_about(&self.host.name, self.hint),

@@ -26,7 +26,7 @@ const COLUMNS: [&str; 10] = [
     "DATA DIR",
 ];
 
-/// Reads the selected hosts through ssh. A host that cannot be read gets a hint with the reason.
+/// Reads the selected hosts over ssh. A host that cannot be read gets a hint with the reason.
 pub(super) async fn read(context: &Context, inventory: &Inventory) -> Result<Details> {
     let hosts = cluster::select(context, inventory)?;
     let fleet = cluster::connect_selected(context, inventory).await?;
@@ -77,7 +77,7 @@ fn row(host: &Host, facts: Option<&Facts>) -> Vec<Cell> {
     };
     let (process, uptime, release) = match &facts.process {
         Some(process) => (
-            // If the inventory was changed, it may have another id than the running node.
+            // If the inventory was edited, its id may differ from that of the running node.
             match facts.status.as_ref().map(|status| status.id).filter(|id| *id != host.id) {
                 Some(id) => Cell::new(format!("pid {}, but node id {id}", process.pid), Style::Bad),
                 None => Cell::new(format!("pid {}", process.pid), Style::Good),
@@ -87,7 +87,7 @@ fn row(host: &Host, facts: Option<&Facts>) -> Vec<Cell> {
         ),
         None => {
             let state = match facts.supervisor.is_watched {
-                true => Cell::new("crashed, starts again", Style::Bad),
+                true => Cell::new("crashed, restarting", Style::Bad),
                 false => Cell::new("stopped", Style::Warn),
             };
             (state, "-".to_owned(), release(facts.current.as_ref().map(|current| &current.release)))
@@ -108,14 +108,14 @@ fn row(host: &Host, facts: Option<&Facts>) -> Vec<Cell> {
     ]
 }
 
-/// Says what the data folder of a host holds. The uuid of the cluster is shortened.
+/// Summarizes what a host's data directory holds. The cluster uuid is abbreviated.
 fn data_cell(data: &Data) -> Cell {
     match data {
         Data::Blank => "none".into(),
         Data::Identity(Identity { id, cluster_uuid, .. }) => {
             format!("id {id} of {cluster_uuid:.8}").into()
         }
-        Data::NotNow { .. } => Cell::new("not readable now", Style::Warn),
+        Data::NotNow { .. } => Cell::new("temporarily unreadable", Style::Warn),
         Data::Unread { files } => Cell::new(format!("{files} unknown files"), Style::Warn),
         Data::Broken { .. } => Cell::new("unreadable", Style::Bad),
     }

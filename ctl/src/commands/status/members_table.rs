@@ -15,13 +15,14 @@ use crate::ui::{Cell, Style, View};
 
 const COLUMNS: [&str; 7] = ["NODE", "ID", "MEMBER", "INVENTORY", "PEER", "CLIENT", "HTTP"];
 
-/// Returns the members and settings of the newest configuration that a node reports, beside the inventory.
+/// Returns the members and settings of the newest configuration that any node reports, side by side
+/// with the inventory.
 pub(super) fn describe(context: &Context, inventory: &Inventory, samples: &[Sample]) -> Details {
     let statuses =
         || samples.iter().filter_map(|sample| Some(&sample.outcome.as_ref().ok()?.status));
     let Some(live) = status::newest_configuration(statuses()) else {
         let json = json!({ "configuration": null, "members": [] });
-        let text = "the members are unknown, because no node answers\n".to_owned();
+        let text = "the members are unknown, because no node is responding\n".to_owned();
         return Details { json, text, hints: Vec::new() };
     };
     // The table lists the hosts of the inventory, then the members that are not in the inventory.
@@ -49,7 +50,7 @@ pub(super) fn describe(context: &Context, inventory: &Inventory, samples: &[Samp
     ]);
     view.text("settings: ", settings);
     view.table(&COLUMNS, &[], rows);
-    // The status itself has the hints about different members and roles.
+    // Hints about mismatched members and roles are already part of the main status.
     let hints = inventory
         .hosts
         .iter()
@@ -65,13 +66,13 @@ fn settings(live: &Configuration) -> String {
     let &Configuration { lease_ms, drift_percent, store_version, .. } = live;
     let leases = match lease_ms {
         Some(_) => ClusterSettings { lease_ms, drift_percent }.to_string(),
-        None => "each node uses lease_ms and drift_percent of its own node.toml".to_owned(),
+        None => "each node uses lease_ms and drift_percent from its own node.toml".to_owned(),
     };
     format!("{leases}, store version {store_version}")
 }
 
-/// Describes one node of the table, as JSON and as cells. It is in the inventory, in the replicated
-/// log, or in both.
+/// Describes one table row, as JSON and as cells. The node may be in the inventory, in the
+/// replicated log, or in both.
 fn row(id: u32, host: Option<&Host>, live: &Configuration) -> (Value, Vec<Cell>) {
     let member = live.member(id);
     let membership = match member.map(|member| member.role) {
@@ -102,7 +103,7 @@ fn row(id: u32, host: Option<&Host>, live: &Configuration) -> (Value, Vec<Cell>)
     (json, cells.to_vec())
 }
 
-/// Returns a hint if an address of the member in the log differs from the inventory.
+/// Returns a hint if one of the member's addresses in the log differs from the inventory.
 fn address_mismatch_hint(host: &Host, member: &Member) -> Option<Message> {
     let in_inventory = [host.peer_endpoint(), host.client_endpoint(), host.http_endpoint()];
     let pairs = [&member.peer, &member.client, &member.http].into_iter().zip(in_inventory);

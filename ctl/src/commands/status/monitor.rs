@@ -1,4 +1,4 @@
-//! What `paxosctl status` says about a monitor that runs.
+//! The details and hints that `paxosctl status` shows for a running monitor.
 
 use api::format::{counted, harmless, some_names};
 use api::messages::{Message, Verb, message};
@@ -10,29 +10,29 @@ fn list(names: &[String]) -> String {
     some_names(names, names.len())
 }
 
-/// Returns the parts of the monitor's status line: its targets, its programs, and where alerts go.
+/// Returns the parts of the monitor's status line: its targets, its services, and where alerts go.
 pub(super) fn facts(status: &Status) -> Vec<Cell> {
     let targets = counted(status.target_count, "target");
     let mut facts = vec![match status.unread_count {
-        0 => format!("reads all {targets}").into(),
+        0 => format!("scrapes all {targets}").into(),
         count => {
             let names = some_names(&status.unread, count);
-            Cell::new(format!("does not read {count} of {targets}: {names}"), Style::Warn)
+            Cell::new(format!("is not scraping {count} of {targets}: {names}"), Style::Warn)
         }
     }];
-    for (verb, programs) in [("runs", &status.programs), ("lacks", &status.missing_programs)] {
+    for (verb, programs) in [("runs", &status.programs), ("is missing", &status.missing_programs)] {
         if !programs.is_empty() {
             facts.push(format!("{verb} {}", list(programs)).into());
         }
     }
     if status.dashboard_problem.is_some() {
-        facts.push(Cell::new("dashboards fail", Style::Warn));
+        facts.push(Cell::new("dashboards failed", Style::Warn));
     }
     let Some(alerts) = &status.alerts else { return facts };
     facts.push(if !alerts.failing.is_empty() {
         Cell::new(format!("alerts do not reach {}", list(&alerts.failing)), Style::Bad)
     } else if alerts.receivers.is_empty() {
-        Cell::new("alerts go to nobody", Style::Warn)
+        Cell::new("no alert receivers", Style::Warn)
     } else {
         format!("alerts go to {}", list(&alerts.receivers)).into()
     });
@@ -45,14 +45,16 @@ pub(super) fn facts(status: &Status) -> Vec<Cell> {
     facts
 }
 
-/// Returns advice for each problem of the monitor `name`. Texts from its host are cut to a safe length.
+/// Returns a hint for each problem of the monitor `name`. Strings from its host are truncated to a
+/// safe length.
 pub(super) fn hints(name: &str, status: &Status) -> Vec<Message> {
     let mut hints = Vec::new();
     if status.problem.is_none() && status.unread_count > 0 {
         hints.push(message!(
-            "Prometheus needs some seconds for a new target. If it never reads one that runs, ",
+            "Prometheus takes a few seconds to scrape a new target. If a running target is never \
+             scraped, ",
             Verb::Check.on(name),
-            " looks for a firewall"
+            " checks for a firewall"
         ));
     }
     if let Some(problem) = &status.dashboard_problem {
@@ -60,29 +62,29 @@ pub(super) fn hints(name: &str, status: &Status) -> Vec<Message> {
     }
     let Some(alerts) = &status.alerts else {
         hints.push(message!(
-            "{name} runs release 0.2, which sends no alerts to the receivers of \
+            "{name} runs release 0.2, which sends no alerts to the receivers in \
              [monitoring.alerts]: ",
             Verb::Up.on(name),
-            " updates it"
+            " upgrades it"
         ));
         return hints;
     };
     for alert in alerts.critical.iter().take(3) {
         hints.push(Message::from(format!(
-            "the critical alert {:.60} fires, and ends about a minute after its cause. `paxosctl monitor \
-             page` leads to the runbook",
+            "the critical alert {:.60} is firing; it clears about a minute after its cause is \
+             fixed. `paxosctl monitor page` leads to the runbook",
             harmless(alert)
         )));
     }
     if !alerts.failing.is_empty() {
         let error = alerts.last_error.as_deref().unwrap_or("the receiver does not accept them");
         hints.push(message!(
-            "alerts are not delivered: {error:.300}. After the repair, run `paxosctl monitor \
-             test-alert`"
+            "alerts are not being delivered: {error:.300}. After fixing this, run \
+             `paxosctl monitor test-alert`"
         ));
     }
     if let Some(problem) = &alerts.heartbeat_problem {
-        hints.push(message!("{name} sends no heartbeat: {problem:.200}"));
+        hints.push(message!("{name} is not sending heartbeats: {problem:.200}"));
     }
     hints
 }

@@ -19,7 +19,7 @@ use super::{SHOW_WITHIN, log_in, monitor};
 use crate::ui::{Cell, Style, View};
 
 const COLUMNS: [&str; 5] = ["GATEWAY", "STATE", "RELEASE", "CLIENTS", "NODE"];
-/// With more gateways, those in the same state share a row.
+/// With more gateways than this, those in the same state share a row.
 const ROWS_MAX: usize = 8;
 
 #[derive(Default)]
@@ -28,14 +28,14 @@ pub(super) struct Services(Vec<Reading>);
 struct Reading {
     host: Host,
     report: Result<Report, Failure>,
-    /// True if the time limit has ended the reading.
+    /// True if the read timed out.
     is_late: bool,
-    /// The node of a gateway's new clients.
+    /// The node to which the gateway routes new clients.
     node: Option<String>,
 }
 
 impl Services {
-    /// Reads all gateways and the monitor at the same time: directly if possible, otherwise through ssh.
+    /// Reads all gateways and the monitor concurrently: directly if possible, otherwise over ssh.
     pub(super) async fn read(inventory: &Inventory, with_ssh: bool, within: Duration) -> Services {
         let login_permits = Semaphore::new(inventory.max_parallel);
         let fetch_report = async |host: &Host| {
@@ -53,8 +53,9 @@ impl Services {
             let report =
                 tokio::time::timeout(within.saturating_sub(SHOW_WITHIN), fetch_report(host)).await;
             let is_late = report.is_err();
-            let report =
-                report.unwrap_or_else(|_| Err(Failure::Silent("no answer in time".to_owned())));
+            let report = report.unwrap_or_else(|_| {
+                Err(Failure::Silent("timed out waiting for a response".to_owned()))
+            });
             let mut reading = Reading { host: host.clone(), report, is_late, node: None };
             let address = reading.status().and_then(|status| status.nodes.first());
             reading.node = address.map(|address| node_name(inventory, address));
@@ -64,7 +65,7 @@ impl Services {
         Services(in_parallel(hosts.iter().collect(), hosts.len(), read_in_time).await)
     }
 
-    /// Says why programs may fail even if all nodes are healthy.
+    /// Returns a reason why applications may fail even though all nodes are healthy.
     pub(super) fn harm(&self) -> Option<String> {
         let gateways = Vec::from_iter(self.0.iter().filter(|it| it.host.monitor().is_none()));
         let broken_count = gateways.iter().filter(|it| it.report.is_ok() && !it.is_ready()).count();
@@ -72,18 +73,19 @@ impl Services {
             let all = counted(gateways.len(), "gateway");
             return Some(format!("{broken_count} of {all} cannot serve"));
         }
-        // One machine that is off runs no programs. All machines are hardly off on purpose.
+        // A machine that is off runs no applications, so it affects no one. But it is unlikely that
+        // all machines are off on purpose.
         let is_off =
             |it: &&Reading| it.is_late || matches!(it.report, Err(Failure::Unreachable(_)));
         if gateways.len() > 1 && gateways.iter().all(is_off) {
-            return Some("no gateway answers".to_owned());
+            return Some("no gateway is responding".to_owned());
         }
         let monitor = self.0.iter().find(|it| it.host.monitor().is_some())?;
         let alert = monitor.status()?.alerts.as_ref()?.critical.first()?;
-        Some(format!("alert {:.60} fires", harmless(alert)))
+        Some(format!("alert {:.60} is firing", harmless(alert)))
     }
 
-    /// Completes the verdict and the hints, which so far are only about the nodes.
+    /// Updates the verdict and the hints, which so far cover only the nodes.
     pub(super) fn judge(&self, inventory: &Inventory, cluster: &mut ClusterStatus) {
         if cluster.verdict == Health::Healthy && self.harm().is_some() {
             cluster.verdict = Health::Degraded;
@@ -98,7 +100,8 @@ impl Services {
         cluster.hints.extend(hints.into_iter().map(Into::into));
     }
 
-    /// Returns the status of the cluster, with a further field if it has gateways or a monitor.
+    /// Returns the cluster status as JSON, with an additional field if there are gateways or a
+    /// monitor.
     pub(super) fn json(&self, cluster: &ClusterStatus) -> Value {
         let mut json = json!(cluster);
         let of_host = |it: &Reading| {
@@ -124,7 +127,7 @@ impl Services {
         let mut groups: BTreeMap<_, Vec<&Reading>> = BTreeMap::new();
         for (index, gateway) in gateways.into_iter().enumerate() {
             let release = gateway.status().map(|status| &status.release);
-            // Gateways with equal keys share a row. The index makes each key different.
+            // Gateways with equal keys share a row. Including the index makes each key unique.
             let key = (has_row_for_each.then_some(index), gateway.state(), release, &gateway.node);
             groups.entry(key).or_default().push(gateway);
         }
@@ -145,13 +148,14 @@ fn node_name(inventory: &Inventory, address: &str) -> String {
     node.map_or_else(|| harmless(address), |node| node.name.clone())
 }
 
-/// Returns the row of a group, and below it one for each state and release of its other processes.
+/// Returns the row of a group, followed by one row for each state and release of its other
+/// processes.
 fn rows(group: &[&Reading]) -> Vec<Vec<Cell>> {
     let mut client_counts = BTreeMap::<(&str, &str), usize>::new();
     for process in group.iter().filter_map(|it| it.status()).flat_map(|status| &status.siblings) {
         let state = match process.state {
-            SiblingState::Retired => "retired",
-            SiblingState::Accepting => "in update",
+            SiblingState::Retired => "draining",
+            SiblingState::Accepting => "upgrading",
             SiblingState::Silent => "no answer",
         };
         let count = client_counts.entry((state, &process.release)).or_default();
@@ -169,7 +173,7 @@ fn rows(group: &[&Reading]) -> Vec<Vec<Cell>> {
     rows
 }
 
-/// Returns one row for gateways in the same state, with the sum of their clients.
+/// Returns one row for gateways in the same state, with their total client count.
 fn row(group: &[&Reading]) -> Vec<Cell> {
     let first = group[0];
     let name =
@@ -192,7 +196,7 @@ impl Reading {
         }
     }
 
-    /// Returns the word that the status shows for this gateway or monitor.
+    /// Returns the state of this gateway or monitor, as shown in the table and in the JSON output.
     fn state(&self) -> &'static str {
         match &self.report {
             Ok(Report::Running(status)) if status.problem.is_none() => "ready",
@@ -220,8 +224,8 @@ impl Reading {
         facts
     }
 
-    /// Returns advice for this gateway or monitor. `members` is the inventory without nodes that are no
-    /// members.
+    /// Returns hints for this gateway or monitor. `members` is the inventory without the nodes that
+    /// are not members.
     fn hints(&self, members: &Inventory, cluster: &ClusterStatus) -> Vec<Message> {
         let (name, kind) = (&self.host.name, self.host.role());
         let status = match &self.report {
@@ -229,9 +233,9 @@ impl Reading {
             Ok(Report::Silent) => {
                 return vec![message!(
                     Verb::Logs.on(name),
-                    " may show why a {kind} does not answer, and ",
+                    " may show why a {kind} is not responding, and ",
                     Verb::Restart.on(name),
-                    " starts it again"
+                    " restarts it"
                 )];
             }
             Ok(Report::Stopped) => {
@@ -243,7 +247,7 @@ impl Reading {
                 )];
             }
             Err(_) => {
-                return vec![message!(Verb::Check.on(name), " says why a {kind} cannot be read")];
+                return vec![message!(Verb::Check.on(name), " shows why a {kind} cannot be read")];
             }
         };
         let mut hints = Vec::new();
@@ -258,25 +262,26 @@ impl Reading {
             hints.extend(monitor::hints(name, status));
         } else if status.problem.is_some() && cluster.leader.is_some() {
             hints.push(message!(
-                "the nodes serve, but programs behind {name} get errors: ",
+                "the nodes are serving requests, but clients of {name} get errors: ",
                 Verb::Check.on(name),
-                " looks for a firewall"
+                " checks for a firewall"
             ));
         }
         for address in status.lossy_nodes.iter().take(members.hosts.len()) {
             let node = node_name(members, address);
             hints.push(message!(
-                "{name} has left {node:.60}, because the path to it loses packets: check the network between them"
+                "{name} is avoiding {node:.60} because of packet loss: check the network between \
+                 them"
             ));
         }
         if status.siblings.iter().any(|it| it.state != SiblingState::Accepting) {
             hints.push(message!(
-                "a retired process serves its clients until they leave; ",
+                "a draining process serves its clients until they disconnect; ",
                 Verb::Restart.on(name),
-                " ends all connections now"
+                " closes all connections immediately"
             ));
         }
-        // Without a leader, it is not known which hosts are members.
+        // Without a leader, the current membership is unknown.
         if cluster.leader.is_none() {
             return hints;
         }
@@ -290,14 +295,15 @@ impl Reading {
             };
             hints.push(
                 message!(
-                    "{name} lacks the current {outdated}: `paxosctl up --no-restart` sends them"
+                    "{name} is missing the current {outdated}: `paxosctl up --no-restart` sends \
+                     them"
                 )
                 .about(name),
             );
         }
         if cluster.rows.iter().all(|row| row.version.as_ref() != Some(&status.release)) {
             hints.push(message!(
-                "a {kind} runs another release than the nodes: `paxosctl up` updates it"
+                "a {kind} runs a different release than the nodes: `paxosctl up` upgrades it"
             ));
         }
         hints
@@ -317,7 +323,7 @@ mod tests {
         let mut host = inventory.hosts[0].clone();
         host.address = "127.0.0.1".to_owned();
         host.http_port = silent.local_addr().unwrap().port();
-        for harm in [None, Some("no gateway answers")] {
+        for harm in [None, Some("no gateway is responding")] {
             inventory.services.push(host.clone());
             let services = Services::read(&inventory, false, Duration::ZERO).await;
             assert_eq!(services.harm().as_deref(), harm);

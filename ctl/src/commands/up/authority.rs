@@ -1,4 +1,4 @@
-//! Creates the CA that signs the certificates of the client ports.
+//! Creates the CA that signs the certificates for the client ports.
 
 use std::path::Path;
 use std::time::SystemTime;
@@ -15,7 +15,8 @@ use crate::error::internal;
 use crate::error::{Error, Result};
 use crate::job::Context;
 
-/// Returns the plan of `draft` for `up`. First creates the CA, if TLS is new in this cluster.
+/// Returns the `up` plan that `draft` builds. If the cluster is enabling TLS for the first time,
+/// creates the CA first.
 pub fn plan(
     desired: &DesiredState<'_>,
     facts: &AllFacts,
@@ -27,7 +28,7 @@ pub fn plan(
     }
     let (ca, ca_key) = ca_files(desired.inventory)?;
     let (mut plan, verb) = if is_dry_run {
-        (plan_with_temporary_authority(desired, draft)?, "`up` creates")
+        (plan_with_temporary_authority(desired, draft)?, "`up` would create")
     } else {
         Authority::create(ca, ca_key, SystemTime::now())?;
         (draft(*desired)?, "created")
@@ -36,12 +37,13 @@ pub fn plan(
     Ok(plan)
 }
 
-/// Makes the plan with a CA in a temporary folder, because a dry run must leave no files.
+/// Builds the plan with a CA in a temporary directory, because a dry run must not leave files
+/// behind.
 fn plan_with_temporary_authority(
     desired: &DesiredState<'_>,
     draft: impl Fn(DesiredState<'_>) -> Result<Plan>,
 ) -> Result<Plan> {
-    let folder = tempfile::tempdir().map_err(internal("create a temporary folder"))?;
+    let folder = tempfile::tempdir().map_err(internal("create a temporary directory"))?;
     let (ca, ca_key) = (folder.path().join("ca.pem"), folder.path().join("ca.key"));
     Authority::create(&ca, &ca_key, SystemTime::now())?;
     let mut inventory = desired.inventory.clone();
@@ -54,23 +56,23 @@ fn plan_with_temporary_authority(
 pub fn create(context: &Context, inventory: &Inventory) -> Result<()> {
     let (ca, ca_key) = ca_files(inventory)?;
     let verb = if context.global.dry_run {
-        "dry run: `up --new-ca` creates"
+        "dry run: `up --new-ca` would create"
     } else {
         Authority::create(ca, ca_key, SystemTime::now())?;
         "created"
     };
     context
         .print(json!({ "ca": ca, "ca_key": ca_key }), format!("{verb} {}", describe(ca, ca_key)));
-    context.ui.hint("when all clients trust this CA, `paxosctl up` installs its certificates");
+    context.ui.hint("once all clients trust this CA, `paxosctl up` installs its certificates");
     Ok(())
 }
 
-/// Returns the paths of the CA's certificate and key, as the inventory names them.
+/// Returns the paths of the CA certificate and key from the inventory.
 fn ca_files(inventory: &Inventory) -> Result<(&Path, &Path)> {
     inventory.tls.as_ref().and_then(|tls| tls.certificates.authority()).ok_or_else(|| {
         let name = &inventory.cluster.name;
-        Error::usage("the inventory names no files for a CA").hint(format!(
-            "write tls = {{ ca = \"{name}.pem\", ca_key = \"~/.config/paxos/{name}.key\" }} under \
+        Error::usage("the inventory does not specify the CA files").hint(format!(
+            "add tls = {{ ca = \"{name}.pem\", ca_key = \"~/.config/paxos/{name}.key\" }} under \
              [security]"
         ))
     })
@@ -78,8 +80,8 @@ fn ca_files(inventory: &Inventory) -> Result<(&Path, &Path)> {
 
 fn describe(ca: &Path, ca_key: &Path) -> String {
     format!(
-        "a CA. Give {} to your clients, and keep it beside the inventory. Its key is only in {}: \
-         keep it secret and out of git, and make a backup",
+        "a CA. Give {} to your clients, and keep it next to the inventory. Its key exists only in \
+         {}: keep it secret and out of git, and back it up",
         ca.display(),
         ca_key.display()
     )

@@ -15,9 +15,9 @@ const COMMAND: &str = "up --finish";
 
 struct Finish;
 
-/// Switches on the new behaviour of the installed release on all nodes. Returns the plan for this.
+/// Enables the new behavior of the installed release on all nodes. Returns the plan.
 pub(super) async fn run(context: &Context, inventory: &Inventory, lock: &LockWait) -> Result<Plan> {
-    cluster::refuse_selection(context, "all nodes finish an update together")?;
+    cluster::refuse_selection(context, "all nodes must finish an upgrade together")?;
     let releases = deploy::artifacts::release::find(&inventory.cluster.binary)?;
     let desired = DesiredState { inventory, releases: &releases, fresh_uuid: "" };
     let request =
@@ -32,13 +32,14 @@ pub(super) async fn run(context: &Context, inventory: &Inventory, lock: &LockWai
 }
 
 impl Change for Finish {
-    /// Asks only if the plan raises the store version, because that cannot be undone.
+    /// Prompts only if the plan raises the store version, because that cannot be undone.
     fn confirm(&self, context: &Context, plan: &Plan, _facts: &AllFacts) -> Result<()> {
         if !plan.schedule().iter().any(|it| matches!(it.step, Step::RaiseStoreVersion { .. })) {
             return Ok(());
         }
         context.ui.confirm(&format!(
-            "Afterwards, cluster {} can never return to its former release. Finish the update?",
+            "After this, cluster {} cannot be rolled back to its previous release. Finish the \
+             upgrade?",
             plan.cluster
         ))
     }

@@ -1,4 +1,4 @@
-//! Reaches the nodes of `paxosctl run`.
+//! Access to the nodes of a `paxosctl run` cluster for `paxosctl user`.
 
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -29,7 +29,7 @@ impl Node for RunNode {
         &self.node.name
     }
 
-    /// The folder of `paxosctl run` has only one cluster, so its identity does not matter.
+    /// A `paxosctl run` directory holds only one cluster, so its identity does not matter.
     async fn cluster_uuid(&self) -> Result<String> {
         Ok(String::new())
     }
@@ -38,7 +38,8 @@ impl Node for RunNode {
         tokio::net::TcpStream::connect(self.node.listen.http).await.is_err()
     }
 
-    /// Runs the node program with this node's settings and `arguments`. Death by a signal gives status 1.
+    /// Runs the node binary with this node's settings and `arguments`. Termination by a signal is
+    /// reported as status 1.
     async fn run(&self, arguments: Vec<String>) -> Result<Output> {
         let mut command = tokio::process::Command::new(&self.program);
         command.arg("--config").arg(self.node.config_path()).args(arguments);

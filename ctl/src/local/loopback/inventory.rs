@@ -1,4 +1,4 @@
-//! Writes the inventory from its template, and finds free ports for it.
+//! Generates the inventory from its template, and finds free ports for it.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::RangeInclusive;
@@ -16,7 +16,7 @@ const TEMPLATE: &str = include_str!("../../../../hosts/inventories/loopback.toml
 pub const DEFAULT_BASE_PORT: u16 = 7500;
 const PORT_COUNT: u16 = 100;
 pub const BASE_PORTS: RangeInclusive<u32> = 1024..=65_400;
-/// This prefix turns the lines of the monitor into comments.
+/// The prefix that comments out the monitor's lines.
 const NO_MONITOR: &str = "# without Prometheus: ";
 
 /// Returns whether the hosts can run the monitor.
@@ -25,7 +25,7 @@ pub fn has_prometheus() -> bool {
         .any(|dir| rustix::fs::access(dir.join("prometheus"), rustix::fs::Access::EXEC_OK).is_ok())
 }
 
-/// Returns the inventory of a new cluster with its files in `dir`. The monitor is commented out.
+/// Returns the inventory for a new cluster whose files are in `dir`. The monitor is commented out.
 pub fn render(dir: &Path, base_port: u16) -> Result<String> {
     let (_, template) = TEMPLATE.split_once("\n\n").expect("the template starts with a comment");
     let template = template
@@ -48,7 +48,7 @@ pub fn render(dir: &Path, base_port: u16) -> Result<String> {
     Ok(text)
 }
 
-/// Enables the monitor in a result of [`render`], which the user may have edited.
+/// Enables the monitor in the output of [`render`], which the user may have edited.
 pub fn with_monitor(text: &str) -> String {
     text.split_inclusive('\n').map(|line| line.strip_prefix(NO_MONITOR).unwrap_or(line)).collect()
 }
@@ -59,14 +59,14 @@ pub fn parse(text: &str) -> Result<Inventory> {
         .map_err(file_error("use the inventory", path))
 }
 
-/// Returns a description of each port of the inventory that is in use.
+/// Describes each port in the inventory that is already in use.
 pub fn taken_ports(inventory: &Inventory) -> Vec<String> {
     let mut all = Vec::from_iter(inventory.all_hosts().flat_map(Host::ports).map(|(_, port)| port));
     all.extend(inventory.hosts[0].ssh.port);
     taken(all)
 }
 
-/// Returns the first base port after the default one whose range is free.
+/// Returns the first base port above the default whose whole range is free.
 pub fn free_base_port() -> Option<u16> {
     let mut bases =
         (DEFAULT_BASE_PORT..*BASE_PORTS.end() as u16).step_by(PORT_COUNT.into()).skip(1);

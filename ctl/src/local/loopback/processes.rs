@@ -1,4 +1,4 @@
-//! Finds processes by their command lines, because a pid file is wrong after a reboot.
+//! Finds processes by command line, because pid files are stale after a reboot.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -8,10 +8,10 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::error::{Error, Kind, Result};
 
-/// The time that processes get to exit after a signal.
+/// How long processes have to exit after a signal.
 const EXIT_WITHIN: Duration = Duration::from_secs(30);
 
-/// Returns the processes whose arguments are accepted by `is_wanted`.
+/// Returns the processes whose arguments satisfy `is_wanted`.
 pub(super) fn find(is_wanted: impl Fn(&[String]) -> bool) -> Vec<Process> {
     let all = all_processes().into_iter().flatten().flatten();
     all.filter(|process| process.cmdline().is_ok_and(|arguments| is_wanted(&arguments))).collect()
@@ -21,12 +21,12 @@ fn is_binary_in(dir: &Path, arguments: &[String]) -> bool {
     arguments.first().is_some_and(|binary| Path::new(binary).starts_with(dir))
 }
 
-/// Returns the processes whose binary is below `dir`.
+/// Returns the processes whose binary is under `dir`.
 pub(super) fn started_from(dir: &Path) -> Vec<Process> {
     find(|arguments| is_binary_in(dir, arguments))
 }
 
-/// Returns the `paxos-host watch` processes whose binary is below `dir`.
+/// Returns the `paxos-host watch` processes whose binary is under `dir`.
 pub(super) fn watchers_in(dir: &Path) -> Vec<Process> {
     find(|arguments| {
         is_binary_in(dir, arguments) && arguments.get(1).is_some_and(|it| it == "watch")
@@ -65,10 +65,10 @@ pub(super) async fn stop(roots: &[Process], signal: Signal) -> Result<()> {
         return Ok(());
     }
     Err(Error::new(Kind::Partly, format!("cannot stop the processes {}", left.join(", ")))
-        .hint("`ps` shows their state"))
+        .hint("check their state with `ps`"))
 }
 
-/// A `Process` holds its directory in `/proc` open, so a reused pid does not count.
+/// A `Process` keeps its `/proc` directory open, so a reused pid is not mistaken for it.
 fn is_alive(process: &Process) -> bool {
     process.stat().is_ok_and(|stat| stat.state != 'Z')
 }

@@ -1,4 +1,5 @@
-//! The private sshd. It listens only on 127.0.0.1, and accepts one key of the current account.
+//! The private sshd. It listens only on 127.0.0.1, and accepts a single key for the current
+//! account.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -15,13 +16,13 @@ use crate::error::{Error, Result, file_error};
 use crate::files::write_atomically;
 
 const SSHD: &str = "/usr/sbin/sshd";
-/// The `PATH` of the hosts.
+/// The `PATH` on the hosts.
 pub(super) const HOST_PATH: &str = "/usr/local/bin:/usr/bin:/bin";
 const START_WITHIN: Duration = Duration::from_secs(20);
 
 fn find(dir: &Path) -> Vec<Process> {
     let command = format!("{SSHD} -f {}/sshd_config", dir.display());
-    // sshd rewrites its arguments into one text.
+    // sshd rewrites its arguments into a single string.
     let mut found = processes::find(|arguments| {
         arguments.join(" ").trim_start_matches("sshd: ").starts_with(&command)
     });
@@ -34,12 +35,12 @@ pub fn is_running(dir: &Path) -> bool {
     !find(dir).is_empty()
 }
 
-/// Stops the sshd with its files in `dir`, and its sessions.
+/// Stops the sshd whose files are in `dir`, along with its sessions.
 pub(super) async fn stop(dir: &Path) -> Result<()> {
     processes::stop(&processes::with_descendants(&find(dir)), Signal::TERM).await
 }
 
-/// Creates the keys of the host and of the user in `dir`, unless they exist.
+/// Creates the host key and the user key in `dir` if they do not exist.
 pub async fn create_keys(dir: &Path) -> Result<()> {
     for key in [dir.join("host_key"), dir.join("user_key")] {
         if !key.exists() {
@@ -57,15 +58,15 @@ fn public_key(private_key: &Path) -> Result<String> {
     output(Command::new("ssh-keygen").args(["-y", "-f"]).arg(private_key))
 }
 
-/// Starts the sshd with its keys in `dir`, unless it runs with this `port` already. Returns whether it
-/// has started one.
+/// Starts the sshd with the keys in `dir`, unless it is already running on `port`. Returns true if
+/// it started one.
 pub async fn start(dir: &Path, port: u16) -> Result<bool> {
     let host_key = public_key(&dir.join("host_key"))?;
     write_atomically(&dir.join("known_hosts"), format!("[127.0.0.1]:{port} {host_key}\n"))?;
     let config = config(dir, port, &account()?);
     let [config_file, pid_file, log_file] =
         ["sshd_config", "sshd.pid", "sshd.log"].map(|name| dir.join(name));
-    // sshd writes its pid when it listens.
+    // sshd writes its pid file once it is listening.
     let is_listening = || pid_file.metadata().is_ok_and(|file| file.len() > 0);
     let has_config = fs::read_to_string(&config_file).is_ok_and(|old| old == config);
     if is_running(dir) && is_listening() && has_config {
@@ -77,7 +78,8 @@ pub async fn start(dir: &Path, port: u16) -> Result<bool> {
         let _ = fs::remove_file(old);
     }
     if geteuid().is_root() {
-        // An sshd of root needs this empty directory. Usually the system service creates it.
+        // When run as root, sshd needs this empty directory, which the system service normally
+        // creates.
         let empty = Path::new("/run/sshd");
         fs::create_dir_all(empty).map_err(file_error("create", empty))?;
     }
@@ -91,13 +93,14 @@ pub async fn start(dir: &Path, port: u16) -> Result<bool> {
     if is_listening() {
         return Ok(true);
     }
-    Err(Error::usage("the private sshd has not started")
+    Err(Error::usage("the private sshd did not start")
         .because(crate::local::last_lines(&log_file, 3))
         .hint(format!("if its port is in use, change `port` in {DEFAULT_INVENTORY}")))
 }
 
 fn config(dir: &Path, port: u16, account: &str) -> String {
-    // Without PAM, sshd rejects an account whose password is locked. Only root can see this lock.
+    // Without PAM, sshd rejects an account whose password is locked. Only root can see whether it
+    // is locked.
     let shadow = fs::read_to_string("/etc/shadow").unwrap_or_default();
     let is_locked = shadow.lines().any(|line| line.starts_with(&format!("{account}:!")));
     let (dir, use_pam) = (dir.display(), if is_locked { "yes" } else { "no" });

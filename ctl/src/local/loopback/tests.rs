@@ -1,10 +1,11 @@
 use super::*;
 
-/// A directory that stands for `/var/tmp`, and also holds the checkouts.
+/// A temporary directory that stands in for `/var/tmp` and also holds the checkouts.
 struct Machine(tempfile::TempDir);
 
 impl Machine {
-    /// Returns a machine with a cluster of the checkout `original`, and the directory of this cluster.
+    /// Returns a machine on which the checkout `original` has a cluster, and that cluster's
+    /// directory.
     fn with_cluster() -> (Machine, PathBuf) {
         let machine = Machine(tempfile::tempdir().unwrap());
         machine.sh("mkdir original");
@@ -30,7 +31,7 @@ impl Machine {
 
 #[test]
 fn copy_of_a_checkout_leaves_the_cluster_of_the_original_alone() {
-    // The original may have lost its link to `git clean`, or may come from release 0.3.
+    // The original may have lost its symlink to `git clean`, or may date from release 0.3.
     for then in ["true", "rm -r original/.run", "rm paxos-ssh-*/checkout"] {
         let (machine, dir) = Machine::with_cluster();
         machine.sh(&format!("cp -a original copy; {then}"));
@@ -45,7 +46,8 @@ fn copy_of_a_checkout_leaves_the_cluster_of_the_original_alone() {
 
 #[test]
 fn moved_checkout_keeps_its_cluster_and_a_new_clone_gets_another() {
-    // Outside of its previous parent, a checkout is known only after its next `make ssh_up`.
+    // A checkout moved to a different parent directory is recognized only after its next
+    // `make ssh_up`.
     for (moved, is_started) in [("renamed", false), ("renamed", true), ("far/away", true)] {
         let (machine, dir) = Machine::with_cluster();
         machine.sh(&format!("mkdir far; mv original {moved}"));
@@ -78,6 +80,6 @@ fn link_to_any_other_directory_is_rejected() {
     for target in [dir.join(".."), dir.join("hosts"), machine.0.path().into(), "/".into()] {
         machine.sh(&format!("ln -sfn {} original/{LINK}", target.display()));
         let error = machine.find("original").unwrap_err();
-        assert!(error.to_string().contains("does not lead to a cluster"), "{error}");
+        assert!(error.to_string().contains("does not point to a `make ssh_up` cluster"), "{error}");
     }
 }

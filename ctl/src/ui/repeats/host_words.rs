@@ -1,9 +1,11 @@
-//! Replaces the name, the addresses and the HTTP port of a known host in free text. Such text quotes
-//! ssh, the operating system and the nodes, which do not give these words as values.
+//! Replaces a known host's name, addresses and HTTP port in free-form text. Such text is quoted
+//! from ssh, the operating system and the nodes, which do not provide these values in structured
+//! form.
 
 use hosts::Host;
 
-/// Stand for the [`words_of`] a host: the character in a pattern, and the word in a merged message.
+/// The placeholders for each of a host's [`words_of`]: a control character for patterns, and a word
+/// for merged messages.
 const PLACEHOLDERS: [(&str, &str); 4] =
     [("\u{1}", "NODE"), ("\u{2}", "HOST"), ("\u{3}", "HOST"), ("\u{4}", "PORT")];
 
@@ -11,7 +13,8 @@ fn words_of(host: &Host) -> [String; 4] {
     [host.name.clone(), host.address.clone(), host.advertise.clone(), host.http_port.to_string()]
 }
 
-/// Replaces the name, addresses and port of `host` by marks, so that texts of hosts can be compared.
+/// Replaces the name, addresses and port of `host` with placeholders, so that text about different
+/// hosts can be compared.
 pub(super) fn pattern(text: &str, host: &Host) -> String {
     let mut text = text.to_owned();
     for (word, (mark, _)) in words_of(host).iter().zip(PLACEHOLDERS) {
@@ -20,8 +23,8 @@ pub(super) fn pattern(text: &str, host: &Host) -> String {
     text
 }
 
-/// Rewrites a `text` about the first of `hosts` so that it fits all of them. A name, address or port
-/// in which they differ becomes `NODE`, `HOST` or `PORT`.
+/// Rewrites a `text` about the first of `hosts` so that it applies to all of them. A name, address
+/// or port in which they differ becomes `NODE`, `HOST` or `PORT`.
 pub(super) fn generalize(text: &str, hosts: &[&Host]) -> String {
     let mut text = text.to_owned();
     let Some(first) = hosts.first() else { return text };
@@ -37,7 +40,7 @@ pub(super) fn has_name(text: &str, name: &str) -> bool {
     places(text, name).next().is_some()
 }
 
-/// Returns the positions of `word`, except inside longer words: `n1` is not in `n10`.
+/// Returns the positions of whole-word matches of `word`: `n1` does not match in `n10`.
 fn places(text: &str, word: &str) -> impl Iterator<Item = usize> {
     let is_of_word = |c: char| c.is_alphanumeric() || c == '-' || c == '_';
     text.match_indices(word).map(|(at, _)| at).filter(move |at| {

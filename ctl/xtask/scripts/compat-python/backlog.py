@@ -1,7 +1,7 @@
-"""The sizes of the groups `heavy` of `cargo xtask compat`.
+"""Backlog sizes for the `heavy` groups of `cargo xtask compat`.
 
-Operations in bulk get the whole backlog. Operations that need a round trip for each job get only a
-part of it, while the rest waits in the queue.
+Bulk operations process the whole backlog. Operations that need a round trip per job process only
+part of it, while the rest stays in the queue.
 """
 
 import os
@@ -32,5 +32,5 @@ def fill(client, add, count=BACKLOG):
 
 
 def middle(jobs):
-    """The jobs to cancel. The search for them is long from both ends of a list."""
+    """The jobs to cancel. They are far from both ends of the list, so finding them takes a long scan."""
     return jobs[len(jobs) // 2 :][:CANCELLED]

@@ -1,7 +1,7 @@
-"""The fixtures of the groups `libraries` and `heavy` of `cargo xtask compat`.
+"""Fixtures for the `libraries` and `heavy` groups of `cargo xtask compat`.
 
-Each test is a quickstart of one library. It also checks an effect in the store, because some
-libraries hide errors. A test imports its library itself, so a broken package fails only one test.
+Each test runs one library's quickstart. It also checks the effect on the store, because some
+libraries hide errors. Each test imports its own library, so a broken package fails only that test.
 """
 
 import asyncio
@@ -51,7 +51,7 @@ def client(url):
 
 @pytest.fixture(scope="session")
 def django_caches(url, host, port):
-    """Configures Django, which is possible only once in a process, and returns its caches."""
+    """Configures Django, which is possible only once per process, and returns its caches."""
     import django
     from django.conf import settings
     from django.core.cache import caches

@@ -15,9 +15,9 @@ async def add(queue, count, **options):
     return ids
 
 
-async def work_off(url, count):
-    """Runs a worker until it has completed `count` jobs. Returns the ids of all that it has started."""
-    # A closed worker can still take jobs until its event loop ends.
+async def process_jobs(url, count):
+    """Runs a worker until it has completed `count` jobs. Returns the ids of all jobs that it started."""
+    # A closed worker can still take jobs until its event loop exits.
     return await asyncio.to_thread(asyncio.run, run_worker(url, count))
 
 
@@ -46,7 +46,7 @@ async def test_bullmq(url, client):
     for job_id in middle(ids):
         assert await queue.remove(job_id) == 1
     assert await queue.getWaitingCount() == BACKLOG - CANCELLED
-    started = await work_off(url, WORKED)
+    started = await process_jobs(url, WORKED)
     assert len(set(started)) == len(started)
     assert len(await queue.clean(0, BACKLOG // 10, "wait")) == BACKLOG // 10
     await queue.drain()
@@ -57,7 +57,7 @@ async def test_bullmq(url, client):
 
 
 async def test_bullmq_bulk_is_added_once(host, port):
-    """This connection has the default timeout. After 5 s, the library would send the transaction again."""
+    """This connection has the default timeout. After 5 s, the library would resend the transaction."""
     queue = Queue("jobs", {"connection": {"host": host, "port": port}})
     count = scaled(25_000)
     await queue.addBulk([{"name": "job", "data": {"n": n}} for n in range(count)])
@@ -68,17 +68,17 @@ async def test_bullmq_bulk_is_added_once(host, port):
 async def test_bullmq_delayed_jobs(url):
     queue = Queue("jobs", {"connection": url})
     ids = await add(queue, BACKLOG, delay=3_600_000)
-    # A negative grace also selects jobs that are due in the future. The limit 0 means all in one script.
+    # A negative grace also selects jobs that are due in the future. A limit of 0 cleans all jobs in one script.
     assert sorted(await queue.clean(-7_200_000, 0, "delayed")) == sorted(ids)
     assert await queue.getDelayedCount() == 0
     await queue.close()
 
 
 async def test_bullmq_remove_on_complete(url, client):
-    """The completion of one job removes nearly all earlier jobs."""
+    """Completing one job removes nearly all earlier jobs."""
     queue = Queue("jobs", {"connection": url})
     [first] = await add(queue, 1)
-    await work_off(url, 1)
+    await process_jobs(url, 1)
 
     # A worker would need minutes to complete that many jobs.
     def copy_completed(pipeline, id):
@@ -87,7 +87,7 @@ async def test_bullmq_remove_on_complete(url, client):
 
     fill(client, copy_completed, scaled(50_000))
     last = await add(queue, 1, removeOnComplete=scaled(1000), attempts=3)
-    assert await work_off(url, 1) == last
+    assert await process_jobs(url, 1) == last
     assert await queue.getJobCounts("completed", "failed") == {"completed": scaled(1000), "failed": 0}
     assert len(client.keys("bull:jobs:*[0-9]")) == scaled(1000)
     await queue.close()

@@ -1,4 +1,4 @@
-"""Laravel's queue with a large backlog of jobs of 1 KB. It reports a failed script as "no job"."""
+"""Laravel's queue with a large backlog of 1 KB jobs. Laravel reports a failed script as "no job"."""
 
 import subprocess
 from pathlib import Path
@@ -9,8 +9,8 @@ from backlog import BACKLOG, CANCELLED, WORKED, scaled
 
 @pytest.fixture
 def laravel(port):
-    program = Path(__file__).parent.parent / "compat-laravel.php"
-    return lambda action, count=0: int(subprocess.check_output(["php", program, str(port), action, str(count)]))
+    script = Path(__file__).parent.parent / "compat-laravel.php"
+    return lambda action, count=0: int(subprocess.check_output(["php", script, str(port), action, str(count)]))
 
 
 def test_laravel(laravel, client):

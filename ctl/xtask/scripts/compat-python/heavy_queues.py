@@ -1,7 +1,7 @@
 """The queues of test_queues.py with a large backlog, and other large requests.
 
-Each test adds jobs, cancels some if the library can, works some off, and removes the rest. Most
-libraries cannot add jobs in bulk. Then the test sends the library's messages through a pipeline.
+Each test adds jobs, cancels some if the library supports it, processes some, and removes the rest. Most
+libraries cannot add jobs in bulk. For those, the test sends the library's messages through a pipeline.
 """
 
 import operator
@@ -113,7 +113,7 @@ def test_dramatiq(url, client):
     while dead.do_fetch("jobs", BACKLOG):
         pass
     assert client.llen("dramatiq:jobs") == 0
-    # The maintenance of the next worker puts these jobs back.
+    # The next worker's maintenance run requeues these jobs.
     broker = RedisBroker(url=url, maintenance_chance=1_000_000, heartbeat_timeout=0)
     client.zadd("dramatiq:__heartbeats__", {dead.broker_id: 0})
     broker.do_qsize("jobs")
@@ -146,7 +146,7 @@ async def test_arq(url, client):
     for id in IDS[:CANCELLED]:
         with suppress(TimeoutError):
             await Job(id, pool).abort(timeout=0, poll_delay=0)
-    # arq counts the jobs of a burst only roughly.
+    # arq counts the jobs in a burst only approximately.
     options = {"burst": True, "max_burst_jobs": 2 * WORKED, "allow_abort_jobs": True, "poll_delay": 0.01}
     worker = Worker([func(add, name="add")], redis_pool=pool, handle_signals=False, **options)
     await worker.main()
@@ -190,7 +190,7 @@ async def test_taskiq_redis(url, client):
     broker = RedisStreamBroker(url, xread_count=None, maxlen=1, approximate=False)
     await broker.startup()
     fill(client, lambda pipeline, id: pipeline.xadd("taskiq", {"data": id.ljust(200)}))
-    # Without a count, one reply has the whole backlog.
+    # Without a count, a single reply contains the whole backlog.
     messages = broker.listen()
     for id in IDS[:WORKED]:
         message = await anext(messages)
@@ -223,7 +223,7 @@ def test_apscheduler(host, port, client):
     fill(client, add)
     for id in middle(IDS):
         scheduler.remove_job(id)
-    # As the scheduler does: it reads all due jobs with one command, and removes them one by one.
+    # Like the scheduler, read all due jobs with one command and remove them one at a time.
     due = store.get_due_jobs(first.next_run_time)
     assert len(due) == BACKLOG - CANCELLED
     for job in due[:WORKED]:

@@ -1,4 +1,4 @@
-"""A plugin of pytest that applies the exceptions, and prints the same lines as compat.tcl.
+"""A pytest plugin that applies the exceptions and prints the same lines as compat.tcl.
 
 The name of a test is `FILE::FUNCTION`, such as `test_commands::test_blpop`.
 """
@@ -49,7 +49,7 @@ class Report:
                 item.add_marker(pytest.mark.skip(reason))
 
     def pytest_runtest_logreport(self, report):
-        """Receives the setup, the call and the teardown of a test. The first failure counts."""
+        """Receives a test's setup, call and teardown reports. The first failure counts."""
         test = report.nodeid
         if test in self.results and self.results[test][0] != "passed":
             return
@@ -59,7 +59,7 @@ class Report:
             crash = getattr(report.longrepr, "reprcrash", None)
             self.results[test] = ("failed", crash.message if crash else report.longreprtext)
         elif report.skipped:
-            # The suite itself skips the tests of newer releases of Redis. The table omits them.
+            # The suite itself skips tests for newer Redis releases. The table omits them.
             reason = self.reason("skip", test)
             is_excepted = reason is not None and reason in report.longreprtext
             self.results[test] = ("excepted", reason) if is_excepted else ("skipped", "")
@@ -70,6 +70,6 @@ class Report:
         print()
         for test, (result, detail) in self.results.items():
             print(result, name_of(test), re.sub(r"[^ -~]+", " ", detail)[:300], sep="\t")
-        # Any other exit code than 0 then means that pytest has not reached the end.
+        # With this, a nonzero exit code always means that pytest did not finish.
         if session.exitstatus == pytest.ExitCode.TESTS_FAILED:
             session.exitstatus = pytest.ExitCode.OK

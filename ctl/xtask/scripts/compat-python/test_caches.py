@@ -9,7 +9,7 @@ import redis.asyncio
 
 
 def wait_until(condition):
-    """The time limit of the test ends an endless wait."""
+    """Relies on the test's timeout if the condition never holds."""
     while not condition():
         time.sleep(0.05)
 
@@ -62,7 +62,7 @@ def test_redis_py_cache(url, client, monkeypatch):
     from redis.cache import CacheConfig
 
     client.set("color", "red")
-    # The cache of redis-py 5 does not work with hiredis, which another library installs.
+    # The client-side cache in redis-py 5 does not work with hiredis, which another library installs.
     monkeypatch.setattr("redis.connection.HIREDIS_AVAILABLE", False)
     with redis.Redis.from_url(url, protocol=3, cache_config=CacheConfig(), parser_class=_RESP3Parser) as cached:
         assert cached.get("color") == b"red"
@@ -110,7 +110,7 @@ def test_django_redis(django_caches, client):
     cache.set("visits", 1, 600)
     assert cache.incr("visits") == 2
     assert 0 < cache.ttl("visits") <= 600
-    # Only the script of `incr` can create a key. The code that runs after an error cannot.
+    # Only the Lua script behind `incr` can create a key. The fallback that runs after an error cannot.
     assert cache.incr("new", ignore_key_check=True) == 1
     with cache.lock("lock"):
         assert not cache.lock("lock").acquire(blocking=False)

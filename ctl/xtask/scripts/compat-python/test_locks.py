@@ -7,7 +7,7 @@ import redis.asyncio
 
 
 def check_lock(first, second):
-    """Checks two objects for the same lock, which have the methods of `threading.Lock`."""
+    """Checks two handles to the same lock. Both must have the `threading.Lock` interface."""
     assert first.acquire(blocking=False)
     assert not second.acquire(blocking=False)
     first.release()

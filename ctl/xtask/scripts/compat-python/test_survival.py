@@ -1,4 +1,4 @@
-"""Four processes use a library at a follower or a gateway, and one of them kills the leader with SIGKILL."""
+"""Four processes use a library through a follower or a gateway, and one of them kills the leader with SIGKILL."""
 
 import multiprocessing
 import os
@@ -21,10 +21,10 @@ class Cluster:
 
 @pytest.fixture
 def cluster(url):
-    """Finds the current roles. The test must kill the leader, and then this fixture starts it again."""
+    """Finds the current roles. The test must kill the leader, and this fixture restarts it afterwards."""
     if "PAXOSCTL" not in os.environ:
         pytest.skip("redis-server has no leader")
-    # A gateway refuses CLUSTER.
+    # A gateway rejects CLUSTER.
     node = redis.Redis("127.0.0.1", int(os.environ["COMPAT_NODE_PORT"]))
     nodes = node.execute_command("CLUSTER", "SLOTS")[0][2:]
     leader_url, follower_url, *_ = [f"redis://{host.decode()}:{port}" for host, port, *_ in nodes]
@@ -32,7 +32,7 @@ def cluster(url):
     pid = leader.info("server")["process_id"]
     yield Cluster(pid, url if os.environ.get("COMPAT_GATEWAY") else follower_url)
     subprocess.run([os.environ["PAXOSCTL"], "start"], check=True)
-    assert leader.info("server")["process_id"] != pid, "the test has not killed the leader"
+    assert leader.info("server")["process_id"] != pid, "the test did not kill the leader"
 
 
 def run_in_processes(work):
@@ -70,7 +70,7 @@ def test_incr_through_failover(cluster):
 
 def test_lock_through_failover(cluster, tmp_path):
     client = redis.Redis.from_url(cluster.url)
-    # The file system is the witness: `mkdir` fails while another holder has the folder.
+    # The file system verifies mutual exclusion: `mkdir` fails while another process holds the lock.
     held = tmp_path / "held"
 
     def work():

@@ -1,4 +1,4 @@
-"""Runs the programs of the folder `programs`, and replaces those that no longer work."""
+"""Runs the clients in programs/, and restarts any that exit or get stuck."""
 
 import os
 import sys
@@ -9,8 +9,8 @@ from pathlib import Path
 
 from processes import Failure, Process, happens_within
 
-PROGRAMS = Path(__file__).parent / "programs"
-# A client is stuck if it has no success for this time, although the store is healthy.
+CLIENTS_DIR = Path(__file__).parent / "programs"
+# A client is stuck if it makes no progress for this long while the store is healthy.
 STUCK_AFTER_SECONDS = 20
 
 
@@ -30,22 +30,22 @@ QUEUES = {
     "bullmq": Library(_python("bullmq_jobs.py", "producer"), _python("bullmq_jobs.py", "worker")),
     "sidekiq": Library(["ruby", "sidekiq_jobs.rb"], ["sidekiq", "-r", "./sidekiq_jobs.rb", "-c", "1"]),
 }
-# Each writer adds numbers to the list with its name.
+# Each writer appends numbers to a list named after it.
 WRITERS = {name: Library(_python(f"{name}.py"), None) for name in ["writes", "impatient", "newcomer"]}
 LIBRARIES = {**QUEUES, "lock": Library(None, _python("lock.py")), **WRITERS}
 
 
 class Client:
-    """A program with a supervisor, which starts it again when it ends, as systemd would."""
+    """A supervised client process that is restarted when it exits, as under systemd."""
 
-    def __init__(self, library, name, command, folder, environment):
+    def __init__(self, library, name, command, directory, environment):
         self.library = library
         self.name = name
         self.command = command
-        self.log = folder / f"{library}-{name}.log"
+        self.log = directory / f"{library}-{name}.log"
         self.environment = {**os.environ, **environment, "LIBRARY": library, "CLIENT": name}
-        # When the program has last ended by itself.
-        self.ended_at = 0
+        # When the process last exited on its own.
+        self.exited_at = 0
         self._is_closed = False
         self._lock = threading.Lock()
         self._start()
@@ -53,16 +53,16 @@ class Client:
 
     def restart(self):
         with self._lock:
-            self._process.end()
+            self._process.stop()
             self._start()
 
     def close(self):
         with self._lock:
             self._is_closed = True
-            self._process.end()
+            self._process.stop()
 
     def _start(self):
-        self._process = Process(self.command, self.log, cwd=PROGRAMS, env=self.environment)
+        self._process = Process(self.command, self.log, cwd=CLIENTS_DIR, env=self.environment)
 
     def _supervise(self):
         while True:
@@ -70,10 +70,10 @@ class Client:
             with self._lock:
                 if self._is_closed:
                     return
-                if self._process.has_ended():
-                    self.ended_at = time.monotonic()
-                    # Its children may still run.
-                    self._process.end()
+                if self._process.has_exited():
+                    self.exited_at = time.monotonic()
+                    # Its children may still be running.
+                    self._process.stop()
                     self._start()
 
 
@@ -89,20 +89,20 @@ class Clients:
             library = LIBRARIES[name]
             if library.worker:
                 for worker in ["worker1", "worker2"]:
-                    self.workers.append(Client(name, worker, library.worker, store.folder, environment))
+                    self.workers.append(Client(name, worker, library.worker, store.directory, environment))
             if library.producer:
-                self.producers.append(Client(name, "producer", library.producer, store.folder, environment))
+                self.producers.append(Client(name, "producer", library.producer, store.directory, environment))
         self.all = self.producers + self.workers
 
     def wait_for_success(self, clients):
-        began = time.monotonic()
-        if not happens_within(60, lambda: not self._idle(clients, began)):
-            logs = ", ".join(client.log.name for client in self._idle(clients, began))
-            raise Failure(f"some clients do not start to work; see {logs}")
+        started_at = time.monotonic()
+        if not happens_within(60, lambda: not self._idle(clients, started_at)):
+            logs = ", ".join(client.log.name for client in self._idle(clients, started_at))
+            raise Failure(f"some clients are not making progress; see {logs}")
 
     def replace_stuck(self):
-        """Returns the stuck clients, when all clients work again."""
-        # The producers are first, because a worker without jobs would seem to be stuck.
+        """Restarts the stuck clients, and returns them once all clients are working again."""
+        # Producers come first, because a worker without jobs would appear to be stuck.
         return self._replace_stuck(self.producers) + self._replace_stuck(self.workers)
 
     def stop_producers(self):
@@ -114,9 +114,9 @@ class Clients:
             client.close()
 
     def _replace_stuck(self, clients):
-        began = time.monotonic()
-        happens_within(STUCK_AFTER_SECONDS, lambda: not self._idle(clients, began))
-        stuck = self._idle(clients, began)
+        started_at = time.monotonic()
+        happens_within(STUCK_AFTER_SECONDS, lambda: not self._idle(clients, started_at))
+        stuck = self._idle(clients, started_at)
         for client in stuck:
             client.restart()
         self.wait_for_success(stuck)

@@ -1,4 +1,4 @@
-"""This cluster, with its default settings. `paxosctl` installs it through ssh, as on real hosts."""
+"""This cluster, with its default settings. `paxosctl` installs it over ssh, as on real hosts."""
 
 import json
 import os
@@ -8,12 +8,12 @@ import signal
 from contextlib import suppress
 from pathlib import Path
 
-from network import CLIENTS_ADDRESS, PORT, SPARE, Host, page
+from network import CLIENTS_ADDRESS, PORT, SPARE, Host, http_get
 from processes import Failure, Process, run, wait_until
 from store import Store
 
 HTTP_PORT = 7381
-# The user and the group of the nodes.
+# The uid and gid that the nodes run as.
 ACCOUNT = 65534
 
 PASSWD = f"""\
@@ -24,7 +24,7 @@ paxos:*:{ACCOUNT}:{ACCOUNT}::/mnt:/bin/sh
 
 INVENTORY = """\
 schema = 1
-cluster = {{ name = "failover", binary = "{programs}/paxos-node" }}
+cluster = {{ name = "failover", binary = "{bin_dir}/paxos-node" }}
 security = {{ scrape_from = ["{clients}/32"] }}
 
 [defaults]
@@ -45,42 +45,42 @@ address = "{host.address}"
 class Cluster(Store):
     sentinel_port = PORT
 
-    def __init__(self, folder, programs, fixed_host=None):
-        super().__init__(folder)
-        self.programs = programs
+    def __init__(self, directory, bin_dir, fixed_host=None):
+        super().__init__(directory)
+        self.bin_dir = bin_dir
         self.fixed_host = fixed_host
-        self._inventory = folder / "inventory.toml"
+        self._inventory = directory / "inventory.toml"
         self._sshds = {}
         self._node_pids = {}
 
     def create(self):
-        # One key serves the login and all hosts.
-        run("ssh-keygen", "-t", "ed25519", "-N", "", "-f", self.folder / "key")
-        (self.folder / "known_hosts").write_text("* " + (self.folder / "key.pub").read_text())
-        self._inventory.write_text(INVENTORY.format(programs=self.programs, clients=CLIENTS_ADDRESS))
+        # A single key serves as both the login key and every host key.
+        run("ssh-keygen", "-t", "ed25519", "-N", "", "-f", self.directory / "key")
+        (self.directory / "known_hosts").write_text("* " + (self.directory / "key.pub").read_text())
+        self._inventory.write_text(INVENTORY.format(bin_dir=self.bin_dir, clients=CLIENTS_ADDRESS))
         for host in self.voters:
             self._add_host(host)
         self._paxosctl("up")
         self.password = json.loads(self._paxosctl("user", "add", "app", "--output", "json"))["password"]
 
     def start(self, host):
-        """Starts the watcher of the node, as the boot of its host would."""
+        """Starts the node's host agent, as a host boot would."""
         enter = ["nsenter", f"--target={self._sshds[host].pid}", "--mount", "--net", f"-S{ACCOUNT}", f"-G{ACCOUNT}"]
-        Process([*enter, "/mnt/deploy/paxos-host", "watch", "/mnt/deploy"], self.folder / f"{host.name}.log")
+        Process([*enter, "/mnt/deploy/paxos-host", "watch", "/mnt/deploy"], self.directory / f"{host.name}.log")
 
     def stop(self, host, how=signal.SIGKILL):
-        """Sends the signal to the watcher, whose node ends in the same way."""
+        """Sends the signal to the host agent, whose node then terminates in the same way."""
         node = self.node_pid(host)
-        watcher = int(Path(f"/proc/{node}/stat").read_text().split()[3])
-        ends = [os.pidfd_open(node), os.pidfd_open(watcher)]
-        # After SIGTERM, a watcher would start its node again.
-        os.kill(watcher, signal.SIGINT if how == signal.SIGTERM else how)
-        for end in ends:
-            # With many idle clients, the number of this file is too high for `select.select`.
+        agent = int(Path(f"/proc/{node}/stat").read_text().split()[3])
+        pidfds = [os.pidfd_open(node), os.pidfd_open(agent)]
+        # On SIGTERM, the agent would restart its node.
+        os.kill(agent, signal.SIGINT if how == signal.SIGTERM else how)
+        for pidfd in pidfds:
+            # With many idle clients, this file descriptor is too high for `select.select`.
             poller = select.poll()
-            poller.register(end, select.POLLIN)
-            wait_until(f"the node of {host.name} ends", lambda poller=poller: poller.poll(1000))
-            os.close(end)
+            poller.register(pidfd, select.POLLIN)
+            wait_until(f"the node on {host.name} exits", lambda poller=poller: poller.poll(1000))
+            os.close(pidfd)
         del self._node_pids[host]
 
     def send_signal(self, host, number):
@@ -91,9 +91,9 @@ class Cluster(Store):
             for pid in host.pids():
                 with suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
-            wait_until(f"all processes of {host.name} end", lambda host=host: not host.pids())
+            wait_until(f"all processes on {host.name} exit", lambda host=host: not host.pids())
             with suppress(FileNotFoundError):
-                (self.folder / host.name / "data/trace").rename(self.folder / f"{host.name}-trace")
+                (self.directory / host.name / "data/trace").rename(self.directory / f"{host.name}-trace")
 
     def leader_according_to(self, host):
         leader = _status(host).get("leader")
@@ -101,23 +101,23 @@ class Cluster(Store):
 
     def is_healthy(self):
         for host in self.voters:
-            if page(host.address, HTTP_PORT, "/readyz") is None:
+            if http_get(host.address, HTTP_PORT, "/readyz") is None:
                 return False
             connected = [peer for peer in _status(host).get("peers", []) if peer["connected"]]
             if len(connected) < len(self.voters) - 1:
                 return False
         return all(self.node_pid(host) for host in self.voters)
 
-    def ask_for_new_leader(self):
+    def request_failover(self):
         leader = self.wait_for_leader()
         successor = next(host for host in self.voters if host not in [leader, self.fixed_host])
         self._paxosctl("member", "lead", successor.name)
 
     def restart(self):
-        former = {self.node_pid(host) for host in self.voters}
+        previous = {self.node_pid(host) for host in self.voters}
         self._paxosctl("restart", "--label", "kind=node")
         self._node_pids.clear()
-        if any(self.node_pid(host) in former for host in self.voters):
+        if any(self.node_pid(host) in previous for host in self.voters):
             raise Failure("the fault had no effect: a node was not restarted")
 
     def replace(self, host):
@@ -126,40 +126,40 @@ class Cluster(Store):
         self.voters.remove(host)
         self.voters.append(SPARE)
         if _status(host):
-            raise Failure(f"the fault had no effect: {host.name} answers although it is replaced")
+            raise Failure(f"the fault had no effect: {host.name} still responds after being replaced")
 
     def _paxosctl(self, *arguments):
-        return run(self.programs / "paxosctl", "--inventory", self._inventory, "--yes", *arguments)
+        return run(self.bin_dir / "paxosctl", "--inventory", self._inventory, "--yes", *arguments)
 
     def _add_host(self, host):
         self._sshds[host] = self._add_machine(host.name, host.inside(), HOST.format(host=host))
 
     def _add_machine(self, name, enter, table):
-        """Starts and returns the sshd of a machine, and adds its table to the inventory.
+        """Starts and returns a machine's sshd, and adds its table to the inventory.
         `enter` is the prefix for commands on this machine."""
-        folder = self.folder / name
-        folder.mkdir()
-        (folder / "passwd").write_text(PASSWD)
+        directory = self.directory / name
+        directory.mkdir()
+        (directory / "passwd").write_text(PASSWD)
         for key in ["key", "key.pub"]:
-            shutil.copy(self.folder / key, folder)
-        for path in [folder, folder / "passwd", folder / "key.pub"]:
+            shutil.copy(self.directory / key, directory)
+        for path in [directory, directory / "passwd", directory / "key.pub"]:
             os.chown(path, ACCOUNT, ACCOUNT)
-        sshd = Process([*enter, Path(__file__).parent / "host.sh", folder], self.folder / f"{name}-sshd.log")
+        sshd = Process([*enter, Path(__file__).parent / "host.sh", directory], self.directory / f"{name}-sshd.log")
         listeners = [*enter, "ss", "--tcp", "--listening", "--no-header", "sport", ":22"]
-        wait_until(f"the sshd of {name} listens", lambda: run(*listeners))
+        wait_until(f"sshd on {name} is listening", lambda: run(*listeners))
         with self._inventory.open("a") as inventory:
             inventory.write(table)
         return sshd
 
     def node_pid(self, host):
-        """Fails after a crash of the node, also if its watcher has started it again."""
+        """Fails if the node crashed, even if its agent has restarted it."""
         for pid in host.pids():
             with suppress(FileNotFoundError, ProcessLookupError):
                 is_node = Path(f"/proc/{pid}/comm").read_text() == "paxos-node\n"
                 if is_node and self._node_pids.setdefault(host, pid) == pid:
                     return pid
-        raise Failure(f"the node of {host.name} has ended by itself")
+        raise Failure(f"the node on {host.name} exited unexpectedly")
 
 
 def _status(host):
-    return json.loads(page(host.address, HTTP_PORT, "/status") or "{}")
+    return json.loads(http_get(host.address, HTTP_PORT, "/status") or "{}")

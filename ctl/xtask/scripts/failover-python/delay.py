@@ -1,7 +1,7 @@
-"""Holds each packet of the netfilter queue 0 for some time: delay.py SECONDS.
+"""Delays every packet in netfilter queue 0: delay.py SECONDS.
 
-This replaces netem, which the kernels of many virtual machines lack. The packets stay in the kernel.
-The constants are those of linux/netfilter/nfnetlink_queue.h.
+This replaces netem, which many virtual machine kernels do not include. The packets stay in the kernel.
+The constants come from linux/netfilter/nfnetlink_queue.h.
 """
 
 import queue
@@ -40,7 +40,7 @@ threading.Thread(target=release, daemon=True).start()
 while True:
     message = kernel.recv(4096)
     if struct.unpack_from("=H", message, 4) != (MSG_PACKET,):
-        sys.exit(f"error: the kernel has refused a request: {message.hex()}")
-    # The first attribute begins with the id.
+        sys.exit(f"error: the kernel rejected a request: {message.hex()}")
+    # The first attribute starts with the packet id.
     (packet_id,) = struct.unpack_from("!I", message, 24)
     held.put((time.monotonic() + float(sys.argv[1]), packet_id))

@@ -1,4 +1,4 @@
-"""Injects one fault after the other into a store while all clients work, and counts the damage."""
+"""Injects a series of faults into a store while all clients are running, and measures the impact."""
 
 import time
 from collections import Counter
@@ -12,28 +12,28 @@ from sickness import Slowdown
 
 
 @dataclass
-class Damage:
-    """What one fault has done to one library."""
+class Impact:
+    """The impact of one fault on one library."""
 
     # Jobs that were acknowledged to the producer, but never executed. For a writer: missing elements.
     lost: int = 0
-    # Jobs that were executed more than once. For `lock`: turns that two holders have had.
+    # Jobs that were executed more than once. For `lock`: turn numbers that two holders both used.
     # For a writer: repeated elements.
     twice: int = 0
-    # Clients that still ran, but did no more work.
+    # Clients that kept running but stopped making progress.
     stuck: int = 0
-    # Clients that have ended by themselves, once or more often.
+    # Clients that exited on their own at least once.
     crashed: int = 0
-    # How often each error has reached a program or its log.
+    # How often each error reached the application or its log.
     errors: Counter = field(default_factory=Counter)
-    # Failed requests that redis-py has repeated without an error. Celery and Sidekiq do not tell.
-    # With a gateway, `Round.closed` tells it for all libraries.
+    # Failed requests that redis-py retried without raising an error. Celery and Sidekiq do not report retries.
+    # With a gateway, `Round.closed` reveals them for all libraries.
     retries: int = 0
     # The longest time between two executed jobs, in seconds.
     pause: float = 0
 
     def counts(self):
-        """Returns the counts that are not 0 as a text."""
+        """Formats the nonzero counts as a string."""
         names = ["lost", "twice", "stuck", "crashed", "retries"]
         counts = {name: getattr(self, name) for name in names} | {"errors": self.errors.total()}
         return ", ".join(f"{name} {count}" for name, count in counts.items() if count)
@@ -41,22 +41,22 @@ class Damage:
 
 @dataclass
 class Round:
-    """One fault, and the time until all clients work again."""
+    """One fault, and the time until all clients are working again."""
 
     fault: str
-    began: float
+    started_at: float
     ended: float
-    # The damage of each library.
-    damage: dict
-    # Only the faults of sickness.py measure this.
+    # The impact on each library.
+    impact: dict
+    # Only the faults in sickness.py measure this.
     slowdown: Slowdown | None
-    # Connections of clients that a gateway has closed. Libraries can hide this by a new connection.
+    # Client connections that the gateway closed. Libraries can hide this by reconnecting.
     closed: int = 0
-    # Executed writes whose replies a gateway has got from another node. A plain proxy would repeat them.
+    # Executed writes whose replies the gateway recovered from another node. A plain proxy would execute them twice.
     recovered: int = 0
 
     def pause(self):
-        return max(damage.pause for damage in self.damage.values())
+        return max(impact.pause for impact in self.impact.values())
 
 
 def run(store, faults, libraries):
@@ -89,32 +89,32 @@ def run(store, faults, libraries):
 def _run_round(store, clients, libraries, name, fault):
     _wait_for_empty_queues(clients.witness, libraries)
     print(f"  {name}", flush=True)
-    damage = {library: Damage() for library in libraries}
-    began = time.monotonic()
+    impact = {library: Impact() for library in libraries}
+    started_at = time.monotonic()
     slowdown = fault(store)
     store.settle()
     for client in clients.replace_stuck():
-        damage[client.library].stuck += 1
+        impact[client.library].stuck += 1
     for client in clients.all:
-        if client.ended_at > began:
-            damage[client.library].crashed += 1
-    return Round(name, began, time.monotonic(), damage, slowdown)
+        if client.exited_at > started_at:
+            impact[client.library].crashed += 1
+    return Round(name, started_at, time.monotonic(), impact, slowdown)
 
 
 def _wait_for_empty_queues(witness, libraries):
-    """Waits until each queue has executed a job that was sent after this call. A fault would do more
-    damage to workers that still catch up."""
-    began = time.monotonic()
+    """Waits until each queue has executed a job that was sent after this call. A fault would have more
+    impact on workers that are still catching up."""
+    started_at = time.monotonic()
 
     def lagging():
-        recent = [event for event in witness.events() if event.time > began]
+        recent = [event for event in witness.events() if event.time > started_at]
         sent = {(event.library, event.detail) for event in recent if event.kind == "acknowledged"}
         done = {(event.library, event.detail) for event in recent if event.kind == "executed"}
         caught_up = {library for library, _job in sent & done}
         return [library for library in libraries if library in QUEUES and library not in caught_up]
 
     if not happens_within(60, lambda: not lagging()):
-        raise Failure(f"the workers of {', '.join(lagging())} do not catch up; select fewer libraries")
+        raise Failure(f"the workers of {', '.join(lagging())} are not catching up; select fewer libraries")
 
 
 def are_queues_idle(witness):
@@ -122,35 +122,35 @@ def are_queues_idle(witness):
 
 
 def _count(rounds, library, events, written):
-    def damage_at(moment):
-        """Events before the first fault count for it too, so that none is hidden."""
-        begun = [round for round in rounds if round.began <= moment]
-        return (begun[-1] if begun else rounds[0]).damage[library]
+    def impact_at(moment):
+        """Events before the first fault are attributed to it, so that none are hidden."""
+        begun = [round for round in rounds if round.started_at <= moment]
+        return (begun[-1] if begun else rounds[0]).impact[library]
 
     executions = {}
     for event in events:
         if event.kind == "executed":
             executions.setdefault(event.detail, []).append(event.time)
         elif event.kind == "error":
-            damage_at(event.time).errors[event.detail] += 1
+            impact_at(event.time).errors[event.detail] += 1
         elif event.kind == "retry":
-            damage_at(event.time).retries += 1
+            impact_at(event.time).retries += 1
 
     for times in executions.values():
         if len(times) > 1:
-            damage_at(times[0]).twice += 1
+            impact_at(times[0]).twice += 1
 
     acknowledgements = [event for event in events if event.kind == "acknowledged"]
     found = written if library in WRITERS else executions
     for event in acknowledgements:
         if event.detail not in found:
-            damage_at(event.time).lost += 1
+            impact_at(event.time).lost += 1
         elif library in WRITERS and written[event.detail] > 1:
-            damage_at(event.time).twice += 1
+            impact_at(event.time).twice += 1
 
     progress = "acknowledged" if library in WRITERS else "executed"
     times = sorted(event.time for event in events if event.kind == progress)
     for earlier, later in pairwise(times):
-        if rounds[0].began < later < rounds[-1].ended:
-            damage = damage_at(later)
-            damage.pause = max(damage.pause, later - earlier)
+        if rounds[0].started_at < later < rounds[-1].ended:
+            impact = impact_at(later)
+            impact.pause = max(impact.pause, later - earlier)

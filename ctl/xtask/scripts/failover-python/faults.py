@@ -1,7 +1,7 @@
-"""The faults. Each function injects one fault into a healthy store, and repairs it again.
+"""The faults. Each function injects one fault into a healthy store, and then repairs it.
 
-A fault without an effect ends the run: a leader must be replaced, a killed server must have been
-running, a frozen one must be silent, and a filter must have dropped packets.
+A fault that has no effect aborts the run: a leader must be replaced, a killed server must have been
+running, a frozen one must not respond, and a filter must have dropped packets.
 """
 
 import itertools
@@ -14,12 +14,12 @@ import network
 from experiment import are_queues_idle
 from processes import Failure, wait_until
 
-# A failed server stays away this long after its replacement. This is longer than the promised pause,
-# so its return cannot be the reason why work continues in time.
-AWAY_SECONDS = 3
+# A failed server stays down this long after it is replaced as leader. This exceeds the guaranteed maximum pause,
+# so the server's return cannot be the reason that work resumes in time.
+DOWN_SECONDS = 3
 # Longer than the 15 s for which a gateway holds a request.
 OUTAGE_SECONDS = 20
-# The name of the fault after which a gateway promises a shorter pause.
+# The name of the fault after which the gateway guarantees a shorter pause.
 KILLED = "node in use killed"
 
 
@@ -28,40 +28,40 @@ def kill_leader(store):
 
 
 def partition_then_kill(store):
-    """The leader loses the other hosts, and dies half a second later. Clients reach it until then."""
+    """Partitions the leader from the other hosts and kills it half a second later. Clients can reach it until then."""
     leader = store.wait_for_leader()
-    with network.cut_off(leader):
+    with network.partitioned(leader):
         time.sleep(0.5)
         store.stop(leader)
         network.discard_unsent(leader)
-    _stay_away(store, leader, was_leader=True)
+    _stay_down(store, leader, was_leader=True)
     store.start(leader)
 
 
 def planned_failover(store):
-    store.hand_over()
+    store.transfer_leadership()
 
 
 def rolling_restart(store):
-    """Restarts the followers. Then it moves the leadership, and restarts the former leader."""
+    """Restarts the followers, then transfers leadership and restarts the old leader."""
     leader = store.wait_for_leader()
     for host in sorted(store.voters, key=lambda host: host == leader):
         if host == store.wait_for_leader():
-            store.hand_over()
+            store.transfer_leadership()
         store.stop(host, signal.SIGTERM)
         store.start(host)
         wait_until("all servers are healthy", store.is_healthy)
 
 
 def kill_node_of_clients(store):
-    """The server executes the last requests of the clients, but dies before their replies arrive."""
+    """The server executes the clients' last requests, but dies before the replies reach them."""
     host = store.host_of_clients()
     was_leader = host == store.wait_for_leader()
     with network.replies_dropped(host):
         time.sleep(0.3)
         store.stop(host)
         network.discard_unsent(host)
-    _stay_away(store, host, was_leader)
+    _stay_down(store, host, was_leader)
     store.start(host)
 
 
@@ -73,7 +73,7 @@ def outage(store):
         store.stop(host)
     time.sleep(OUTAGE_SECONDS)
     if store.witness.working_since(time.monotonic() - OUTAGE_SECONDS / 2):
-        raise Failure("the fault had no effect: clients work without a majority")
+        raise Failure("the fault had no effect: clients made progress without a majority")
     for host in victims:
         store.start(host)
 
@@ -85,26 +85,26 @@ def outage_with_idle_workers(store):
         store.settle()
 
 
-def update_gateway(store):
-    store.update_gateway()
-    time.sleep(AWAY_SECONDS)
+def upgrade_gateway(store):
+    store.upgrade_gateway()
+    time.sleep(DOWN_SECONDS)
 
 
 def of_other_nodes(count):
-    """Returns faults, with their names, that spare the node of the clients. Three of four hit the leader."""
-    kinds = {"killed": _killed, "frozen": _frozen, "cut off": _cut_off}
+    """Returns (name, fault) pairs that spare the clients' node. Three out of four hit the leader."""
+    kinds = {"killed": _killed, "frozen": _frozen, "partitioned": _partitioned}
     victims = ["leader", "leader", "leader", "follower"]
     pairs = itertools.islice(zip(itertools.cycle(kinds), itertools.cycle(victims)), count)
     return [(f"{victim} {kind}", partial(_fail_other_node, kinds[kind], victim == "leader")) for kind, victim in pairs]
 
 
 def of_node_in_use(count):
-    """Returns faults, with their names, of the node that a gateway uses: kills, freezes and cuts in turn.
-    Two commands of an operator come in the middle, so that later faults can hit the new member."""
+    """Returns (name, fault) pairs for the node that the gateway uses, cycling through kills, freezes and partitions.
+    Two operator commands come in the middle, so that later faults can hit the new member."""
     cuts = {
         "its replies dropped": lambda _store, host: network.replies_dropped(host),
-        "cut off from nodes": _cut_off,
-        "cut off from all": lambda _store, host: network.unplugged(host),
+        "partitioned": _partitioned,
+        "fully isolated": lambda _store, host: network.unplugged(host),
     }
     kinds = []
     for cut in cuts.items():
@@ -121,8 +121,8 @@ def of_node_in_use(count):
 def _fail_node_in_use(failed, store):
     host = store.host_of_clients()
     with failed(store, host):
-        time.sleep(AWAY_SECONDS)
-        store.wait_for_move(host)
+        time.sleep(DOWN_SECONDS)
+        store.wait_for_reroute(host)
 
 
 def _fail_other_node(failed, hits_leader, store):
@@ -134,13 +134,13 @@ def _fail_other_node(failed, hits_leader, store):
 def _fail(store, failed, host):
     was_leader = host == store.wait_for_leader()
     with failed(store, host):
-        _stay_away(store, host, was_leader)
+        _stay_down(store, host, was_leader)
 
 
-def _stay_away(store, host, was_leader):
+def _stay_down(store, host, was_leader):
     if was_leader:
         store.wait_for_leader(other_than=host)
-    time.sleep(AWAY_SECONDS)
+    time.sleep(DOWN_SECONDS)
 
 
 @contextmanager
@@ -155,9 +155,9 @@ def _frozen(store, host):
     store.send_signal(host, signal.SIGSTOP)
     yield
     if store.leader_according_to(host):
-        raise Failure(f"the fault had no effect: {host.name} answers although it is frozen")
+        raise Failure(f"the fault had no effect: {host.name} responds although it is frozen")
     store.send_signal(host, signal.SIGCONT)
 
 
-def _cut_off(_store, host):
-    return network.cut_off(host)
+def _partitioned(_store, host):
+    return network.partitioned(host)

@@ -1,4 +1,4 @@
-"""This cluster, and a gateway with its default settings on the machine of the clients."""
+"""This cluster, and a gateway with its default settings on the clients' machine."""
 
 import filecmp
 import os
@@ -15,7 +15,7 @@ from pathlib import Path
 import redis
 
 from cluster import Cluster
-from network import CLIENTS_ADDRESS, PORT, connections_to, page
+from network import CLIENTS_ADDRESS, PORT, connections_to, http_get
 from processes import Failure, run, wait_until
 
 ADDRESS = "127.0.0.1"
@@ -32,18 +32,18 @@ data_dir = "/mnt/data"
 
 
 class ClusterWithGateway(Cluster):
-    # The programs have their default settings, so they would repeat a job only much later.
+    # The clients use their default settings, so they would retry a job only much later.
     recovery_seconds = 0
     _sshd = None
-    # The process that gets new clients.
+    # The process that accepts new clients.
     _gateway_pid = None
 
-    def __init__(self, folder, programs, idle_count):
-        super().__init__(folder, programs)
+    def __init__(self, directory, bin_dir, idle_count):
+        super().__init__(directory, bin_dir)
         self._idle_count = idle_count
         self._idle = []
-        # The counters of the processes that an update has replaced.
-        self._former_counters = Counter()
+        # The counters of the processes that an upgrade replaced.
+        self._previous_counters = Counter()
 
     def create(self):
         super().create()
@@ -51,34 +51,34 @@ class ClusterWithGateway(Cluster):
         self._paxosctl("up", "--node", NAME)
         self._gateway_pid = self._pid_for_new_client()
 
-    def update_gateway(self):
-        """Installs another build. Its programs have one more byte at their end."""
-        build = self.folder / NAME / "build"
+    def upgrade_gateway(self):
+        """Installs a different build, made by appending one byte to each binary."""
+        build = self.directory / NAME / "build"
         build.mkdir()
         for name in ["paxosctl", "paxos-host", "paxos-node"]:
-            with open(shutil.copy(self.programs / name, build), "ab") as program:
-                program.write(b"\0")
+            with open(shutil.copy(self.bin_dir / name, build), "ab") as binary:
+                binary.write(b"\0")
         inventory = self._inventory.read_text()
-        self._inventory.write_text(inventory.replace(f"{self.programs}/paxos-node", f"{build}/paxos-node"))
-        self.programs = build
+        self._inventory.write_text(inventory.replace(f"{self.bin_dir}/paxos-node", f"{build}/paxos-node"))
+        self.bin_dir = build
 
-        # The metrics of the old process vanish. So connections of our own show whether it closes clients.
+        # The old process's metrics disappear, so use our own connections to detect whether it disconnects clients.
         self._add_idle_client("SUBSCRIBE idle")
-        self._former_counters = self.counters()
+        self._previous_counters = self.counters()
         closed_before = self._closed_idle_count()
-        (self.folder / "update.log").write_text(self._paxosctl("up", "--node", NAME))
-        self._former_counters["closed"] += self._closed_idle_count() - closed_before
-        # A retired process closes the port at its next tick, so up to 0.1 s after the end of `up`.
-        wait_until("the retired process has closed the port", lambda: not _listens(self._gateway_pid), seconds=5)
+        (self.directory / "update.log").write_text(self._paxosctl("up", "--node", NAME))
+        self._previous_counters["closed"] += self._closed_idle_count() - closed_before
+        # A draining process closes the port on its next tick, up to 0.1 s after `up` returns.
+        wait_until("the draining process has closed the port", lambda: not _listens(self._gateway_pid), seconds=5)
         self._gateway_pid = self._pid_for_new_client()
         if not filecmp.cmp(f"/proc/{self._gateway_pid}/exe", build / "paxos-node", shallow=False):
-            raise Failure("the fault had no effect: a new client does not get the new build")
+            raise Failure("the fault had no effect: new clients do not reach the new build")
 
     def connect_to_gateway(self):
         return redis.Redis(ADDRESS, PORT, password=self.password, socket_timeout=30, retry=None)
 
     def add_idle_clients(self):
-        """Connects workers that wait for ever, and subscribers. They must move after each fault too."""
+        """Connects subscribers and workers that block forever. They too must be rerouted after each fault."""
         _soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
         for number in range(self._idle_count):
@@ -89,10 +89,10 @@ class ClusterWithGateway(Cluster):
             connection.close()
         if self._sshd:
             mounts = os.readlink(f"/proc/{self._sshd.pid}/ns/mnt")
-            wait_until("all processes of the gateway end", lambda: not _kill_users_of(mounts))
+            wait_until("all gateway processes exit", lambda: not _kill_users_of(mounts))
             with suppress(FileNotFoundError):
-                (self.folder / NAME / "data/trace").rename(self.folder / f"{NAME}-trace")
-            shutil.rmtree(self.folder / NAME)
+                (self.directory / NAME / "data/trace").rename(self.directory / f"{NAME}-trace")
+            shutil.rmtree(self.directory / NAME)
         super().close()
 
     def addresses_for_clients(self):
@@ -100,28 +100,29 @@ class ClusterWithGateway(Cluster):
 
     def is_healthy(self):
         if not Path(f"/proc/{self._gateway_pid}/exe").exists():
-            raise Failure("the gateway has ended by itself")
+            raise Failure("the gateway exited unexpectedly")
         watches_all = all(connections_to(host) for host in self.voters)
-        return watches_all and page(ADDRESS, HTTP_PORT, "/readyz") is not None and super().is_healthy()
+        return watches_all and http_get(ADDRESS, HTTP_PORT, "/readyz") is not None and super().is_healthy()
 
     def host_of_clients(self):
-        """Returns the node with the most links. The kernel counts them, and not the gateway. Idle clients stay
-        at a former leader, so with them it returns the leader, which has the active ones."""
-        links = {host: _links(host) for host in self.voters}
-        host = self.wait_for_leader() if self._idle else max(links, key=links.get)
-        if links[host] == 0:
-            raise Failure("the fault would have no effect: the gateway has no link")
-        print(f"    {host.name} has {links[host]} of {sum(links.values())} links", flush=True)
+        """Returns the node with the most upstream connections, as counted by the kernel rather than the gateway.
+        Idle clients stay on a previous leader, so if there are any, returns the leader, which has the active ones."""
+        upstreams = {host: _upstream_count(host) for host in self.voters}
+        host = self.wait_for_leader() if self._idle else max(upstreams, key=upstreams.get)
+        if upstreams[host] == 0:
+            raise Failure("the fault would have no effect: the gateway has no upstream connections")
+        print(f"    {host.name} has {upstreams[host]} of {sum(upstreams.values())} upstream connections", flush=True)
         return host
 
-    def wait_for_move(self, former):
-        def has_moved():
-            return _links(former) == 0 and any(_links(host) for host in self.voters)
+    def wait_for_reroute(self, previous):
+        def is_rerouted():
+            return _upstream_count(previous) == 0 and any(_upstream_count(host) for host in self.voters)
 
-        wait_until(f"the gateway has moved all links away from {former.name}", has_moved)
+        wait_until(f"the gateway has rerouted all clients away from {previous.name}", is_rerouted)
 
     def counters(self):
-        lines = wait_until("the gateway shows its metrics", lambda: page(ADDRESS, HTTP_PORT, "/metrics")).splitlines()
+        metrics = wait_until("the gateway serves its metrics", lambda: http_get(ADDRESS, HTTP_PORT, "/metrics"))
+        lines = metrics.splitlines()
 
         def total(prefix):
             values = [int(line.split()[-1]) for line in lines if line.startswith(prefix)]
@@ -131,17 +132,17 @@ class ClusterWithGateway(Cluster):
 
         closed = total("paxos_gateway_closed_clients_total")
         recovered = total('paxos_gateway_settled_total{outcome="executed"')
-        return self._former_counters + Counter(closed=closed, recovered=recovered)
+        return self._previous_counters + Counter(closed=closed, recovered=recovered)
 
-    def _log_in(self):
+    def _authenticate(self):
         connection = socket.create_connection((ADDRESS, PORT), timeout=30)
         connection.sendall(f"AUTH {self.password}\r\n".encode())
         if not (reply := connection.recv(100)).startswith(b"+OK"):
-            raise Failure(f"a client cannot log in at the gateway: {reply}")
+            raise Failure(f"a client cannot authenticate with the gateway: {reply}")
         return connection
 
     def _add_idle_client(self, command):
-        connection = self._log_in()
+        connection = self._authenticate()
         connection.sendall(f"{command}\r\n".encode())
         self._idle.append(connection)
 
@@ -152,8 +153,8 @@ class ClusterWithGateway(Cluster):
         return len(poller.poll(0))
 
     def _pid_for_new_client(self):
-        """Asks the kernel which process has accepted a new connection."""
-        with self._log_in() as connection:
+        """Asks the kernel which process accepts a new connection."""
+        with self._authenticate() as connection:
             _address, port = connection.getsockname()
             listed = run("ss", "--tcp", "--numeric", "--processes", "dst", f"{ADDRESS}:{port}")
         return int(re.search(r"pid=(\d+)", listed)[1])
@@ -164,7 +165,7 @@ def _listens(pid):
 
 
 def _kill_users_of(mounts):
-    """Kills the processes of a mount namespace, and returns their number."""
+    """Kills the processes in a mount namespace, and returns how many there were."""
     count = 0
     for process in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):
@@ -174,6 +175,6 @@ def _kill_users_of(mounts):
     return count
 
 
-def _links(host):
-    """One connection to each node is no link, but carries the heartbeats."""
+def _upstream_count(host):
+    """Excludes the one connection per node that carries heartbeats."""
     return max(connections_to(host) - 1, 0)

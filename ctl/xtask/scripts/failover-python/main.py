@@ -1,8 +1,8 @@
-"""Runs the same programs at this cluster, at Redis and at Valkey, under the same faults.
+"""Runs the same clients against this cluster, Redis and Valkey, under the same faults.
 
-Without --check, it prints a table of the damage. With --check, it tests the promises of this cluster,
-and fails if one is broken. NAME selects stores, faults and libraries. If no store is named, all run,
-and the same holds for faults and libraries.
+Without --check, it prints a table of each fault's impact. With --check, it tests this cluster's guarantees
+and fails if any is violated. NAME selects stores, faults and libraries. If no store is named, all stores run,
+and likewise for faults and libraries.
 """
 
 import argparse
@@ -29,7 +29,7 @@ from single import SingleRedis
 
 STORES = {
     "gateway": "this cluster, with a gateway",
-    "follower": "this cluster, at a follower",
+    "follower": "this cluster, via a follower",
     "sentinel": "this cluster, with Sentinel",
     "redis": "Redis with Sentinel",
     "valkey": "Valkey with Sentinel",
@@ -38,7 +38,7 @@ STORES = {
 FAULTS = {
     "kill": ("leader killed", faults.kill_leader),
     "partition": ("partition, then kill", faults.partition_then_kill),
-    "planned": ("planned fail-over", faults.planned_failover),
+    "planned": ("planned failover", faults.planned_failover),
     "restart": ("rolling restart", faults.rolling_restart),
     "own": ("clients' node killed", faults.kill_node_of_clients),
     "delayed": ("leader delayed by 25 ms", sickness.delay_leader),
@@ -46,10 +46,10 @@ FAULTS = {
     "lossy": ("20 % loss to the leader", sickness.lose_packets),
     "outage": ("no quorum, busy workers", faults.outage),
     "idle-outage": ("no quorum, idle workers", faults.outage_with_idle_workers),
-    "update": ("gateway updated", faults.update_gateway),
+    "update": ("gateway upgraded", faults.upgrade_gateway),
 }
-# The faults that follow each other in one installation, and their stores. Nodes and gateways remember
-# a sick node, so each sickness gets a new installation.
+# Series of faults that run on a single installation, and the stores they apply to. Nodes and gateways remember
+# a slow node, so each slowdown fault gets a fresh installation.
 SERIES = [
     (["kill", "partition", "planned", "restart", "own"], ["gateway", "follower", "sentinel", "redis", "valkey"]),
     (["delayed"], ["gateway"]),
@@ -58,14 +58,14 @@ SERIES = [
     (["outage", "idle-outage"], ["gateway", "single"]),
     (["update"], ["gateway"]),
 ]
-# These run only if their program is on the PATH.
+# These run only if their binary is on the PATH.
 OPTIONAL = {"valkey": "valkey-server", "sidekiq": "sidekiq"}
 
 
 class Run:
     def __init__(self, arguments):
-        self.folder = arguments.folder
-        self.programs = arguments.programs.resolve()
+        self.directory = arguments.directory
+        self.bin_dir = arguments.bin_dir.resolve()
         self.names = arguments.names
         self.libraries = self.selected(LIBRARIES)
         self.idle_count = arguments.idle if arguments.check else 0
@@ -82,23 +82,23 @@ class Run:
                 print(f"skipped: {name}, because {OPTIONAL[name]} is not on the PATH")
         return available
 
-    def store(self, name, folder):
+    def store(self, name, directory):
         if name == "single":
-            return SingleRedis(folder)
+            return SingleRedis(directory)
         if name == "redis":
-            return RedisWithSentinel(folder, "redis-server")
+            return RedisWithSentinel(directory, "redis-server")
         if name == "valkey":
-            return RedisWithSentinel(folder, "valkey-server", ["COORDINATED"])
+            return RedisWithSentinel(directory, "valkey-server", ["COORDINATED"])
         if name == "gateway":
-            return ClusterWithGateway(folder, self.programs, self.idle_count)
-        return Cluster(folder, self.programs, VOTERS[1] if name == "follower" else None)
+            return ClusterWithGateway(directory, self.bin_dir, self.idle_count)
+        return Cluster(directory, self.bin_dir, VOTERS[1] if name == "follower" else None)
 
     def experiment(self, name, faults, series="check"):
-        store = self.store(name, self.folder / f"{name}-{series}")
+        store = self.store(name, self.directory / f"{name}-{series}")
         print(STORES[name], flush=True)
         if isinstance(store, RedisWithSentinel):
-            print(f"  {sentinel.describe(store.program)}")
-        # These two writers need one address that always leads to the data.
+            print(f"  {sentinel.describe(store.binary)}")
+        # These two writers need a single address that always reaches the data.
         unfit = [] if name in ["gateway", "single"] else ["impatient", "newcomer"]
         libraries = [library for library in self.libraries if library not in unfit]
         rounds = experiment.run(store, faults, libraries)
@@ -116,7 +116,7 @@ class Run:
             for number, (fault, _function) in enumerate(chosen):
                 rows += [(fault, STORES[name], [rounds[number]]) for name, rounds in results.items()]
         if not rows:
-            raise Failure("the selected stores have none of the selected faults; add `gateway`, which has all")
+            raise Failure("the selected stores support none of the selected faults; add `gateway`, which supports all")
         report.print_table(rows)
         report.print_slowdowns(rounds[0] for _fault, _store, rounds in rows)
 
@@ -133,31 +133,31 @@ class Run:
                     rows.append((f"{fault}: {len(alike)}", STORES[name], alike))
                 long_pauses = list(promises.short_pauses(rounds))
                 report.print_pauses(rounds, long_pauses)
-                texts = [*promises.no_damage(rounds), *(long_pauses if is_strict else [])]
+                violations = [*promises.no_impact(rounds), *(long_pauses if is_strict else [])]
             elif name == "sentinel":
                 rounds = self.experiment(name, [FAULTS["kill"]] * math.ceil(count / 4))
                 rows.append((f"leaders killed: {len(rounds)}", STORES[name], rounds))
-                texts = promises.with_sentinel(rounds)
+                violations = promises.with_sentinel(rounds)
             else:
                 rounds = self.experiment(name, faults.of_other_nodes(count))
                 rows.append((f"other nodes failed: {count}", STORES[name], rounds))
-                texts = promises.no_damage(rounds)
-            broken += [f"{STORES[name]}: {text}" for text in texts]
+                violations = promises.no_impact(rounds)
+            broken += [f"{STORES[name]}: {text}" for text in violations]
         report.print_table(rows)
         if broken:
-            raise Failure("\n  ".join(["promises are broken:", *broken]))
-        print("the check has passed")
+            raise Failure("\n  ".join(["guarantees were violated:", *broken]))
+        print("the check passed")
 
 
 def main():
     known = [*STORES, *FAULTS, *LIBRARIES]
     parser = argparse.ArgumentParser(prog="failover", description=__doc__)
-    parser.add_argument("folder", type=Path, help="for data and logs; its former content is removed")
-    parser.add_argument("programs", type=Path, help="the folder with paxosctl, paxos-host and paxos-node")
+    parser.add_argument("directory", type=Path, help="for data and logs; existing content is deleted")
+    parser.add_argument("bin_dir", type=Path, help="the directory with paxosctl, paxos-host and paxos-node")
     parser.add_argument("--check", action="store_true")
     parser.add_argument("--strict", action="store_true", help="also fail after a long pause with a gateway")
-    parser.add_argument("--faults", type=int, default=30, help="for each store of the check; Sentinel gets a quarter")
-    parser.add_argument("--idle", type=int, default=1000, help="idle clients at the gateway of the check")
+    parser.add_argument("--faults", type=int, default=30, help="faults per store for --check; Sentinel gets a quarter")
+    parser.add_argument("--idle", type=int, default=1000, help="idle gateway clients for --check")
     parser.add_argument("names", nargs="*", metavar="NAME", help=", ".join(known))
     arguments = parser.parse_intermixed_args()
     if arguments.faults < 1:
@@ -167,11 +167,11 @@ def main():
             sys.exit(f"error: {name} is not one of: {' '.join(known)}")
 
     if os.getpid() != 1:
-        sys.exit("error: this program changes the network, so it needs its own namespaces; run `cargo xtask failover`")
-    # The first process of a namespace would ignore a signal without a handler.
+        sys.exit("error: this script changes the network, so it needs its own namespaces; run `cargo xtask failover`")
+    # PID 1 of a namespace ignores signals that have no handler.
     exit_on_signals()
-    shutil.rmtree(arguments.folder, ignore_errors=True)
-    arguments.folder.mkdir()
+    shutil.rmtree(arguments.directory, ignore_errors=True)
+    arguments.directory.mkdir()
     try:
         run = Run(arguments)
         network.create()
@@ -180,9 +180,9 @@ def main():
         else:
             run.compare()
     except Failure as failure:
-        sys.exit(f"error: {failure}\nthe logs are in {arguments.folder}")
+        sys.exit(f"error: {failure}\nthe logs are in {arguments.directory}")
     finally:
-        for data in arguments.folder.glob("*/n?/"):
+        for data in arguments.directory.glob("*/n?/"):
             shutil.rmtree(data)
 
 

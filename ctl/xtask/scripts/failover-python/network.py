@@ -1,6 +1,6 @@
-"""The hosts of the servers. Each is a network namespace with a cable to one switch.
+"""The server hosts. Each is a network namespace connected to a single switch.
 
-The clients and this program run at the switch itself. So they still reach a host that is cut off
+The clients and this script run on the switch itself, so they can still reach a host that is partitioned
 from the other hosts.
 """
 
@@ -46,7 +46,7 @@ SPARE = Host(4)
 
 
 def create():
-    # A private folder for the names of the namespaces, so that they vanish with this process.
+    # A private directory for the namespace names, so that they disappear with this process.
     Path("/run/netns").mkdir(exist_ok=True)
     run("mount", "-t", "tmpfs", "none", "/run/netns")
     run("ip", "link", "set", "dev", "lo", "up")
@@ -61,8 +61,8 @@ def create():
             run(*host.inside("ip", "link", "set", "dev", device, "up"))
 
 
-def page(address, port, path):
-    """Returns None if the server does not answer with the code 200."""
+def http_get(address, port, path):
+    """Returns the response body, or None unless the server responds with status 200."""
     connection = HTTPConnection(address, port, timeout=0.5)
     try:
         connection.request("GET", path)
@@ -75,23 +75,23 @@ def page(address, port, path):
 
 
 def connections_to(host):
-    """Counts the connections from the machine of the clients to the client port of `host`."""
+    """Counts the connections from the clients' machine to the client port of `host`."""
     listed = run("ss", "--tcp", "--numeric", "--no-header", "state", "established", "dst", f"{host.address}:{PORT}")
     return len(listed.splitlines())
 
 
-def cut_off(host):
+def partitioned(host):
     """Drops all packets between `host` and the other hosts, during a `with` block."""
     return _drop(["forward"], [f"ip saddr {host.address}", f"ip daddr {host.address}"])
 
 
 def unplugged(host):
-    """Like `cut_off`, but the clients do not reach `host` either."""
+    """Like `partitioned`, but the clients cannot reach `host` either."""
     return _drop(["forward", "input", "output"], [f"ip saddr {host.address}", f"ip daddr {host.address}"])
 
 
 def replies_dropped(host):
-    """Drops all replies of `host` to the clients, during a `with` block. Requests still arrive."""
+    """Drops all replies from `host` to the clients, during a `with` block. Requests still arrive."""
     return _drop(["input"], [f"ip saddr {host.address} tcp sport {PORT} tcp flags psh"])
 
 
@@ -107,25 +107,25 @@ def delayed(host, seconds, log):
     if not shutil.which("iptables"):
         raise Failure("iptables is missing; install it: apt-get install iptables")
     holder = Process(host.inside(sys.executable, Path(__file__).parent / "delay.py", str(seconds)), log)
-    wait_until("delay.py has its queue", lambda: run(*host.inside("cat", "/proc/net/netfilter/nfnetlink_queue")))
+    wait_until("delay.py has bound its queue", lambda: run(*host.inside("cat", "/proc/net/netfilter/nfnetlink_queue")))
     for chain, device in [("INPUT", "--in-interface"), ("OUTPUT", "--out-interface")]:
         run(*host.inside("iptables", "--append", chain, device, "eth0", "--jump", "NFQUEUE"))
     yield
-    if holder.has_ended():
-        raise Failure(f"delay.py has ended by itself; see {log.name}")
-    began = time.monotonic()
+    if holder.has_exited():
+        raise Failure(f"delay.py exited unexpectedly; see {log.name}")
+    started_at = time.monotonic()
     socket.create_connection((host.address, PORT)).close()
-    if time.monotonic() - began < 2 * seconds:
-        raise Failure(f"the fault had no effect: {host.name} answers without a delay")
+    if time.monotonic() - started_at < 2 * seconds:
+        raise Failure(f"the fault had no effect: {host.name} responds without a delay")
     run(*host.inside("iptables", "--flush"))
-    # The kernel would drop the packets that still wait.
+    # The kernel would drop the packets that are still queued.
     time.sleep(10 * seconds)
-    holder.end()
+    holder.stop()
 
 
 @contextmanager
 def metered(hosts):
-    """Yields a function. It returns the host to which the clients have sent most bytes since its last call."""
+    """Yields a function that returns the host that received the most client bytes since the previous call."""
     counters = "".join(f"counter {host.name} {{ }}; " for host in hosts)
     rules = "".join(f"ip daddr {host.address} tcp dport {PORT} counter name {host.name}; " for host in hosts)
     run("nft", f"table ip meters {{ {counters}chain sent {{ type filter hook output priority 0; {rules}}}; }}")
@@ -157,4 +157,4 @@ def _drop(hooks, matches):
     counter = json.loads(run("nft", "--json", "list counter bridge fault dropped"))["nftables"][-1]["counter"]
     run("nft", "delete table bridge fault")
     if counter["packets"] == 0:
-        raise Failure(f"the fault had no effect: no packet has matched {matches}")
+        raise Failure(f"the fault had no effect: no packet matched {matches}")

@@ -1,4 +1,4 @@
-"""Starts other programs, and waits for conditions."""
+"""Starts subprocesses and waits for conditions."""
 
 import os
 import signal
@@ -9,25 +9,25 @@ from contextlib import suppress
 
 
 class Failure(Exception):
-    """The run cannot continue, or its statistics would mean nothing."""
+    """The run cannot continue, or its statistics would be meaningless."""
 
 
 def exit_on_signals():
-    """Lets the usual signals raise SystemExit, so that the program cleans up."""
+    """Makes the usual termination signals raise SystemExit, so that cleanup code runs."""
     for number in [signal.SIGINT, signal.SIGTERM, signal.SIGHUP]:
         signal.signal(number, lambda number, _frame: sys.exit(128 + number))
 
 
 def run(*command):
-    """Runs a command to its end, and returns its output."""
+    """Runs a command to completion and returns its output."""
     result = subprocess.run([str(word) for word in command], capture_output=True, text=True)
     if result.returncode != 0:
-        raise Failure(f"`{' '.join(result.args)}` has failed: {result.stderr.strip()}")
+        raise Failure(f"`{' '.join(result.args)}` failed: {result.stderr.strip()}")
     return result.stdout
 
 
 def happens_within(seconds, condition):
-    """Returns the first true result of `condition`, or None after this time."""
+    """Returns the first truthy result of `condition`, or None on timeout."""
     deadline = time.monotonic() + seconds
     while time.monotonic() < deadline:
         if result := condition():
@@ -37,26 +37,26 @@ def happens_within(seconds, condition):
 
 
 def wait_until(expected, condition, seconds=60):
-    """Returns the first true result of `condition`. `expected` describes it for the message."""
+    """Returns the first truthy result of `condition`. `expected` describes it in the error message."""
     result = happens_within(seconds, condition)
     if not result:
-        raise Failure(f"waited {seconds} s in vain until {expected}")
+        raise Failure(f"timed out after {seconds} s waiting until {expected}")
     return result
 
 
 class Process(subprocess.Popen):
-    """A program in the background. It has its own process group, and appends its output to `log`."""
+    """A background process. It has its own process group, and appends its output to `log`."""
 
     def __init__(self, command, log, **options):
         with log.open("a") as output:
             streams = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": output}
             super().__init__(command, start_new_session=True, **(streams | options))
 
-    def has_ended(self):
+    def has_exited(self):
         return self.poll() is not None
 
-    def end(self, how=signal.SIGKILL):
-        """Sends the signal to the program and its children, and waits until the program has ended."""
+    def stop(self, how=signal.SIGKILL):
+        """Sends the signal to the process and its children, and waits for the process to exit."""
         with suppress(ProcessLookupError):
             os.killpg(self.pid, how)
-        wait_until(f"{self.args} ends", self.has_ended)
+        wait_until(f"{self.args} exits", self.has_exited)

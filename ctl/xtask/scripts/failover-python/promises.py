@@ -1,4 +1,4 @@
-"""The promises that `cargo xtask failover --check` tests. Each function yields a text for each violation."""
+"""The guarantees that `cargo xtask failover --check` tests. Each function yields a message for each violation."""
 
 from faults import KILLED
 
@@ -8,18 +8,18 @@ KILL_PAUSE_SECONDS = 0.5
 OTHER_PAUSE_SECONDS = 0.6
 
 
-def no_damage(rounds):
+def no_impact(rounds):
     """Clients notice each fault only as a pause."""
     for number, round in enumerate(rounds, 1):
         if round.closed:
-            yield f"fault {number} ({round.fault}): the gateway has closed {round.closed} clients"
-        for library, damage in round.damage.items():
-            if damage.counts():
-                yield f"fault {number} ({round.fault}): {library}: {damage.counts()}"
+            yield f"fault {number} ({round.fault}): the gateway disconnected {round.closed} clients"
+        for library, impact in round.impact.items():
+            if impact.counts():
+                yield f"fault {number} ({round.fault}): {library}: {impact.counts()}"
 
 
 def short_pauses(rounds):
-    """With a gateway, each pause is short. This holds only if the machine has no other work."""
+    """With a gateway, each pause is short. This holds only if the machine is otherwise idle."""
     for number, round in enumerate(rounds, 1):
         limit = KILL_PAUSE_SECONDS if round.fault == KILLED else OTHER_PAUSE_SECONDS
         if round.pause() >= limit:
@@ -27,14 +27,14 @@ def short_pauses(rounds):
 
 
 def with_sentinel(rounds):
-    """The death of the leader loses no acknowledged write, and work continues soon. The leader is the
-    node of these clients, so they can get errors, and a popped job can be lost."""
+    """Killing the leader loses no acknowledged write, and work resumes quickly. These clients connect directly
+    to the leader, so they can get errors, and a popped job can be lost."""
     for number, round in enumerate(rounds, 1):
-        for library, damage in round.damage.items():
-            if damage.stuck or (library == "writes" and damage.lost):
-                yield f"kill {number}: {library}: {damage.counts()}"
-            # RQ does not survive this at Redis either: a worker exits if its connection ends during a job.
-            # If both workers exit, the pause is the time of their restart.
-            is_excused = library == "rq" and damage.crashed == 2
-            if damage.pause > SENTINEL_PAUSE_SECONDS_MAX and not is_excused:
-                yield f"kill {number}: {library} has paused for {damage.pause:.1f} s"
+        for library, impact in round.impact.items():
+            if impact.stuck or (library == "writes" and impact.lost):
+                yield f"kill {number}: {library}: {impact.counts()}"
+            # RQ does not survive this on Redis either: a worker exits if its connection closes during a job.
+            # If both workers exit, the pause is the time they take to restart.
+            is_excused = library == "rq" and impact.crashed == 2
+            if impact.pause > SENTINEL_PAUSE_SECONDS_MAX and not is_excused:
+                yield f"kill {number}: {library} paused for {impact.pause:.1f} s"

@@ -1,4 +1,4 @@
-"""Prints the results: first the damage of each library, then the table."""
+"""Prints the results: first the impact on each library, then the table."""
 
 from clients import LIBRARIES, QUEUES, WRITERS
 from promises import KILL_PAUSE_SECONDS, OTHER_PAUSE_SECONDS
@@ -15,40 +15,40 @@ ERRORS_SHOWN = 2
 
 def print_details(rounds):
     for round in rounds:
-        pauses = ", ".join(f"{library} {damage.pause:.2f} s" for library, damage in round.damage.items())
+        pauses = ", ".join(f"{library} {impact.pause:.2f} s" for library, impact in round.impact.items())
         print(f"  {round.fault}: {pauses}")
         if round.recovered or round.closed:
             print(f"    gateway: lost replies recovered {round.recovered}, clients closed {round.closed}")
-        for library, damage in round.damage.items():
-            if damage.counts():
-                print(f"    {library}: {damage.counts()}")
-            for error, count in damage.errors.most_common(ERRORS_SHOWN):
+        for library, impact in round.impact.items():
+            if impact.counts():
+                print(f"    {library}: {impact.counts()}")
+            for error, count in impact.errors.most_common(ERRORS_SHOWN):
                 print(f"      {count:>4} × {error.splitlines()[0][:100]}")
 
 
 def print_pauses(rounds, long_pauses):
     limits = f"below {KILL_PAUSE_SECONDS} s after a kill, and below {OTHER_PAUSE_SECONDS} s otherwise"
-    print(f"  {len(rounds) - len(long_pauses)} of {len(rounds)} pauses are as promised: {limits}")
+    print(f"  {len(rounds) - len(long_pauses)} of {len(rounds)} pauses are within the limits: {limits}")
     for text in long_pauses:
         print(f"    {text}")
 
 
 def print_table(rows):
-    """Each row is the name of a fault, the name of a store, and the rounds to add up."""
+    """Each row holds a fault name, a store name, and the rounds to sum."""
     print()
     for heading in HEADINGS:
         print(COLUMNS.format(*heading))
     for fault, store, rounds in rows:
-        everything = _damages(rounds, LIBRARIES)
+        everything = _impacts(rounds, LIBRARIES)
         cells = [
-            sum(damage.lost for damage in _damages(rounds, WRITERS)),
-            sum(damage.twice for damage in _damages(rounds, WRITERS)),
-            sum(damage.lost for damage in _damages(rounds, QUEUES)),
-            sum(damage.twice for damage in _damages(rounds, QUEUES)),
-            sum(damage.twice for damage in _damages(rounds, ["lock"])),
-            sum(damage.stuck for damage in everything),
-            sum(damage.crashed for damage in everything),
-            sum(damage.errors.total() for damage in everything),
+            sum(impact.lost for impact in _impacts(rounds, WRITERS)),
+            sum(impact.twice for impact in _impacts(rounds, WRITERS)),
+            sum(impact.lost for impact in _impacts(rounds, QUEUES)),
+            sum(impact.twice for impact in _impacts(rounds, QUEUES)),
+            sum(impact.twice for impact in _impacts(rounds, ["lock"])),
+            sum(impact.stuck for impact in everything),
+            sum(impact.crashed for impact in everything),
+            sum(impact.errors.total() for impact in everything),
             sum(round.closed for round in rounds),
             f"{max(round.pause() for round in rounds):.2f} s",
         ]
@@ -67,5 +67,5 @@ def print_slowdowns(rounds):
         print(SLOWDOWN_COLUMNS.format(fault, f"{before:.0f}", f"{after:.0f}", f"{after / before:.0%}", *moves))
 
 
-def _damages(rounds, libraries):
-    return [damage for round in rounds for library, damage in round.damage.items() if library in libraries]
+def _impacts(rounds, libraries):
+    return [impact for round in rounds for library, impact in round.impact.items() if library in libraries]

@@ -10,7 +10,7 @@ from network import PORT, VOTERS
 from processes import Failure, Process, run, wait_until
 from store import Store
 
-# The safest settings. A master without a replica refuses writes. A new replica gets its data at once.
+# The safest settings. A master without a replica rejects writes. A new replica syncs immediately.
 SERVER_SETTINGS = {
     "appendonly": "yes",
     "appendfsync": "always",
@@ -18,56 +18,56 @@ SERVER_SETTINGS = {
     "min-replicas-max-lag": 1,
     "repl-diskless-sync-delay": 0,
 }
-# The defaults are 30 s and 3 min. A Sentinel can need a second to reconnect. So with 1000 ms, it
-# suspects a healthy master after a planned fail-over.
+# The defaults are 30 s and 3 min. A Sentinel can take a second to reconnect, so with 1000 ms it would
+# suspect a healthy master after a planned failover.
 SENTINEL_SETTINGS = {"down-after-milliseconds": 1500, "failover-timeout": 3000, "parallel-syncs": 2}
-# After a fail-over, a Sentinel begins no other one for twice the timeout, and up to one more second.
-REST_SECONDS = 2 * SENTINEL_SETTINGS["failover-timeout"] / 1000 + 1
+# After a failover, a Sentinel does not start another one for twice the timeout, plus up to one second.
+COOLDOWN_SECONDS = 2 * SENTINEL_SETTINGS["failover-timeout"] / 1000 + 1
 MASTER = "mymaster"
 
 
-def describe(program):
-    version = next(word for word in run(program, "--version").split() if word.startswith("v="))
+def describe(binary):
+    version = next(word for word in run(binary, "--version").split() if word.startswith("v="))
     settings = ", ".join(f"{name} {value}" for name, value in (SERVER_SETTINGS | SENTINEL_SETTINGS).items())
-    return f"{program} {version.removeprefix('v=')}: {settings}"
+    return f"{binary} {version.removeprefix('v=')}: {settings}"
 
 
 class RedisWithSentinel(Store):
     sentinel_port = 26379
 
-    def __init__(self, folder, program, failover_options=()):
-        super().__init__(folder)
-        self.program = program
+    def __init__(self, directory, binary, failover_options=()):
+        super().__init__(directory)
+        self.binary = binary
         self.failover_options = failover_options
         self.password = secrets.token_hex(32)
         self.servers = {}
         self.sentinels = []
-        self.rests_until = 0
+        self.cooldown_until = 0
 
     def create(self):
         for host in VOTERS:
-            (self.folder / host.name).mkdir()
+            (self.directory / host.name).mkdir()
             self.start(host)
-        # A Sentinel looks for new replicas only every 10 s. So the replicas are first.
+        # A Sentinel checks for new replicas only every 10 s, so connect the replicas first.
         wait_until("the replicas are connected", lambda: self._has_all_replicas(VOTERS[0]))
         for host in VOTERS:
             self._start_sentinel(host)
 
     def start(self, host):
-        folder = self.folder / host.name
-        settings = {"dir": folder, "requirepass": self.password, "masterauth": self.password, **SERVER_SETTINGS}
-        # A former master returns as a replica at once. Sentinel would tell it only after 8 s.
+        directory = self.directory / host.name
+        settings = {"dir": directory, "requirepass": self.password, "masterauth": self.password, **SERVER_SETTINGS}
+        # An old master rejoins as a replica immediately. Sentinel would take 8 s to reconfigure it.
         master = self.wait_for_leader() if self.sentinels else VOTERS[0]
         if master != host:
             settings["replicaof"] = f"{master.address} {PORT}"
-        (folder / "server.conf").write_text("".join(f"{name} {value}\n" for name, value in settings.items()))
-        command = host.inside(self.program, folder / "server.conf")
-        self.servers[host] = Process(command, self.folder / f"{host.name}.log")
+        (directory / "server.conf").write_text("".join(f"{name} {value}\n" for name, value in settings.items()))
+        command = host.inside(self.binary, directory / "server.conf")
+        self.servers[host] = Process(command, self.directory / f"{host.name}.log")
 
     def stop(self, host, how=signal.SIGKILL):
-        if self.servers[host].has_ended():
-            raise Failure(f"the server of {host.name} has ended by itself")
-        self.servers[host].end(how)
+        if self.servers[host].has_exited():
+            raise Failure(f"the server on {host.name} exited unexpectedly")
+        self.servers[host].stop(how)
 
     def send_signal(self, host, number):
         self.servers[host].send_signal(number)
@@ -82,32 +82,32 @@ class RedisWithSentinel(Store):
     def wait_for_leader(self, other_than=None):
         leader = super().wait_for_leader(other_than)
         if other_than:
-            self.rests_until = time.monotonic() + REST_SECONDS
+            self.cooldown_until = time.monotonic() + COOLDOWN_SECONDS
         return leader
 
     def is_healthy(self):
         master = self.leader()
-        if master is None or time.monotonic() < self.rests_until:
+        if master is None or time.monotonic() < self.cooldown_until:
             return False
         return self._has_all_replicas(master) and all(self._sees_all_up(host, master) for host in VOTERS)
 
-    def ask_for_new_leader(self):
+    def request_failover(self):
         asked = VOTERS[0]
-        former = self.leader_according_to(asked)
+        previous = self.leader_according_to(asked)
         self._sentinel(asked).execute_command("SENTINEL", "FAILOVER", MASTER, *self.failover_options)
-        wait_until("the fail-over has ended", lambda: self.leader_according_to(asked) not in [former, None])
+        wait_until("the failover has finished", lambda: self.leader_according_to(asked) not in [previous, None])
 
     def close(self):
         for process in [*self.servers.values(), *self.sentinels]:
-            process.end()
+            process.stop()
 
     def _start_sentinel(self, host):
         settings = {"monitor": f"{VOTERS[0].address} {PORT} 2", "auth-pass": self.password, **SENTINEL_SETTINGS}
-        path = self.folder / host.name / "sentinel.conf"
+        path = self.directory / host.name / "sentinel.conf"
         lines = [f"sentinel {name} {MASTER} {value}\n" for name, value in settings.items()]
         path.write_text("protected-mode no\n" + "".join(lines))
-        log = self.folder / f"{host.name}-sentinel.log"
-        self.sentinels.append(Process(host.inside(self.program, path, "--sentinel"), log))
+        log = self.directory / f"{host.name}-sentinel.log"
+        self.sentinels.append(Process(host.inside(self.binary, path, "--sentinel"), log))
 
     def _sentinel(self, host):
         return redis.Redis(host.address, self.sentinel_port, decode_responses=True, retry=None)
@@ -121,7 +121,7 @@ class RedisWithSentinel(Store):
         return states[master].get("min_slaves_good_slaves") == 2 and links == ["up", "up"]
 
     def _sees_all_up(self, host, master):
-        """Returns True if the Sentinel of `host` knows all servers and Sentinels, and suspects none."""
+        """Returns True if the Sentinel on `host` knows all servers and Sentinels, and suspects none."""
         sentinel = self._sentinel(host)
         try:
             state = sentinel.sentinel_master(MASTER)

@@ -1,4 +1,4 @@
-"""What the faults need from a store: this cluster, or Redis with Sentinel."""
+"""The interface that the faults need from a store: this cluster, or Redis with Sentinel."""
 
 import signal
 from abc import ABC, abstractmethod
@@ -12,21 +12,21 @@ from witness import Witness
 
 
 class Store(ABC):
-    """Servers on several hosts. The master of Redis is called the leader too."""
+    """Servers on several hosts. A Redis master is also called the leader here."""
 
-    # The port at which each voter answers the Sentinel protocol.
+    # The port on which each voter serves the Sentinel protocol.
     sentinel_port: int
-    # The host whose address the clients have. None if they have the Sentinel addresses, or a gateway.
+    # The host that the clients connect to. None if they use the Sentinel addresses or a gateway.
     fixed_host = None
-    # The password of the clients. It is known after `create`.
+    # The clients' password, available after `create`.
     password: str
-    # After the last fault, Celery and BullMQ get this time to repeat unfinished jobs. See programs/common.py.
+    # After the last fault, Celery and BullMQ get this long to retry unfinished jobs. See programs/common.py.
     recovery_seconds = 15
 
-    def __init__(self, folder):
-        folder.mkdir()
-        self.folder = folder
-        self.witness = Witness(folder / "witness")
+    def __init__(self, directory):
+        directory.mkdir()
+        self.directory = directory
+        self.witness = Witness(directory / "witness")
         self.voters = list(VOTERS)
 
     @abstractmethod
@@ -35,15 +35,15 @@ class Store(ABC):
 
     @abstractmethod
     def start(self, host):
-        """Starts the server of this host."""
+        """Starts the server on this host."""
 
     @abstractmethod
     def stop(self, host, how=signal.SIGKILL):
-        """Ends the server of this host, and waits for its end. Fails if it does not run."""
+        """Stops the server on this host and waits for it to exit. Fails if it is not running."""
 
     @abstractmethod
     def send_signal(self, host, number):
-        """Sends a signal to the server of this host."""
+        """Sends a signal to the server on this host."""
 
     @abstractmethod
     def close(self):
@@ -51,18 +51,18 @@ class Store(ABC):
 
     @abstractmethod
     def leader_according_to(self, host):
-        """Returns the host that this voter names as the leader, or None."""
+        """Returns the host that this voter reports as the leader, or None."""
 
     @abstractmethod
     def is_healthy(self):
         """Returns True if all servers are connected, and can survive the next fault."""
 
     @abstractmethod
-    def ask_for_new_leader(self):
-        """Runs the command for a planned fail-over."""
+    def request_failover(self):
+        """Runs the command for a planned failover."""
 
     def addresses_for_clients(self):
-        """Returns a variable for programs/common.py."""
+        """Returns the environment variable for programs/common.py."""
         if self.fixed_host:
             return {"HOST": self.fixed_host.address}
         return {"SENTINELS": " ".join(f"{host.address}:{self.sentinel_port}" for host in self.voters)}
@@ -71,11 +71,11 @@ class Store(ABC):
         """Only a gateway gets idle clients."""
 
     def counters(self):
-        """Returns what a gateway has counted since its start. The names are fields of `experiment.Round`."""
+        """Returns the gateway's counters since it started. The keys are fields of `experiment.Round`."""
         return {}
 
     def leader(self):
-        """Returns the leader that a majority names, or None."""
+        """Returns the leader that a majority reports, or None."""
         leader, votes = Counter(map(self.leader_according_to, self.voters)).most_common(1)[0]
         return leader if votes > len(self.voters) / 2 else None
 
@@ -84,18 +84,18 @@ class Store(ABC):
             leader = self.leader()
             return leader if leader != other_than else None
 
-        return wait_until("a majority names a new leader", wanted_leader)
+        return wait_until("a majority reports a new leader", wanted_leader)
 
-    def hand_over(self):
-        former = self.wait_for_leader()
-        self.ask_for_new_leader()
-        self.wait_for_leader(other_than=former)
+    def transfer_leadership(self):
+        previous = self.wait_for_leader()
+        self.request_failover()
+        self.wait_for_leader(other_than=previous)
 
     def settle(self):
-        """Waits until the store is healthy. Clients with a fixed address are then not at the leader."""
+        """Waits until the store is healthy, and ensures that clients with a fixed address are not on the leader."""
         wait_until("all servers are healthy", self.is_healthy)
         if self.wait_for_leader() == self.fixed_host:
-            self.hand_over()
+            self.transfer_leadership()
             wait_until("all servers are healthy", self.is_healthy)
 
     def host_of_clients(self):

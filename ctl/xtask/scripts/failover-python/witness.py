@@ -1,4 +1,4 @@
-"""Reads the witness: a file outside the store, to which all clients append what they do.
+"""Reads the witness: a file outside the store in which all clients record their operations.
 
 Each line is a JSON list with the fields of `Event`. `programs/common.py` writes them.
 """
@@ -15,7 +15,7 @@ class Event:
     library: str
     # The name of the process, such as `producer` or `worker1`.
     client: str
-    # `acknowledged` and `executed` have the number of a job as their detail, `error` and `retry` a text.
+    # The detail is a job number for `acknowledged` and `executed`, and a string for `error` and `retry`.
     kind: str
     detail: int | str
 
@@ -28,7 +28,7 @@ class Witness:
         self._events = []
 
     def events(self):
-        """Returns all events until now."""
+        """Returns all events so far."""
         with self.path.open("rb") as file:
             file.seek(self._bytes_read)
             for line in file:
@@ -47,6 +47,6 @@ class Witness:
         flag.unlink()
 
     def working_since(self, time):
-        """Returns the library and the name of each client that has had a success after this time."""
+        """Returns the library and the name of each client that completed an operation after this time."""
         successes = (event for event in self.events() if event.kind in ["acknowledged", "executed"])
         return {(event.library, event.client) for event in successes if event.time > time}

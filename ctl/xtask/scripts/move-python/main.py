@@ -1,7 +1,7 @@
-"""Tests and measures `paxosctl import` and `paxosctl export` while programs run.
+"""Tests and measures `paxosctl import` and `paxosctl export` while applications are running.
 
-The name of a server moves job queues from this server into a cluster, and back. `redis` is the
-redis-server on the PATH. `speed` is the benchmark. Without a NAME, all run.
+If NAME is a server, job queues are migrated from that server into a cluster and back. `redis` is the
+redis-server on the PATH. `speed` is the benchmark. Without a NAME, everything runs.
 """
 
 import argparse
@@ -20,10 +20,10 @@ SIZE_MIN = 1000
 
 def main():
     parser = argparse.ArgumentParser(prog="move", description=__doc__)
-    parser.add_argument("folder", type=Path, help="for data and logs; its former content is removed")
-    parser.add_argument("programs", type=Path, help="the folder with paxosctl and paxos-node")
-    parser.add_argument("--jobs", type=int, default=50_000, help="the backlog of each library")
-    parser.add_argument("--keys", type=int, default=1_000_000, help="for the benchmark")
+    parser.add_argument("directory", type=Path, help="for data and logs; existing content is deleted")
+    parser.add_argument("bin_dir", type=Path, help="the directory with paxosctl and paxos-node")
+    parser.add_argument("--jobs", type=int, default=50_000, help="the backlog size per library")
+    parser.add_argument("--keys", type=int, default=1_000_000, help="the number of keys in the benchmark")
     parser.add_argument("--base-port", type=int, default=24379, help="the first of 31 ports")
     parser.add_argument("names", nargs="*", metavar="NAME", help=", ".join(NAMES))
     arguments = parser.parse_intermixed_args()
@@ -34,18 +34,18 @@ def main():
             sys.exit(f"error: {name} is not one of: {' '.join(NAMES)}")
 
     exit_on_signals()
-    shutil.rmtree(arguments.folder, ignore_errors=True)
+    shutil.rmtree(arguments.directory, ignore_errors=True)
     for name in dict.fromkeys(arguments.names or NAMES):
-        setup = Setup(arguments.folder / name, arguments.programs.resolve(), arguments.base_port)
-        setup.folder.mkdir(parents=True)
+        setup = Setup(arguments.directory / name, arguments.bin_dir.resolve(), arguments.base_port)
+        setup.directory.mkdir(parents=True)
         try:
             if name == "speed":
                 speed.measure(setup, arguments.keys)
             else:
-                queues.move_in_and_out(setup, name, arguments.jobs)
+                queues.migrate_in_and_out(setup, name, arguments.jobs)
         except Failure as failure:
-            sys.exit(f"error: {failure}\nthe logs are in {setup.folder}")
-        shutil.rmtree(setup.cluster_folder)
+            sys.exit(f"error: {failure}\nthe logs are in {setup.directory}")
+        shutil.rmtree(setup.cluster_dir)
 
 
 if __name__ == "__main__":

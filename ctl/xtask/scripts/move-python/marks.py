@@ -1,7 +1,7 @@
-"""Lets a fault happen in the middle of the first copy, and proves it.
+"""Injects a fault in the middle of the first copy, and verifies its timing.
 
-*Marks* are keys that only the source has before a move. Their share at the target shows how far the copy
-is. The tool runs in short steps until the fault, so it cannot finish while the marks are counted.
+*Marks* are keys that exist only on the source before a migration. The fraction present on the target shows the
+copy's progress. The tool runs in short steps until the fault, so it cannot finish while the marks are counted.
 """
 
 import signal
@@ -29,22 +29,22 @@ class Marks:
         wanted = min(self._percent() + 10, 100)
         deadline = time.monotonic() + STEP_WITHIN_SECONDS
         while self._percent() < wanted:
-            if tool.has_said(READY) or time.monotonic() > deadline:
-                raise Failure("the marks do not arrive at the target")
+            if tool.has_printed(READY) or time.monotonic() > deadline:
+                raise Failure("the marks are not arriving at the target")
             step(tool)
 
-    def prove(self, fault):
-        """The tool must be dead or frozen since the fault."""
+    def check_fault_timing(self, fault):
+        """Checks that the fault hit the copy. The tool must have been dead or frozen since the fault."""
         percent = self._percent()
         if not 0 < percent < 100:
-            raise Failure(f"the fault has missed the copy: {fault} at {percent} %")
+            raise Failure(f"the fault missed the copy: {fault} at {percent} %")
         print(f"    {fault} at {percent} % of the copy")
 
     def remove(self):
-        """Removes the marks from the target, and fails if one has not arrived."""
+        """Removes the marks from the target, and fails if any are missing."""
         count = sum(self._target.client.delete(*keys) for keys in batches(self._keys))
         if count != COUNT:
-            raise Failure(f"only {count} of {COUNT} marks have arrived")
+            raise Failure(f"only {count} of {COUNT} marks arrived")
 
     def _percent(self):
         return 100 * self._target.client.exists(*self._keys[:: COUNT // SAMPLE_SIZE]) // SAMPLE_SIZE

@@ -1,4 +1,4 @@
-"""Measures a move under load: the rate of the first copy, and the pause of a writer."""
+"""Measures a migration under load: the throughput of the first copy, and how long a writer is paused."""
 
 import csv
 import random
@@ -41,9 +41,9 @@ class Writer:
         stop = threading.Event()
 
         def write_steadily():
-            began = time.monotonic()
+            started_at = time.monotonic()
             while not stop.wait(TICK_SECONDS):
-                self.write(server, int((time.monotonic() - began) * WRITES_PER_SECOND) - self.count)
+                self.write(server, int((time.monotonic() - started_at) * WRITES_PER_SECOND) - self.count)
 
         with ThreadPoolExecutor() as threads:
             thread = threads.submit(write_steadily)
@@ -57,7 +57,7 @@ class Writer:
         for keys in batches(list(self._values)):
             for key, value in zip(keys, server.client.mget(keys), strict=True):
                 if value != self._values[key]:
-                    raise Failure(f"{key} has the value {value}, and not {self._values[key]}")
+                    raise Failure(f"{key} has the value {value}, expected {self._values[key]}")
 
 
 def measure(setup, key_count):
@@ -67,11 +67,11 @@ def measure(setup, key_count):
         with empty_cluster(setup) as cluster:
             set_rate = _set_all(cluster.leader().port, key_count)
             _check_size(cluster, key_count)
-        print(f"  pipelined SETs  {set_rate:.0f} keys/s, with 64 × pipeline 16 at the leader of an empty cluster")
+        print(f"  pipelined SETs  {set_rate:.0f} keys/s, with 64 × pipeline 16 on the leader of an empty cluster")
 
         writer = Writer(key_count)
-        with empty_cluster(setup) as cluster, Tool(cluster, ["import", old.url], setup.folder / "import.log") as tool:
-            began = time.monotonic()
+        with empty_cluster(setup) as cluster, Tool(cluster, ["import", old.url], setup.directory / "import.log") as tool:
+            started_at = time.monotonic()
             with writer.running(old):
                 tool.wait_for(READY)
             stopped_at = writer.acknowledged_at
@@ -85,12 +85,12 @@ def measure(setup, key_count):
     pause = writer.acknowledged_at - stopped_at
     print(f"  first copy      {copy_rate:.0f} keys/s")
     print(f"  ratio           {copy_rate / set_rate:.2f} (goal: at least 0.5)")
-    print(f"  writer          {writer.count} writes in {stopped_at - began:.1f} s; each key has its last value")
-    print(f"  its pause       {pause:.2f} s, from the last write at Redis to the first one here (goal: below 3 s)")
+    print(f"  writer          {writer.count} writes in {stopped_at - started_at:.1f} s; each key has its last value")
+    print(f"  its pause       {pause:.2f} s, from the last write to Redis to the first to the cluster (goal: below 3 s)")
 
 
 def _set_all(port, key_count):
-    """Writes each key once, and returns the writes per second. redis-benchmark has only random keys."""
+    """Writes each key once, and returns the writes per second. redis-benchmark supports only random keys."""
     keys = ["-n", key_count, "-r", key_count, "--sequential", "-d", VALUE_BYTES]
     output = run(installed("valkey-9", "valkey-benchmark"), "-p", port, "-t", "set", "-c", 64, "-P", 16, "--csv", *keys)
     return float(next(csv.DictReader(output.splitlines()))["rps"])
@@ -99,4 +99,4 @@ def _set_all(port, key_count):
 def _check_size(cluster, key_count):
     size = cluster.client.dbsize()
     if size != key_count:
-        raise Failure(f"the cluster has {size} keys, and not {key_count}")
+        raise Failure(f"the cluster has {size} keys, expected {key_count}")

@@ -1,4 +1,4 @@
-"""Runs `paxosctl import` or `paxosctl export` with --follow, and answers as an operator would."""
+"""Runs `paxosctl import` or `paxosctl export` with --follow, and answers its prompt as an operator would."""
 
 import json
 import subprocess
@@ -16,34 +16,34 @@ class Tool(Process):
         super().__init__(command, log, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
 
     def __exit__(self, *error):
-        self.end()
+        self.stop()
         super().__exit__(*error)
 
-    def has_said(self, text):
-        """Fails if the tool has ended without this text."""
-        has_ended = self.has_ended()
+    def has_printed(self, text):
+        """Returns whether the tool has printed `text`. Fails if it exited without doing so."""
+        has_exited = self.has_exited()
         if text in self._log.read_text():
             return True
-        if has_ended:
+        if has_exited:
             raise self._failure()
         return False
 
     def wait_for(self, text):
-        wait_until(f"{self._log.name} says `{text}`", lambda: self.has_said(text), STEP_WITHIN_SECONDS)
+        wait_until(f"{self._log.name} contains `{text}`", lambda: self.has_printed(text), STEP_WITHIN_SECONDS)
 
     def switch(self):
-        """Confirms that the programs have stopped, and waits until they may start at the target."""
-        if self.has_ended():
+        """Confirms that the applications have stopped, and waits until they may start against the target."""
+        if self.has_exited():
             raise self._failure()
-        questions = self._log.read_text().count(READY)
+        prompts = self._log.read_text().count(READY)
         self.stdin.write(b"\n")
 
         def has_switched():
-            if self._log.read_text().count(READY) > questions:
-                raise Failure(f"the tool asks again, although the programs have stopped; see {self._log.name}")
-            return self.has_said("start your programs")
+            if self._log.read_text().count(READY) > prompts:
+                raise Failure(f"the tool prompted again, although the applications have stopped; see {self._log.name}")
+            return self.has_printed("start your programs")
 
-        wait_until("the last round has ended", has_switched, STEP_WITHIN_SECONDS)
+        wait_until("the final round has finished", has_switched, STEP_WITHIN_SECONDS)
 
     def summary(self):
         output, _errors = self.communicate(timeout=STEP_WITHIN_SECONDS)
@@ -52,4 +52,4 @@ class Tool(Process):
         return json.loads(output)
 
     def _failure(self):
-        return Failure(f"the tool has ended with code {self.returncode}:\n{self._log.read_text()[-2000:]}")
+        return Failure(f"the tool exited with code {self.returncode}:\n{self._log.read_text()[-2000:]}")

@@ -1,4 +1,4 @@
-//! The curves of `bench`: what is measured for them, and what their plots show.
+//! The curves that `bench` plots: the measurements behind each curve, and its panels.
 
 use std::time::Duration;
 
@@ -11,23 +11,23 @@ use super::servers::{BASELINE, ETCD, FAR, NEAR, PAXOS, REDIS, REPLICATED, Server
 use super::session::{Load, Session, Step, Work};
 
 pub(super) struct Curve {
-    /// For `--only`, and for the files of the plots.
+    /// Matched by `--only`, and used in the plots' file names.
     pub(super) name: &'static str,
     pub(super) title: &'static str,
     pub(super) text: &'static str,
     pub(super) x: (&'static str, Scale),
-    /// Returns the work of each session. The argument is the duration of an ordinary measurement.
+    /// Returns the work for each session, given the duration of a standard measurement.
     work: fn(Duration) -> Vec<(Server, Vec<Work>)>,
     pub(super) panels: &'static [Panel],
 }
 
-/// One plot of a curve. It has a line for each server.
+/// One plot of a curve, with one line per server.
 pub(super) struct Panel {
     pub(super) title: &'static str,
-    /// Selects the loads of the curve.
+    /// Selects which of the curve's results to plot.
     pub(super) label: &'static str,
     pub(super) scale: Scale,
-    /// Returns the points for one load, as (x, y).
+    /// Returns the (x, y) points for one result.
     pub(super) points: fn(&Load) -> Vec<(f64, f64)>,
 }
 
@@ -81,10 +81,11 @@ fn load(label: &'static str, x: impl Into<f64>, workload: Workload, lasts: Durat
 pub(super) const CURVES: [Curve; 7] = [
     Curve {
         name: "curve: latency",
-        title: "Latency against offered load",
-        text: "Writes arrive at random times, and share 256 connections. A latency begins when the write is \
-            due, so it includes the wait for a free connection. A hollow point means that the server did \
-            not keep up. Its latency then grows with the length of the measurement.",
+        title: "Latency vs. offered load",
+        text: "Writes arrive at random times and share 256 connections. Latency is measured from a \
+            write's scheduled time, so it includes waiting for a free connection. A hollow point \
+            means that the server could not keep up, in which case latency grows with the length \
+            of the measurement.",
         x: ("offered writes per second", Scale::Log),
         work: |lasts| {
             let at =
@@ -98,14 +99,15 @@ pub(super) const CURVES: [Curve; 7] = [
             panel("Latency p50, ms", RANDOM, Scale::Log, p50),
             panel("Latency p99, ms", RANDOM, Scale::Log, p99),
             panel("Latency p99.9, ms", RANDOM, Scale::Log, |it| vec![(it.x, it.p999_ms)]),
-            panel("Processor time for a write, µs", RANDOM, Scale::Log, processor),
+            panel("CPU time per write, µs", RANDOM, Scale::Log, processor),
         ],
     },
     Curve {
         name: "curve: nodes",
-        title: "More nodes",
-        text: "Each node stores and executes each write. All nodes share this machine, so the throughput \
-            falls with their number. On separate machines, the processor time of the leader is the limit.",
+        title: "Cluster size",
+        text: "Every node stores and executes every write. All nodes share this machine, so \
+            throughput drops as nodes are added. On separate machines, the leader's CPU is the \
+            bottleneck.",
         x: ("nodes", Scale::Linear),
         work: |lasts| {
             let mut sessions = Vec::new();
@@ -121,25 +123,17 @@ pub(super) const CURVES: [Curve; 7] = [
         panels: &[
             panel("Writes per second, 64 clients", MANY, Scale::Linear, throughput),
             panel("Writes per second, 64 × pipeline 16", PIPELINED, Scale::Linear, throughput),
-            panel(
-                "Processor time of all nodes for a pipelined write, µs",
-                PIPELINED,
-                Scale::Log,
-                processor,
-            ),
-            panel(
-                "Processor time of the leader for a pipelined write, µs",
-                PIPELINED,
-                Scale::Log,
-                |it| vec![(it.x, it.leader_us)],
-            ),
+            panel("CPU time per pipelined write, all nodes, µs", PIPELINED, Scale::Log, processor),
+            panel("CPU time per pipelined write, leader, µs", PIPELINED, Scale::Log, |it| {
+                vec![(it.x, it.leader_us)]
+            }),
         ],
     },
     Curve {
         name: "curve: values",
-        title: "Larger values",
+        title: "Value size",
         text: "64 clients write to at most 64 MiB of data. All nodes share one disk.",
-        x: ("bytes in a value", Scale::Log),
+        x: ("value size, bytes", Scale::Log),
         work: |lasts| {
             let mut work = Vec::new();
             for bytes in [16, 128, 1 << 10, 8 << 10, 32 << 10, 128 << 10, 1 << 20] {
@@ -157,15 +151,15 @@ pub(super) const CURVES: [Curve; 7] = [
             panel("MB of values per second", MANY, Scale::Log, |it| {
                 vec![(it.x, it.x * it.per_second / 1e6)]
             }),
-            panel("Processor time for a write, µs", MANY, Scale::Log, processor),
+            panel("CPU time per write, µs", MANY, Scale::Log, processor),
             panel("Latency p99, ms", MANY, Scale::Log, p99),
         ],
     },
     Curve {
         name: "curve: connections",
-        title: "More connections",
-        text: "Each client sends one write after the other. For etcd, 16 clients share a connection. \
-            etcd refuses the requests of 10 000 clients, so it gets at most 1 000.",
+        title: "Connection count",
+        text: "Each client sends one write at a time. For etcd, 16 clients share a connection. \
+            etcd rejects requests under the load of 10,000 clients, so it is limited to 1,000.",
         x: ("connections", Scale::Log),
         work: |lasts| {
             let with = |count: u16| Workload { clients: count.into(), ..Workload::ONE_CLIENT };
@@ -178,18 +172,19 @@ pub(super) const CURVES: [Curve; 7] = [
         },
         panels: &[
             panel("Writes per second", MANY, Scale::Log, throughput),
-            panel("Processor time for a write, µs", MANY, Scale::Log, processor),
+            panel("CPU time per write, µs", MANY, Scale::Log, processor),
         ],
     },
     Curve {
         name: "curve: keys",
-        title: "More keys",
-        text: "64 × pipeline 16 overwrite random keys. More keys do not fit into the caches of the \
-            processor, and make snapshots longer. etcd is left out, because it would load them too slowly.",
+        title: "Key count",
+        text: "64 × pipeline 16 overwrite random keys. A larger keyspace no longer fits in the CPU \
+            caches and makes snapshots take longer. etcd is omitted because loading the keys would \
+            take too long.",
         x: ("keys", Scale::Log),
         work: |lasts| {
             let (mut work, mut filled) = (Vec::new(), 0);
-            // A short run of the benchmark does not load millions of keys.
+            // Short benchmark runs skip the sizes with millions of keys.
             let keys_max = (lasts.as_secs_f64() * 5e6) as u32;
             for keys in
                 [10_000, 100_000, 1_000_000, 10_000_000].into_iter().filter(|it| *it <= keys_max)
@@ -202,16 +197,16 @@ pub(super) const CURVES: [Curve; 7] = [
         },
         panels: &[
             panel("Writes per second", PIPELINED, Scale::Linear, throughput),
-            panel("Processor time for a write, µs", PIPELINED, Scale::Linear, processor),
+            panel("CPU time per write, µs", PIPELINED, Scale::Linear, processor),
         ],
     },
     Curve {
         name: "curve: distance",
-        title: "Distant nodes",
-        text: "Five nodes with the preset wan. Relays delay their messages, and add a few ms of their own. \
-            The leader has one follower at 20 ms and two at 150 ms. The fourth follower completes the \
-            nearest majority, and its distance changes. Throughput needs enough writes in flight: here \
-            128 clients with pipelines of 500.",
+        title: "WAN latency",
+        text: "Five nodes with the wan preset. Relays delay their messages and add a few ms of \
+            overhead. The leader has one follower at 20 ms and two at 150 ms. The fourth follower \
+            completes the nearest majority, and its round-trip time is varied. Throughput depends \
+            on having enough writes in flight: here, 128 clients with pipelines of 500.",
         x: ("round trip to the nearest majority, ms", Scale::Linear),
         work: |lasts| {
             let random = Workload { clients: 1_000, rate: Some(3_000.0), ..Workload::ONE_CLIENT };
@@ -229,16 +224,16 @@ pub(super) const CURVES: [Curve; 7] = [
             vec![(paxos, work.clone()), (Server::new(BASELINE.name, Baseline(Distant), 5), work)]
         },
         panels: &[
-            panel("Latency p50 of one client, ms", ALONE, Scale::Linear, p50),
-            panel("Latency p99 of 3 000 random writes per second, ms", RANDOM, Scale::Linear, p99),
+            panel("Latency p50 with one client, ms", ALONE, Scale::Linear, p50),
+            panel("Latency p99 at 3,000 random writes per second, ms", RANDOM, Scale::Linear, p99),
             panel("Writes per second", PIPELINED, Scale::Linear, throughput),
         ],
     },
     Curve {
         name: "curve: long run",
-        title: "A long run",
-        text: "64 × pipeline 16 without a pause. Meanwhile the nodes write snapshots and reuse the files of \
-            their journal, and Redis rewrites its append-only file.",
+        title: "Sustained load",
+        text: "64 × pipeline 16, continuously. During the run, the nodes write snapshots and \
+            recycle journal segments, and Redis rewrites its append-only file.",
         x: ("seconds", Scale::Linear),
         work: |lasts| {
             let work = vec![load(PIPELINED, 0, Workload::PIPELINED, 60 * lasts)];

@@ -1,5 +1,5 @@
-//! Compares the gateway with HAProxy, which only passes bytes on to the leader, and with the gateway of
-//! the baseline.
+//! Compares the gateway with the baseline's gateway and with HAProxy, which just forwards bytes to
+//! the leader.
 
 use std::time::Duration;
 
@@ -89,20 +89,22 @@ pub(super) fn table(results: &Results) -> Table {
             "100 B, closed loop",
             "server",
             "operations/s",
-            "of HAProxy",
-            "of baseline",
+            "vs. HAProxy",
+            "vs. baseline",
             "p50 ms",
             "p99 ms",
             "CPU µs",
             "leader µs",
         ],
         legend: &[
-            "paxos: clients at the leader of three nodes. -gateway: through an installed gateway.",
+            "paxos: three nodes, clients connected to the leader. -gateway: through an installed \
+             gateway.",
             "paxosctl-gateway: through `paxosctl gateway`.",
-            "-haproxy: through HAProxy in TCP mode, with one thread as the gateway. It hides no failure.",
-            "baseline-gateway: the nodes and the gateway of --baseline.",
+            "-haproxy: through HAProxy in TCP mode, single-threaded like the gateway. It does not \
+             hide failures.",
+            "baseline-gateway: nodes and gateway both run the --baseline binary.",
             "on one socket: the writers share a connection, as in ioredis or Lettuce.",
-            "CPU µs: of the nodes and the proxy, for one command.",
+            "CPU µs: per command, for the nodes and the proxy combined.",
         ],
         rows,
     }

@@ -1,4 +1,5 @@
-//! The tables of `bench` for large data: each command on large collections, and millions of keys.
+//! The `bench` tables for large data sets: per-command cost on large collections, and throughput
+//! with millions of keys.
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ const COLLECTIONS: &str = "large collections";
 const KEYS: &str = "ten million keys";
 const FEW_KEYS: u32 = 10_000;
 
-/// A short run of the benchmark has less data.
+/// Short benchmark runs use less data.
 pub(super) fn sessions(lasts: Duration) -> Vec<Session> {
     let scaled = |size: f64| (size * (lasts.as_secs_f64() / 2.0).clamp(0.01, 1.0)) as u32;
     let mut sessions = Vec::new();
@@ -53,11 +54,13 @@ pub(super) fn collections(results: &Results) -> Table {
     Table {
         key: "collections",
         title: "Commands on large collections",
-        head: &["command", "server", "µs", "of Redis"],
+        head: &["command", "server", "µs", "vs. Redis"],
         legend: &[
-            "µs: the execution of one call on a single node, by INFO commandstats. The fastest of three rounds counts.",
-            "A node frees replaced elements only after the command, so its time does not include this.",
-            "A collection has 100 000 elements, or fewer in a short run. # and % are numbers, and @ has 500 bytes.",
+            "µs: execution time per call on a single node, from INFO commandstats. Best of three \
+             rounds.",
+            "A node frees replaced elements after the command, so that time is not included.",
+            "Each collection has 100,000 elements, or fewer in a short run. # and % stand for \
+             numbers, and @ for a 500-byte value.",
         ],
         rows,
     }
@@ -82,9 +85,10 @@ pub(super) fn keys(results: &Results) -> Table {
     Table {
         key: "keys",
         title: "Many keys, with snapshots",
-        head: &["keys", "server", "writes/s", "of 10 000 keys", "CPU µs"],
+        head: &["keys", "server", "writes/s", "vs. 10,000 keys", "CPU µs"],
         legend: &[
-            "64 x pipeline 16 overwrite random keys, from the end of a snapshot of the leader to the end of a later one.",
+            "64 x pipeline 16 overwrite random keys, measured from the end of one leader snapshot \
+             to the end of a later one.",
         ],
         rows,
     }

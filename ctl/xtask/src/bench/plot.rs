@@ -1,4 +1,4 @@
-//! A line plot as SVG. It has its own style, so it also works as a file.
+//! Renders a line plot as SVG. The style is embedded, so the plot also works as a standalone file.
 
 use std::error::Error;
 use std::ops::Range;
@@ -9,12 +9,12 @@ use plotters::prelude::*;
 
 const WIDTH: u32 = 440;
 const HEIGHT: u32 = 300;
-/// A line with more points has no dots.
+/// Lines with more points than this are drawn without dots.
 const DOTS_MAX: usize = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scale {
-    /// Begins at 0.
+    /// Starts at 0.
     Linear,
     Log,
 }
@@ -27,7 +27,7 @@ pub(super) struct Plot {
 }
 
 pub(super) struct Line {
-    /// The name of a server. It decides the colour.
+    /// The server's name, which determines the color.
     pub(super) name: &'static str,
     pub(super) points: Vec<Point>,
 }
@@ -40,7 +40,7 @@ pub(super) struct Point {
 }
 
 impl Scale {
-    /// Returns the range of an axis that shows these values.
+    /// Returns an axis range that covers `values`.
     fn range(self, values: impl Iterator<Item = f64> + Clone) -> Range<f64> {
         let positive = values.filter(|value| *value > 0.0);
         let min = positive.clone().reduce(f64::min).unwrap_or(1.0);
@@ -68,7 +68,7 @@ impl Line {
     }
 }
 
-/// Formats a number with three digits at most, such as `0.25`, `12.3k` or `1M`.
+/// Formats a number with at most three digits, such as `0.25`, `12.3k` or `1M`.
 pub(super) fn short(number: f64) -> String {
     let (number, unit) = match number {
         999_500.0.. => (number / 1e6, "M"),
@@ -97,10 +97,10 @@ impl Plot {
             (Scale::Log, Scale::Log) => self.draw(&mut chart, x.log_scale(), y.log_scale()),
         };
         drawn.expect("drawing into a string cannot fail");
-        // The legend of `plotters` would cover some lines, so ours is above the chart.
+        // The built-in `plotters` legend would hide some lines, so we draw our own above the chart.
         html! {
             svg.plot xmlns="http://www.w3.org/2000/svg" viewBox={ "0 0 " (WIDTH) " " (HEIGHT) } role="img" {
-                title { (self.title) " against " (self.x.0) }
+                title { (self.title) " vs. " (self.x.0) }
                 style { (PreEscaped(include_str!("plot.css"))) }
                 rect.page width="100%" height="100%" {}
                 text.title x="0" y="16" { (self.title) }

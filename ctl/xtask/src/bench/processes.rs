@@ -1,4 +1,4 @@
-//! Starts the processes beside the nodes: gateways, HAProxy and other servers.
+//! Starts the processes that run alongside the nodes: gateways, HAProxy and other servers.
 
 use std::fs::File;
 use std::net::SocketAddr;
@@ -20,8 +20,9 @@ use ctl::local::{ChildProcess, last_lines, spawn_child};
 pub(super) const START_WITHIN: Duration = Duration::from_secs(60);
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Prepares a gateway as `paxosctl up` does, and returns its command. Its HTTP port is the one below
-/// `listen`. The settings are written as text, because a baseline of release 0.2.0 must read them too.
+/// Sets up a gateway the way `paxosctl up` does, and returns the command that runs it. Its HTTP
+/// port is the `listen` port minus one. The settings are written as literal TOML because a 0.2.0
+/// baseline must be able to read them too.
 pub(super) fn installed_gateway(
     node: &Path,
     listen: SocketAddr,
@@ -63,7 +64,7 @@ pub(crate) fn paxosctl_gateway(paxosctl: &Path, listen: SocketAddr, leader: &str
     command
 }
 
-/// Debian installs it in a folder that only root has in its `PATH`.
+/// Returns the path of HAProxy. Debian installs it in a directory that is only in root's `PATH`.
 pub(super) fn haproxy() -> PathBuf {
     let of_debian = PathBuf::from("/usr/sbin/haproxy");
     if of_debian.exists() { of_debian } else { "haproxy".into() }
@@ -81,7 +82,7 @@ pub(super) fn haproxy_for(listen: SocketAddr, leader: &str, dir: &Path) -> Resul
     Ok(command)
 }
 
-/// Starts a gateway or HAProxy, and waits until it answers at `listen`.
+/// Starts a gateway or HAProxy, and waits until it replies on `listen`.
 pub(crate) async fn start_proxy(
     command: Command,
     listen: SocketAddr,

@@ -1,4 +1,4 @@
-//! The table of `bench` for blocked clients and subscribers.
+//! The `bench` table for blocked clients and Pub/Sub subscribers.
 
 use std::time::Duration;
 
@@ -20,10 +20,10 @@ const SCENARIOS: [(&str, Scenario); 7] = [
     ("message to 1000 subscribers", Scenario::Message),
 ];
 
-/// The replicated Redis is left out, because its workers and subscribers do not wait for the replicas.
+/// Replicated Redis is omitted because its workers and subscribers do not wait for the replicas.
 pub(super) fn sessions(lasts: Duration) -> [Session; 2] {
     [PAXOS, REDIS].map(|server| {
-        // Only the growth of the log is measured for idle workers.
+        // The idle-worker scenario only measures log growth, so it needs a cluster.
         let applies =
             |(_, it): &(_, Scenario)| server.processes > 1 || *it != Scenario::IdleWorkers;
         let step = |(name, scenario)| Step { name, work: Work::Queue(scenario, lasts) };
@@ -41,7 +41,7 @@ pub(super) fn table(results: &Results) -> Table {
     }
     Table {
         key: "queues",
-        title: "Queues and messages",
+        title: "Queues and Pub/Sub",
         head: &[
             "100 B",
             "server",
@@ -53,11 +53,12 @@ pub(super) fn table(results: &Results) -> Table {
             "log entries",
         ],
         legend: &[
-            "Jobs and messages are sent at a follower.",
-            "push to worker: until the worker at the other follower has the job. Rivals wait at the other nodes.",
-            "of SET: p50 compared with SET at the node of the worker, measured in turn.",
-            "shares: of the leader and of both followers, with 4 workers at each of them.",
-            "message: until the last subscriber has it.",
+            "Jobs and messages are sent to a follower.",
+            "push to worker: time until the worker on the other follower receives the job. Rivals \
+             are competing workers on the other nodes.",
+            "of SET: p50 relative to SET on the worker's node, measured alternately.",
+            "shares: jobs taken on the leader and on each follower, with 4 workers per node.",
+            "message: time until the last subscriber receives it.",
         ],
         rows,
     }

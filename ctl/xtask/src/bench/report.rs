@@ -1,4 +1,5 @@
-//! The report of `bench`: one HTML file with the tables and the plots. Each plot is also an SVG file.
+//! The `bench` report: one HTML file with all tables and plots. Each plot is also written as an SVG
+//! file.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -30,7 +31,7 @@ pub(super) struct Report<'a> {
 }
 
 impl Report<'_> {
-    /// Returns the path of the HTML file.
+    /// Writes the report and returns the path of the HTML file.
     pub(super) fn write(&self) -> Result<PathBuf> {
         for curve in &CURVES {
             for (number, plot) in (1..).zip(self.plots(curve)) {
@@ -52,8 +53,8 @@ impl Report<'_> {
 
     pub(super) fn machine(&self) -> String {
         format!(
-            "Servers and clients shared {} cores. One sync of the disk takes {} µs, one round trip on \
-             loopback {} µs (medians).",
+            "Servers and clients shared {} cores. An fsync takes {} µs and a loopback round trip \
+             {} µs (medians).",
             std::thread::available_parallelism().map_or(1, usize::from),
             self.floor.sync.as_micros(),
             self.floor.round_trip.as_micros(),
@@ -62,12 +63,12 @@ impl Report<'_> {
 
     pub(super) fn servers(&self) -> String {
         let versions = self.versions.iter().map(|(name, version)| format!("{name} {version}"));
-        let mut text = format!("The servers were {}.", Vec::from_iter(versions).join(", "));
+        let mut text = format!("Server versions: {}.", Vec::from_iter(versions).join(", "));
         if let Ok(node) = self.args.program.path() {
-            text += &format!(" Our nodes and their gateway were the build {}.", node.display());
+            text += &format!(" The nodes and their gateway ran {}.", node.display());
         }
         if let Some(node) = &self.args.baseline {
-            text += &format!(" Those of the baseline were {}.", node.display());
+            text += &format!(" The baseline ran {}.", node.display());
         }
         text
     }
@@ -80,11 +81,12 @@ impl Report<'_> {
                 p.mark { time { (rfc3339(self.began).replace('T', " ").replace('Z', " UTC")) } }
                 h1 { "What does a durable write cost?" }
                 p.lead {
-                    "This cluster answers a write when a majority of its nodes has it on disk. The same \
-                    clients have measured it and other servers, one after the other. " (self.machine())
+                    "This cluster acknowledges a write once a majority of its nodes have it on \
+                    disk. It was measured against other servers, one at a time, with the same \
+                    clients. " (self.machine())
                     @if !ratios.is_empty() {
-                        " The numbers below compare the throughput of three nodes and a gateway with that of three \
-                        Redis processes that sync every write."
+                        " The numbers below compare the throughput of three nodes and a gateway \
+                        with that of three Redis processes that fsync every write."
                     }
                 }
                 dl {
@@ -117,12 +119,12 @@ impl Report<'_> {
                 {
                     let point = |(x, y)| Point { x, y, is_hollow: load.is_overloaded };
                     points.extend((panel.points)(load).into_iter().map(point));
-                    // Beyond its limit, a server only collects more requests.
+                    // Past saturation, a server only queues more requests.
                     if load.is_overloaded {
                         break;
                     }
                 }
-                // A measurement that was too short for any answer has no place on such a scale.
+                // A measurement too short to get any reply yields 0, which a log scale cannot show.
                 points.retain(|point| point.y > 0.0 || panel.scale == Scale::Linear);
                 lines.push(Line { name, points });
             }
@@ -151,7 +153,7 @@ impl Report<'_> {
                 p.note { (curve.text) }
                 div.plots { @for plot in &plots { (plot.svg()) } }
                 details {
-                    summary { "The numbers" }
+                    summary { "Data" }
                     div.table { table {
                         tr { @for title in head { th { (title) } } }
                         @for it in self.loads_of(curve) {
@@ -174,7 +176,7 @@ impl Report<'_> {
         let Args { duration, rounds, only, .. } = self.args;
         let only = if only.is_empty() { String::new() } else { format!(" --only '{only}'") };
         html! {
-            h2 { "Repeat it" }
+            h2 { "Reproduce these results" }
             pre { code { "cargo xtask bench --duration " (duration.as_millis()) "ms --rounds " (rounds) (only) } }
             p { (self.servers()) }
             p { "On your own machines, " code { "paxosctl bench" } " runs the same clients against the cluster." }

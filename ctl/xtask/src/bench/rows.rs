@@ -1,9 +1,9 @@
-//! A table of results, which `bench` shows on the terminal, as JSON and in the report.
+//! A result table, which `bench` renders on the terminal, as JSON and in the report.
 
 use serde_json::Value;
 
 pub(super) struct Table {
-    /// The name of the table in JSON.
+    /// The table's key in the JSON output.
     pub(super) key: &'static str,
     pub(super) title: &'static str,
     pub(super) head: &'static [&'static str],

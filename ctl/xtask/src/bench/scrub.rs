@@ -1,4 +1,4 @@
-//! The table of `bench` that shows what the daily scrub costs the clients.
+//! The `bench` table for the daily scrub's impact on clients.
 
 use std::time::Duration;
 
@@ -15,13 +15,13 @@ const NAME: &str = "scrub";
 const WITHOUT: &str = "no scrub";
 const WITH: &str = "daily scrub";
 const VALUE_BYTES: usize = 4_000;
-/// The journal and the snapshots of this many values have about 2 GB.
+/// This many values make the journal and snapshots about 2 GB in total.
 const KEYS: f64 = 260_000.0;
 
-/// A short run of the benchmark has less data.
+/// Short benchmark runs use less data.
 pub(super) fn session(lasts: Duration, rounds: u16) -> Session {
     let keys = (KEYS * (lasts.as_secs_f64() / 2.0).clamp(0.01, 1.0)) as u32;
-    // The loads use the first keys, so they replace little of the data.
+    // The measured workload only writes the first keys, so it overwrites little of the data.
     let filling = Workload { value_bytes: VALUE_BYTES, keys, ..Workload::PIPELINED };
     let workload = Workload { keys: 1_000, ..Workload::MANY_CLIENTS };
     let mut work = vec![Work::FillWith(filling), Work::Pause(5 * lasts)];
@@ -55,10 +55,11 @@ pub(super) fn table(results: &Results) -> Table {
     }
     Table {
         key: "scrub",
-        title: "A scrub at the leader",
+        title: "Scrub on the leader",
         head: &["leader", "MB of files", "1 000 writes/s", "p99 ms"],
         legend: &[
-            "64 clients write, alternately without and during a scrub. Median and range of the rounds.",
+            "64 clients write, alternately with and without a running scrub. Median and range over \
+             all rounds.",
         ],
         rows,
     }

@@ -26,9 +26,9 @@ use ctl::job::Context;
 use ctl::local::setup::{self, check_ports};
 use ctl::local::{self, ChildProcess, LocalCluster, Spec};
 
-/// The only user of Redis that may load scripts.
+/// The only Redis user that may load scripts.
 const OWNER: &str = "owner";
-/// The round trips from the leader of a distant cluster to its nearest and to its farthest followers.
+/// Round-trip times from the leader of a WAN cluster to its nearest and farthest followers.
 pub(super) const NEAR: Duration = Duration::from_millis(20);
 pub(super) const FAR: Duration = Duration::from_millis(150);
 
@@ -42,29 +42,31 @@ pub(super) struct Server {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Product {
     Paxos(Layout),
-    /// The program of the option `--baseline`.
+    /// The binary given with `--baseline`.
     Baseline(Layout),
-    /// Syncs every write. A client also waits for replicas: see [`Running::waits`].
+    /// Redis that fsyncs every write. Clients also wait for replicas: see [`Running::waits`].
     RedisWithDisk,
     /// Has the same settings as [`Product::RedisWithDisk`].
     Valkey,
-    /// Writes nothing to disk, so its speed is an upper limit for the other servers.
+    /// Redis without persistence. Its throughput is an upper bound for the other servers.
     Redis,
     Etcd,
 }
 
-/// Unless the variant says otherwise, the clients are at the leader, and the nodes use no TLS.
+/// How nodes and clients are connected. Unless a variant states otherwise, clients connect to the
+/// leader and the nodes do not use TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Layout {
     Plain,
     /// The clients are spread over all nodes.
     Spread,
     Tls,
-    /// Five nodes with the preset `wan`: see [`Running::set_distance`].
+    /// Five nodes with the `wan` preset: see [`Running::set_distance`].
     Distant,
-    /// The clients use the gateway that `paxosctl up` installs, which is the program of the nodes.
+    /// The clients use the gateway that `paxosctl up` installs, which is the same binary as the
+    /// nodes.
     Gateway,
-    /// The clients use the Unix socket of that gateway.
+    /// The clients use the installed gateway's Unix socket.
     Socket,
     /// The clients use `paxosctl gateway`.
     Paxosctl,
@@ -90,30 +92,31 @@ pub(super) const ETCD: Server = Server::new("etcd", Product::Etcd, 3);
 /// A running server. Its processes are killed when this value is dropped.
 #[derive(Default)]
 pub(super) struct Running {
-    /// The client addresses and the processes, each with the leader first. A proxy has the only address.
+    /// Client addresses and process ids, each with the leader first. With a proxy, its address is
+    /// the only one.
     pub(super) addresses: Vec<String>,
     pub(super) pids: Vec<u32>,
-    /// The commands with which a client can wait until a majority of the processes has its write. Only
-    /// Redis and Valkey with replicas have some.
+    /// The commands a client can use to wait until a majority of the processes have its write.
+    /// Empty except for replicated Redis and Valkey.
     pub(super) waits: Vec<Wait>,
     /// The Paxos cluster, and the id of its leader.
     paxos: Option<(LocalCluster, u32)>,
-    /// The relays of a distant cluster, with that of the leader first.
+    /// The relays of a WAN cluster, with the leader's first.
     relays: Vec<Relay>,
     _processes: Vec<ChildProcess>,
-    /// The password of [`OWNER`]. Only Redis has one.
+    /// The password of [`OWNER`]. Only set for Redis.
     password: Option<String>,
 }
 
 impl Running {
-    /// Returns clients that may send all commands. Not for etcd.
+    /// Returns client settings with permission to send any command. Not supported for etcd.
     pub(super) fn owner(&self) -> speed::Server {
         let mut owner = PAXOS.clients(self);
         owner.target.credentials = self.password.clone().map(|password| (OWNER.into(), password));
         owner
     }
 
-    /// Removes all keys and loads the scripts. Not for etcd.
+    /// Removes all keys and loads the scripts. Not supported for etcd.
     pub(super) async fn reset(&self) -> speed::Result<()> {
         let mut connection = self.owner().connect(0).await?;
         succeeded(connection.call(&[b"FLUSHALL"]).await?)?;
@@ -123,8 +126,8 @@ impl Running {
         Ok(())
     }
 
-    /// Gives the leader one follower at the distance [`NEAR`], one at `round_trip`, and two at [`FAR`]. So
-    /// its nearest majority answers after `round_trip`.
+    /// Places one follower at a round-trip time of [`NEAR`] from the leader, one at `round_trip`
+    /// and two at [`FAR`], so that the nearest majority replies after `round_trip`.
     pub(super) fn set_distance(&self, round_trip: Duration) {
         let of_leader = NEAR / 2;
         for (relay, round_trip) in self.relays.iter().zip([NEAR, NEAR, round_trip, FAR, FAR]) {
@@ -132,7 +135,7 @@ impl Running {
         }
     }
 
-    /// Waits until the leader of a Paxos cluster has finished another snapshot.
+    /// Waits until the leader of a Paxos cluster completes its next snapshot.
     pub(super) async fn next_snapshot(&self) {
         let Some((cluster, leader)) = &self.paxos else { return };
         let mut first = None;
@@ -146,24 +149,20 @@ impl Running {
         }
     }
 
-    /// Lets the leader of a Paxos cluster begin its daily scrub, awaits `work`, and lets it finish the scrub
-    /// at full speed. Also returns the size of its journal and snapshots.
+    /// Starts the daily scrub on the leader of a Paxos cluster, awaits `work`, then finishes the
+    /// scrub at full speed. Also returns the size of the leader's journal and snapshots in bytes.
     pub(super) async fn during_scrub<T>(
         &self,
         work: impl Future<Output = T>,
     ) -> speed::Result<(T, u64)> {
-        let (cluster, leader) = self.paxos.as_ref().ok_or("only a Paxos cluster has a scrub")?;
+        let (cluster, leader) =
+            self.paxos.as_ref().ok_or("only a Paxos cluster can be scrubbed")?;
         let node = &cluster.nodes[*leader as usize - 1];
         let ask = |request| node.admin(&request).map_err(|error| error.to_string());
         ask(Request::ScrubSlowly)?;
         let result = work.await;
         let answer: serde_json::Value = serde_json::from_str(&ask(Request::Scrub)?)?;
-        while node
-            .status()
-            .await
-            .and_then(|it| it.scrub)
-            .ok_or("the leader has ended")?
-            .finished_count
+        while node.status().await.and_then(|it| it.scrub).ok_or("the leader exited")?.finished_count
             < answer["finished_count"].as_u64().unwrap_or(0)
         {
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -179,7 +178,7 @@ impl Running {
         Ok((result, file_bytes))
     }
 
-    /// Returns the number of disk syncs of the leader. Only a Paxos cluster says it.
+    /// Returns the leader's fsync count. Only a Paxos cluster reports it.
     pub(super) async fn sync_count(&self) -> Option<f64> {
         let (cluster, leader) = self.paxos.as_ref()?;
         let name = format!("{}_count", JOURNAL_SYNC_DURATION.name);
@@ -187,7 +186,7 @@ impl Running {
     }
 }
 
-/// Returns the version of each server that is installed, by its name. Says which ones are missing.
+/// Returns the version of each installed server, keyed by name. Prints which servers are missing.
 pub(super) fn versions(
     servers: impl Iterator<Item = Server>,
     args: &Args,
@@ -214,8 +213,11 @@ pub(super) fn versions(
                 program.display()
             )),
             (None, None) => {
-                return Err(Error::usage(format!("{} is no node program", program.display()))
-                    .hint("`make compile` builds one"));
+                return Err(Error::usage(format!(
+                    "{} is not a paxos-node binary",
+                    program.display()
+                ))
+                .hint("`make compile` builds one"));
             }
         }
     }
@@ -238,7 +240,7 @@ impl Server {
         matches!(self.product, Product::Baseline(_))
     }
 
-    /// Says how clients of the Redis protocol use this server.
+    /// Returns the settings that RESP clients use for this server.
     pub(super) fn clients(self, running: &Running) -> speed::Server {
         let nodes = match self.product {
             Product::Paxos(Layout::Spread) | Product::Baseline(Layout::Spread) => {
@@ -261,7 +263,8 @@ impl Server {
         match self.product {
             Product::Paxos(_) => args.program.path(),
             Product::Baseline(_) => {
-                let path = args.baseline.as_ref().expect("only this option selects a baseline");
+                let path =
+                    args.baseline.as_ref().expect("a baseline is only selected with --baseline");
                 std::path::absolute(path).map_err(file_error("find", path))
             }
             Product::RedisWithDisk | Product::Redis => Ok(current("redis-8.8", "redis-server")),
@@ -270,7 +273,7 @@ impl Server {
         }
     }
 
-    /// Starts the server without data, in the folder `dir`.
+    /// Starts the server with no data, in `dir`.
     pub(super) async fn start(self, args: &Args, dir: &Path) -> Result<Running> {
         match self.product {
             Product::Paxos(layout) | Product::Baseline(layout) => {
@@ -325,7 +328,8 @@ impl Server {
                 )?)
             }
             Layout::Paxosctl => {
-                let own = std::env::current_exe().map_err(internal("find this program"))?;
+                let own =
+                    std::env::current_exe().map_err(internal("find the current executable"))?;
                 Some(processes::paxosctl_gateway(
                     &own.with_file_name("paxosctl"),
                     listen,
@@ -351,7 +355,7 @@ impl Server {
         })
     }
 
-    /// Uses etcd's default settings, except for addresses and folders.
+    /// Uses etcd's default settings, except for addresses and directories.
     async fn start_etcd(self, args: &Args, dir: &Path) -> Result<Running> {
         let client = |i: u16| SocketAddr::from(([127, 0, 0, 1], args.base_port + 10 * i));
         let peer = |i: u16| SocketAddr::from(([127, 0, 0, 1], args.base_port + 1 + 10 * i));
@@ -392,7 +396,7 @@ impl Server {
         let password = new_password().map_err(internal("create a password for Redis"))?;
         for number in 0..self.processes {
             let (port, dir) = (args.base_port + number, dir.join(number.to_string()));
-            fs::create_dir_all(&dir).map_err(file_error("create the folder", &dir))?;
+            fs::create_dir_all(&dir).map_err(file_error("create the directory", &dir))?;
             let users = dir.join("users.conf");
             write_users(&users, &password).map_err(file_error("write", &users))?;
             let mut command = Command::new(self.program(args)?);
@@ -422,7 +426,7 @@ fn running(addresses: Vec<String>, processes: Vec<ChildProcess>) -> Running {
     Running { addresses, pids, _processes: processes, ..Running::default() }
 }
 
-/// Lets the nodes of a cluster that has never run reach each other through relays.
+/// Routes peer traffic through relays. The cluster must not have been started yet.
 async fn insert_relays(cluster: &LocalCluster) -> Result<Vec<Relay>> {
     let path = cluster.spec.dir.join("members.toml");
     let mut members = Members::load(&path).map_err(file_error("read", &path))?;
@@ -438,7 +442,7 @@ async fn insert_relays(cluster: &LocalCluster) -> Result<Vec<Relay>> {
     Ok(relays)
 }
 
-/// Writes a key, and checks that all replicas of Redis receive it within one second.
+/// Writes a key, and checks that all Redis replicas receive it within one second.
 async fn has_replicas(connection: &mut Connection, replicas: u16) -> speed::Result<()> {
     succeeded(connection.call(&[b"SET", b"bench:probe", b"1"]).await?)?;
     match connection.call(&[b"WAIT", replicas.to_string().as_bytes(), b"1000"]).await? {
@@ -464,15 +468,17 @@ fn new_password() -> io::Result<String> {
     Ok(format!("{:032x}", u128::from_le_bytes(bytes)))
 }
 
-/// Every account of this machine can connect to Redis. So allow only the commands of the benchmark:
-/// `CONFIG SET` or a hostile script would let such an account write our files.
+/// Writes the Redis ACL users. Any local account can connect to Redis, so only the benchmark's
+/// commands are allowed: `CONFIG SET` or a malicious script would let another account write to our
+/// files.
 fn write_users(path: &Path, password: &str) -> io::Result<()> {
     let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
     let data = "+get +set +del +hset +lpush +ltrim +zadd +xadd +evalsha";
     let queues = "+rpush +blpop +publish +subscribe +role +multi +exec +sadd +brpop +incr";
     let bullmq = "+exists +hget +hgetall +hincrby +hmget +hmset +llen +lrem +rpoplpush +scard +srem \
                   +xtrim +zcard +zpopmin +zrange +zrangebyscore";
-    // Redis 7.0 would refuse the name `waitaof`, so the category `connection` allows it.
+    // Redis 7.0 rejects `waitaof` as an unknown command, so allow it through the `connection`
+    // category.
     let replication = "+@connection -@dangerous +psync +replconf";
     writeln!(file, "user default on nopass ~* &* {replication} {data} {queues} {bullmq}")?;
     writeln!(file, "user {OWNER} on >{password} ~* +@all -@admin")

@@ -1,5 +1,6 @@
-//! Runs sessions. A *session* starts one server without data, makes some measurements, and removes the server.
-//! So no server runs beside another one, and no server leaves work for the disk to the next one.
+//! Runs benchmark sessions. A *session* starts one empty server, takes some measurements, and
+//! removes the server. This way no two servers run at once, and none leaves pending disk I/O for
+//! the next.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -21,7 +22,7 @@ use ctl::job::Context;
 use ctl::local::setup;
 use ctl::ui::Unit;
 
-/// A fill is left out unless each process has this much free memory for each key.
+/// Free memory required per key and process. Without it, the fill is skipped.
 const FREE_BYTES_PER_KEY: u64 = 400;
 const SNAPSHOT_WITHIN: Duration = Duration::from_secs(600);
 
@@ -41,13 +42,13 @@ pub(super) struct Step {
 pub(super) enum Traffic {
     Jobs(jobs::Kind),
     Full(Workload),
-    /// Random arrivals, at half of the throughput of the first server of the run.
+    /// Random arrivals at half the throughput of the first server in the run.
     Half(Workload),
 }
 
 #[derive(Clone)]
 pub(super) enum Work {
-    /// One of the main loads. Clients of Redis wait with `WAIT`.
+    /// One of the main workloads. Redis clients wait for replicas with `WAIT`.
     Main {
         round: u16,
         traffic: Traffic,
@@ -62,17 +63,19 @@ pub(super) enum Work {
     /// See [`Running::set_distance`].
     Distance(Duration),
     Pause(Duration),
-    /// `label` tells apart the loads of one measurement. `x` is the place in a curve.
+    /// Measures one workload. `label` distinguishes the workloads within a measurement. `x` is the
+    /// position on a curve's x-axis.
     Load {
         label: &'static str,
         x: f64,
         workload: Workload,
         lasts: Duration,
     },
-    /// A load from the end of one snapshot to the end of another, for at least this time. So the result
-    /// has the true share of snapshots.
+    /// Runs a workload from the end of one snapshot to the end of a later one, for at least this
+    /// long, so that snapshots take a representative share of the time.
     Cycles(Workload, Duration),
-    /// A load during the daily scrub of the leader. Its `x` is the size of the leader's files in bytes.
+    /// Runs a workload during the leader's daily scrub. The result's `x` is the size of the
+    /// leader's files in bytes.
     Scrubbing {
         label: &'static str,
         workload: Workload,
@@ -81,9 +84,9 @@ pub(super) enum Work {
     /// Measures each command on collections with this number of elements.
     Commands(usize),
     Queue(Scenario, Duration),
-    /// Measures the processor time of a process without clients, in percent of a core.
+    /// Measures the CPU usage of an idle process, in percent of a core.
     Idle(Duration),
-    /// Measures the memory of the leader, in MB.
+    /// Measures the leader's resident memory, in MB.
     Memory,
 }
 
@@ -94,34 +97,36 @@ pub(super) struct Load {
     pub(super) server: &'static str,
     pub(super) label: &'static str,
     pub(super) x: f64,
-    /// The command with which the clients have waited for replicas.
+    /// The command that the clients used to wait for replicas.
     pub(super) wait: Option<String>,
     pub(super) per_second: f64,
     pub(super) each_second: Vec<u64>,
     pub(super) p50_ms: f64,
     pub(super) p99_ms: f64,
     pub(super) p999_ms: f64,
-    /// Only an open loop has these two.
+    /// This and `write_p99_ms` are only set for open-loop workloads.
     pub(super) read_p99_ms: Option<f64>,
     pub(super) write_p99_ms: Option<f64>,
-    /// Whether the server has answered clearly fewer requests than an open loop has offered.
+    /// Whether the server completed significantly fewer requests than an open-loop workload
+    /// offered.
     pub(super) is_overloaded: bool,
-    /// Processor time for each request: of all processes of the server, and of its leader.
+    /// CPU time per request across all of the server's processes. `leader_us` covers only the
+    /// leader.
     pub(super) processor_us: f64,
     pub(super) leader_us: f64,
     pub(super) wakes_per_command: f64,
     pub(super) commands_per_sync: Option<f64>,
 }
 
-/// The results in the order of the steps. Each tuple begins with the names of a measurement and a server.
+/// The results, in step order. Each tuple starts with the measurement and the server.
 #[derive(Default)]
 pub(super) struct Results {
     pub(super) loads: Vec<Load>,
     pub(super) queues: Vec<(&'static str, Server, queues::Measured)>,
     pub(super) costs: Vec<(&'static str, &'static str, f64)>,
-    /// These tuples have only the name of the server.
+    /// Unlike the others, these tuples have no measurement name.
     pub(super) commands: Vec<(&'static str, commands::Measured)>,
-    /// The requests per second of each [`Traffic::Half`], for all servers and rounds.
+    /// The request rate per second for each [`Traffic::Half`], shared by all servers and rounds.
     pub(super) rates: BTreeMap<&'static str, f64>,
     pub(super) failures: Vec<String>,
 }
@@ -164,9 +169,10 @@ pub(super) async fn run_all(
                 && usage::available_bytes()
                     < keys.len() as u64 * u64::from(server.processes) * FREE_BYTES_PER_KEY
             {
-                context
-                    .ui
-                    .warn(format!("skipped {doing} from {} keys on: too little memory", keys.end));
+                context.ui.warn(format!(
+                    "skipped {doing} for {} keys and above: not enough memory",
+                    keys.end
+                ));
                 break;
             }
             show_progress(&doing, number, total, context);
@@ -176,7 +182,7 @@ pub(super) async fn run_all(
             }
         }
         drop(running);
-        // After a failure, the folder stays for its logs, until this server starts again.
+        // After a failure, keep the directory for its logs until this server is next started.
         if results.failures.len() == failures_before {
             std::fs::remove_dir_all(&dir).map_err(file_error("remove", &dir))?;
         }
@@ -277,7 +283,7 @@ async fn run(
 }
 
 /// Measures once with each of [`Running::waits`], and returns the best result. Only `WAITAOF` is as
-/// durable as this cluster, but with few clients it often takes a whole second.
+/// durable as our cluster, but with few clients it often takes a whole second.
 async fn measure_best_wait(
     name: &'static str,
     server: Server,
@@ -318,7 +324,7 @@ async fn measure(
     Ok(Load { is_overloaded, ..load })
 }
 
-/// Runs the clients in `work`, and adds what the server has used meanwhile.
+/// Runs the clients in `work`, and records the server's resource usage during that time.
 async fn observe(
     name: &'static str,
     server: Server,
@@ -354,7 +360,7 @@ async fn observe(
     })
 }
 
-/// Measures for the time `lasts`, and then until the end of a snapshot.
+/// Measures for `lasts`, then continues until a snapshot completes.
 async fn measure_until_snapshot(
     name: &'static str,
     server: Server,
@@ -369,12 +375,12 @@ async fn measure_until_snapshot(
         running.next_snapshot().await;
     };
     tokio::select! {
-        ended = &mut load => return ended.and(Err("the leader has written no snapshot".into())),
+        ended = &mut load => return ended.and(Err("the leader did not write a snapshot".into())),
         () = snapshot => length.ends_early.store(true, Relaxed),
     }
     load.await
 }
 
 async fn on_own_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    tokio::task::spawn_blocking(work).await.expect("no measurement panics")
+    tokio::task::spawn_blocking(work).await.expect("measurements do not panic")
 }

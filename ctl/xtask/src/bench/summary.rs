@@ -1,8 +1,8 @@
-//! Sums up the rounds of a measurement.
+//! Summary statistics over the rounds of a measurement.
 
 use super::session::Load;
 
-/// The median, the lowest and the highest of some numbers.
+/// The median, minimum and maximum of a sample.
 #[derive(Clone, Copy, Debug, PartialEq, serde::Serialize)]
 pub(super) struct Summary {
     pub(super) median: f64,
@@ -24,7 +24,7 @@ impl Summary {
     }
 }
 
-/// Compares the throughput of two servers, within each round.
+/// Summarizes the per-round throughput ratios of `server` to `rival`.
 pub(super) fn ratio(loads: &[Load], name: &str, server: &str, rival: &str) -> Option<Summary> {
     let of = |server| loads.iter().filter(move |it| it.name == name && it.server == server);
     let in_round =

@@ -1,4 +1,4 @@
-//! The tables of `bench`: what is measured for them, and their rows.
+//! The `bench` tables: the measurements behind each table, and how its rows are built.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use super::{gateway, large, queues, scrub};
 pub(super) const BULLMQ: &str = "main: BullMQ jobs";
 const MOSTLY_READS: Workload = Workload { reads_percent: 90, ..Workload::MANY_CLIENTS };
 
-/// The first rows of the first table: what programs send through a gateway.
+/// The top rows of the first table: typical application traffic through a gateway.
 pub(super) const MAIN: [(&str, Traffic); 7] = [
     (BULLMQ, Traffic::Jobs(Kind::Bullmq)),
     ("main: jobs like Sidekiq", Traffic::Jobs(Kind::Sidekiq)),
@@ -83,7 +83,8 @@ pub(super) fn sessions(lasts: Duration, rounds: u16) -> Vec<Session> {
     let mut sessions = main_sessions(lasts, rounds);
     for round in 0..rounds {
         let mut compared = COMPARED;
-        // If the machine gets slower during a round, no server profits in all rounds.
+        // Alternate the order, so that no server benefits in every round if the machine slows down
+        // over a round.
         if round % 2 == 1 {
             compared.reverse();
         }
@@ -91,7 +92,7 @@ pub(super) fn sessions(lasts: Duration, rounds: u16) -> Vec<Session> {
             let chosen = Workload::STANDARD.into_iter().filter(|(_, it)| workloads.contains(it));
             let mut steps = Vec::new();
             for (name, workload) in chosen {
-                // A read of a missing key would be too cheap.
+                // Fill first, because reading a missing key would be unrealistically cheap.
                 if workload.reads_percent > 0 {
                     steps.push(Step { name, work: Work::Fill(0..workload.keys) });
                 }
@@ -104,7 +105,7 @@ pub(super) fn sessions(lasts: Duration, rounds: u16) -> Vec<Session> {
         let mut steps = Vec::new();
         for (name, write) in COMMANDS {
             for (label, write) in [(SET, Write::Set), (OTHER, write)] {
-                // The data of earlier measurements would make the snapshots larger.
+                // Data left by earlier measurements would inflate the snapshots.
                 steps.push(Step { name, work: Work::Reset });
                 steps.push(load(name, label, 0.0, Workload { write, ..Workload::PIPELINED }));
             }
@@ -116,7 +117,8 @@ pub(super) fn sessions(lasts: Duration, rounds: u16) -> Vec<Session> {
     sessions.extend(large::sessions(lasts));
     sessions.push(scrub::session(lasts, rounds));
     for server in [PAXOS, BASELINE, REDIS] {
-        // A new node first creates its journal files, and slows down its heartbeats after five seconds.
+        // Let the node settle: it first creates its journal files, and lowers its heartbeat rate
+        // after five seconds.
         let idle =
             [Work::Pause(4 * lasts), Work::Idle(3 * lasts)].map(|work| Step { name: IDLE, work });
         let workload = Workload { keys: 1_000_000, ..Workload::PIPELINED };
@@ -141,7 +143,8 @@ fn main_sessions(lasts: Duration, rounds: u16) -> Vec<Session> {
     for round in 0..rounds {
         let mut steps = Vec::new();
         for (name, traffic) in MAIN.into_iter().chain(HALF) {
-            // A load meets the same data whether `--only` selects the earlier loads or not.
+            // Reset, so that a workload starts from the same data whether or not `--only` selects
+            // the earlier ones.
             steps.push(Step { name, work: Work::Reset });
             if let Traffic::Full(workload) | Traffic::Half(workload) = traffic
                 && workload.reads_percent > 0
@@ -156,7 +159,7 @@ fn main_sessions(lasts: Duration, rounds: u16) -> Vec<Session> {
     sessions
 }
 
-/// Returns the tables that have rows.
+/// Returns the non-empty tables.
 pub(super) fn of(results: &Results) -> Vec<Table> {
     let tables = [
         comparison(results),
@@ -233,28 +236,35 @@ fn comparison(results: &Results) -> Table {
             "100 B, closed loop",
             "server",
             "operations/s",
-            "of durable Redis",
-            "of baseline",
+            "vs. durable Redis",
+            "vs. baseline",
             "p50 ms",
             "p99 ms",
             "CPU µs",
             "leader µs",
             "wake-ups",
-            "per sync",
+            "per fsync",
             "waits with",
         ],
         legend: &[
-            "Each number is the median of the rounds. A ratio compares the servers within a round, and has its range.",
-            "paxos: three nodes, clients at the leader. -spread: clients at all nodes. -tls: TLS between the nodes.",
+            "Each number is the median over all rounds. Ratios compare servers within a round and \
+             are shown with their range.",
+            "paxos: three nodes, clients connected to the leader. -spread: clients spread over all \
+             nodes. -tls: TLS between nodes.",
             "-gateway: through an installed gateway. -socket: through its Unix socket, while all others use TCP.",
-            "main: 64 clients, except for 1 writer, and for one client with 50 transactions in a pipeline.",
-            "An operation is a whole job, a transaction, or else a command.",
-            "redis-replicated, valkey-replicated: three processes that sync every write. Clients wait for one replica.",
-            "waits with: the faster of WAITAOF 1 1 and WAIT 1, and in how many rounds. Main loads and Redis 7.0 use WAIT.",
-            "Only WAITAOF promises that the replica has synced the write.",
-            "redis-synced: one process that syncs every write. It is the durable Redis for a single node.",
-            "redis: one process with nothing on disk.",
-            "CPU µs and wake-ups: of all processes of the server, for one operation. per sync: operations in one sync.",
+            "main: 64 clients, except \"1 writer\" and \"50 transactions\", where one client \
+             pipelines 50 transactions.",
+            "An operation is a complete job, a transaction or a single command.",
+            "redis-replicated, valkey-replicated: three processes that fsync every write. Clients \
+             wait for one replica.",
+            "waits with: the faster of WAITAOF 1 1 and WAIT 1, and the number of rounds it won. \
+             The main workloads and Redis 7.0 use WAIT.",
+            "Only WAITAOF guarantees that the replica has fsynced the write.",
+            "redis-synced: one process that fsyncs every write. Single nodes are compared against \
+             it as the durable Redis.",
+            "redis: one process without persistence.",
+            "CPU µs and wake-ups: per operation, across all of the server's processes. per fsync: \
+             operations per fsync.",
         ],
         rows,
     }
@@ -289,7 +299,7 @@ fn half_load(results: &Results) -> Table {
     }
     Table {
         key: "half_load",
-        title: "Latency at half the load",
+        title: "Latency at half load",
         head: &[
             "random arrivals",
             "server",
@@ -298,12 +308,12 @@ fn half_load(results: &Results) -> Table {
             "writes p99 ms",
             "overloaded rounds",
         ],
-        legend: &["offered: half of the throughput of the first server, on 64 connections."],
+        legend: &["offered: half the throughput of the first server, over 64 connections."],
         rows,
     }
 }
 
-/// Says in how many of the `rounds` each command to wait for replicas was the best.
+/// Formats how many of the `rounds` each replica wait command (`WAIT` or `WAITAOF`) won.
 fn waits<'a>(rounds: impl Iterator<Item = &'a Load>) -> Option<String> {
     let mut counts = BTreeMap::new();
     for round in rounds {
@@ -334,7 +344,7 @@ fn commands(results: &Results) -> Table {
         key: "commands",
         title: "Other commands",
         head: &["64 x pipeline 16", "server", "operations/s", "of SET", "waits with"],
-        legend: &["of SET: compared with SET on the same server, just before."],
+        legend: &["of SET: relative to SET on the same server, measured immediately before."],
         rows,
     }
 }
@@ -360,9 +370,9 @@ fn costs(results: &Results) -> Table {
     }
     Table {
         key: "costs",
-        title: "Without load",
-        head: &["100 B", "server", "value", "of Redis"],
-        legend: &["memory: resident in the leader, some seconds after the last write."],
+        title: "Idle resource usage",
+        head: &["100 B", "server", "value", "vs. Redis"],
+        legend: &["memory: the leader's resident memory, a few seconds after the last write."],
         rows,
     }
 }

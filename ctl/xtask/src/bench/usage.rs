@@ -1,15 +1,16 @@
-//! Reads from `/proc` what the processes of a server have used. A process that has ended counts as 0.
+//! Reads the resource usage of a server's processes from `/proc`. A process that has exited counts
+//! as 0.
 
 use std::fs;
 
-/// Counters since the start of the processes.
+/// Cumulative counters since process start.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Usage {
-    /// Processor time of all processes.
+    /// CPU time of all processes.
     pub(super) processor_ns: u64,
-    /// Processor time of the leader.
+    /// CPU time of the leader.
     pub(super) leader_ns: u64,
-    /// Number of times that a thread went to sleep and had to be woken (voluntary context switch).
+    /// Voluntary context switches: how often a thread went to sleep and had to be woken.
     pub(super) switches: u64,
 }
 
@@ -38,7 +39,7 @@ pub(super) fn resident_bytes(pid: u32) -> u64 {
     number_after(&format!("/proc/{pid}/status"), "VmRSS:").unwrap_or(0) << 10
 }
 
-/// Returns the most resident memory that a process has had.
+/// Returns the peak resident memory of a process.
 pub(crate) fn peak_bytes(pid: u32) -> u64 {
     number_after(&format!("/proc/{pid}/status"), "VmHWM:").unwrap_or(0) << 10
 }
@@ -52,7 +53,7 @@ fn sum_over_threads(pid: u32, file: &str, name: &str) -> u64 {
     threads.filter_map(|it| number_after(&format!("{}/{file}", it.path().display()), name)).sum()
 }
 
-/// Returns the first number in the first line that begins with `name`.
+/// Returns the first number in the first line that starts with `name`.
 fn number_after(path: &str, name: &str) -> Option<u64> {
     let text = fs::read_to_string(path).ok()?;
     text.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().next()?.parse().ok()

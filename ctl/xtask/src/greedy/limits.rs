@@ -18,10 +18,11 @@ use super::{Args, MEMBERS, START_WITHIN};
 use cases::{Case, EXCESSES, Nodes, STORE_MIB};
 use clients::{Measured, Servers};
 
-/// The table marks a longer wait of another client.
+/// Waits longer than this are highlighted in the table.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Measures the lines that have all of these `words`. Fails if a check fails, but not for a long wait.
+/// Measures the rows whose name contains all of `words`. A failed check is an error, but a long
+/// wait is not.
 pub async fn run(args: &Args, words: &str, context: &Context) -> Result<()> {
     let mut items = Vec::new();
     let mut failed_count = 0;
@@ -38,20 +39,20 @@ pub async fn run(args: &Args, words: &str, context: &Context) -> Result<()> {
         }
     }
     if items.is_empty() {
-        return Err(Error::usage(format!("`--only {}` matches no line", args.only))
-            .hint("use words of the first three columns, as in `limits steps EVAL direct`"));
+        return Err(Error::usage(format!("`--only {}` matches no row", args.only))
+            .hint("use words from the first three columns, as in `limits steps EVAL direct`"));
     }
     context.ui.step("greedy", "done");
     let head = ["limit", "request", "connection", "request ms", "others wait ms", "checks"];
     context.print_list("limits", &head, items);
     if failed_count > 0 {
-        let doing = format!("the checks have failed in {failed_count} of the lines");
+        let doing = format!("checks failed in {failed_count} of the rows");
         return Err(Error::new(Kind::Unavailable, doing));
     }
     Ok(())
 }
 
-/// Measures the cases one after the other, on a new cluster with a gateway.
+/// Measures the cases in sequence on a new cluster with a gateway.
 async fn measure(
     nodes: Nodes,
     cases: &[Case<'_>],
@@ -93,7 +94,7 @@ fn set_limits(spec: &mut Spec, nodes: Nodes) {
         Nodes::Reduced { store_mib } => {
             spec.behaviour.store_bytes_max = store_mib << 20;
             spec.behaviour.command_bytes_max = 8 << 20;
-            // A request still gets the default number of steps before it is postponed.
+            // Keep the default number of steps that a request may use before it is postponed.
             spec.behaviour.steps_max = 100_000_000;
         }
     }

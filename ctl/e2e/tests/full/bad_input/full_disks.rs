@@ -1,5 +1,5 @@
-//! Tests full disks of one node and of all nodes. No data may be lost, and the nodes must recover
-//! by themselves when there is space again.
+//! Tests a full disk on one node and on all nodes. No data may be lost, and the nodes must recover
+//! automatically once space is freed.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -18,16 +18,15 @@ use e2e::local_cluster::{
 };
 use test_support::wait::until;
 
-/// PITFALLS 11, 59 and 103: the disk of a follower is full. The other nodes continue, and the
-/// follower recovers when there is space again. While its disk is full, it must not count towards a
-/// quorum.
+/// PITFALLS 11, 59 and 103: a follower's disk is full. The other nodes keep running, and the
+/// follower recovers once space is freed. Until then, it must not count toward a quorum.
 #[tokio::test]
 #[ignore = "needs root"]
 async fn follower_with_a_full_disk_recovers_and_loses_nothing() {
     one_disk_fills(|leader| leader % 3 + 1).await;
 }
 
-/// PITFALLS 103: the disk of the leader is full. A node with free space must take over.
+/// PITFALLS 103: the leader's disk is full. A node with free space must take over.
 #[tokio::test]
 #[ignore = "needs root"]
 async fn leader_with_a_full_disk_is_replaced() {
@@ -49,15 +48,15 @@ async fn one_disk_fills(whose: impl Fn(u32) -> u32) {
     fill(&filler);
 
     let mut reason = None;
-    until("the node saying why it cannot accept, or stopping", async || {
+    until("the node reports why it cannot accept, or exits", async || {
         reason = cluster.node(victim).status().await.and_then(|status| status.can_accept_reason);
         reason.is_some() || cluster.node(victim).has_ended()
     })
     .await;
-    show(&format!("with a full disk n{victim} says: {reason:?}"));
+    show(&format!("with a full disk, n{victim} reports: {reason:?}"));
     if reason.is_none() {
         let said = last_lines(&cluster.node(victim).log_path(), 10);
-        assert!(said.to_lowercase().contains("space"), "it says why it stopped: {said}");
+        assert!(said.to_lowercase().contains("space"), "the node must log why it exited: {said}");
     }
     until("another leader", async || current_leader(&cluster).await.is_some_and(|id| id != victim))
         .await;
@@ -77,8 +76,8 @@ async fn one_disk_fills(whose: impl Fn(u32) -> u32) {
     assert_no_lost_writes(finished, &cluster.target()).await;
 }
 
-/// The disks of all nodes are full. Commands that need space are refused with a clear error, and
-/// commands that free space succeed. When there is space again, writes succeed without a restart
+/// Every node's disk is full. Commands that need space are rejected with a clear error, and
+/// commands that free space succeed. Once space is freed, writes succeed without a restart
 /// (PITFALLS 11, 59).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs root"]
@@ -111,8 +110,9 @@ async fn full_disks_on_all_nodes_refuse_new_data_and_accept_deletions() {
     cluster.wait_until_caught_up(SOON).await.unwrap();
 }
 
-/// Other files fill the disks, so no snapshot fits, and the nodes cannot trim their logs. Deletions then use
-/// up the rest of the journals. The nodes must say so, and must continue when there is space again.
+/// Other files fill the disks, so no snapshot fits and the nodes cannot trim their logs. Deletions
+/// then use up the remaining journal space. The nodes must report this, and resume once space is
+/// freed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs root"]
 async fn nodes_without_space_even_for_deletions_say_so_and_recover() {
@@ -135,10 +135,8 @@ async fn nodes_without_space_even_for_deletions_say_so_and_recover() {
     .await;
     deleting.abort();
     let log = cluster.node(blocked.expect("it was found").id).log_path();
-    until("a log that says why", async || {
-        last_lines(&log, 100).contains("not even for a deletion")
-    })
-    .await;
+    until("the reason in the log", async || last_lines(&log, 100).contains("not even a deletion"))
+        .await;
 
     disks.iter().for_each(|disk| fs::remove_file(disk.path.join("filler")).unwrap());
     let mut client = Client::new(cluster.target(), 0);
@@ -167,7 +165,8 @@ async fn deletions_free_disks_that_the_log_has_filled() {
     cluster.wait_until_caught_up(SOON).await.unwrap();
 }
 
-/// The log has filled only the disk of n3. So n3 misses writes, and learns of no deletion after them.
+/// The log has filled only n3's disk, so n3 misses some writes, and also the deletions that follow
+/// them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs root"]
 async fn only_full_disk_is_freed_by_a_snapshot_of_the_leader() {
@@ -194,11 +193,11 @@ async fn only_full_disk_is_freed_by_a_snapshot_of_the_leader() {
     cluster.nobody_died().unwrap();
 }
 
-/// Stops all nodes, and replaces their data with sparse copies, as `rsync -aS` makes them.
+/// Stops all nodes and replaces their data with sparse copies, like those that `rsync -aS` creates.
 async fn stop_and_copy_sparsely(cluster: &mut TestCluster) {
     for id in 1..=3 {
         cluster.node(id).terminate();
-        until("the stop of the node", async || cluster.node(id).has_ended()).await;
+        until("the node exits", async || cluster.node(id).has_ended()).await;
         let data = cluster.node(id).data_dir();
         let copy = data.with_extension("copy");
         let mut cp = std::process::Command::new("cp");
@@ -211,7 +210,7 @@ async fn stop_and_copy_sparsely(cluster: &mut TestCluster) {
     }
 }
 
-/// Returns how many bytes of the journal have no disk space.
+/// Returns the total size of the holes in the journal files, in bytes.
 fn hole_bytes(cluster: &mut TestCluster, id: u32) -> u64 {
     let files = fs::read_dir(cluster.node(id).data_dir().join("journal")).unwrap();
     let files = files.filter_map(|file| file.ok()?.metadata().ok());
@@ -234,7 +233,7 @@ async fn stopped_with_sparse_data() -> Option<(Vec<Tmpfs>, TestCluster)> {
     let (disks, mut cluster) = start_on_small_disks(32, small_files).await?;
     let mut client = Client::new(cluster.target(), 0);
     call(&mut client, &[b"MSET", b"kept", b"1", b"gone", b"1"]).await;
-    until("the reserve of each journal", async || {
+    until("each journal has its reserved space", async || {
         let statuses = cluster.statuses().await;
         statuses.iter().all(|status| status.as_ref().is_some_and(|it| it.journal_bytes >= 3 << 20))
     })
@@ -257,7 +256,7 @@ async fn sparse_copy_gets_its_reserve_back_at_the_start() {
 #[ignore = "needs root"]
 async fn sparse_copy_on_a_full_disk_starts_reports_it_and_allocates_later() {
     let Some((disks, mut cluster)) = stopped_with_sparse_data().await else { return };
-    // The disk of n1 has no free byte. The disk of n2 keeps a little space for its log.
+    // n1's disk is completely full. n2's disk has a little space left for its log file.
     fs::write(disks[1].path.join("room"), vec![1; 256 << 10]).unwrap();
     disks[..2].iter().for_each(|disk| fill(&disk.path.join("filler")));
     fs::remove_file(disks[1].path.join("room")).unwrap();
@@ -266,14 +265,17 @@ async fn sparse_copy_on_a_full_disk_starts_reports_it_and_allocates_later() {
         until("a report of a full disk", async || status_of(&cluster, id).await.disk_is_full).await;
     }
     let log = cluster.node(2).log_path();
-    until("a log that says why", async || {
-        last_lines(&log, 100).contains("cannot allocate the reserve of the journal")
+    until("the reason in the log", async || {
+        last_lines(&log, 100).contains("cannot allocate the journal's reserved space")
     })
     .await;
 
     disks[..2].iter().for_each(|disk| fs::remove_file(disk.path.join("filler")).unwrap());
     for id in 1..=2 {
-        until("the end of the report", async || !status_of(&cluster, id).await.disk_is_full).await;
+        until("the disk is no longer reported as full", async || {
+            !status_of(&cluster, id).await.disk_is_full
+        })
+        .await;
     }
     until("no holes", async || (1..=3).all(|id| hole_bytes(&mut cluster, id) == 0)).await;
     cluster.wait_until_caught_up(SOON).await.unwrap();
@@ -281,16 +283,16 @@ async fn sparse_copy_on_a_full_disk_starts_reports_it_and_allocates_later() {
     cluster.nobody_died().unwrap();
 }
 
-/// Writes until the nodes refuse because their disks are full. Returns the number of acknowledged
-/// writes.
+/// Writes until the nodes reject a write because their disks are full. Returns the number of
+/// acknowledged writes.
 async fn write_until_refused(client: &mut Client, value: &[u8]) -> u32 {
     let mut acknowledged = 0;
-    until("a refusal because of full disks", async || {
+    until("a write is rejected because the disks are full", async || {
         let key = format!("big-{acknowledged}");
         match client.call(&[b"SET", key.as_bytes(), value]).await {
             CommandResult::Done(_) => acknowledged += 1,
             CommandResult::Refused(word) => return word == "OOM",
-            // The leader stepped down before it answered, so the outcome of this write is unknown.
+            // The leader stepped down before it replied, so the outcome of this write is unknown.
             // Do not count it.
             CommandResult::Unknown(_) => {}
         }

@@ -1,4 +1,4 @@
-// Increments KEY with the cluster client of node-redis. Prints ok after COUNT acknowledged increments.
+// Increments KEY with the node-redis cluster client. Prints ok after COUNT acknowledged increments.
 // Arguments: KEY COUNT NODE…
 
 const { createCluster } = require('redis');
@@ -17,8 +17,7 @@ async function main() {
   let acknowledged = 0;
   while (acknowledged < Number(count)) {
     try {
-      // node-redis queues commands for a dead node without a time limit, so stop waiting after two
-      // seconds.
+      // node-redis queues commands for a dead node indefinitely, so time out after two seconds.
       const late = pause(2000).then(() => { throw new Error('late'); });
       await Promise.race([cluster.incr(key), late]);
       acknowledged += 1;

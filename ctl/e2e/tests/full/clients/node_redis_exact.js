@@ -1,5 +1,5 @@
-// Increments KEY with node-redis as a plain client, until a reply is not the next number. Prints by how
-// much that reply is too high. Arguments: KEY ADDRESS
+// Increments KEY with node-redis as a plain client until a reply is not the next number, then prints how
+// far that reply exceeds the expected one. Arguments: KEY ADDRESS
 
 const { createClient } = require('redis');
 

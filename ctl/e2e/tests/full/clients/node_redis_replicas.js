@@ -1,4 +1,4 @@
-// Increments KEY and reads it from replicas, with the cluster client of node-redis. Prints ok after
+// Increments KEY and reads it from replicas, with the node-redis cluster client. Prints ok after
 // COUNT rounds. A read must never return an older value than the last acknowledged increment.
 // Arguments: KEY COUNT NODE…
 
@@ -13,8 +13,7 @@ async function main() {
   cluster.on('error', () => {});
   await cluster.connect();
 
-  // node-redis queues commands for a dead node without a time limit, so stop waiting after two
-  // seconds.
+  // node-redis queues commands for a dead node indefinitely, so time out after two seconds.
   const late = () => pause(2000).then(() => { throw new Error('late'); });
   let rounds = 0;
   while (rounds < Number(count)) {
@@ -23,7 +22,7 @@ async function main() {
       // commands. A late SET would restore an old value, so use INCR, which never lowers the value.
       const written = await Promise.race([cluster.incr(key), late()]);
       const read = Number(await Promise.race([cluster.get(key), late()]));
-      if (read < written) throw new TypeError(`${written} was acknowledged, ${read} is read`);
+      if (read < written) throw new TypeError(`${written} was acknowledged, but a read returned ${read}`);
       rounds += 1;
     } catch (error) {
       if (error instanceof TypeError) throw error;

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Increments KEY with `redis-cli -c`. Prints ok after COUNT acknowledged increments. If a node does not
-# answer all commands, continues with the next node. Arguments: KEY COUNT NODE…
+# reply to every command, continues with the next node. Arguments: KEY COUNT NODE…
 key=$1 count=$2
 shift 2
 acknowledged=0

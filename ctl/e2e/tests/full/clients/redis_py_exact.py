@@ -1,6 +1,6 @@
-"""Increments KEY with redis-py as a plain client, until a reply is not the next number.
+"""Increments KEY with redis-py as a plain client until a reply is not the next number.
 
-Prints by how much that reply is too high. Arguments: KEY ADDRESS
+Prints how far that reply exceeds the expected one. Arguments: KEY ADDRESS
 """
 
 import sys

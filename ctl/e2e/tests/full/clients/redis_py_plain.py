@@ -1,4 +1,4 @@
-"""Increments KEY with redis-py as a plain client, by INCR and by transactions with WATCH.
+"""Increments KEY with redis-py as a plain client, using both INCR and WATCH transactions.
 
 No command may fail, even if the leader changes. Prints the number of increments.
 Arguments: KEY ADDRESS SECONDS
@@ -33,8 +33,8 @@ while time.monotonic() < until:
     with client.pipeline(transaction=False) as pipe:
         for _ in range(10):
             pipe.incr(key)
-        answers = pipe.execute()
-    # The requests of other clients may be executed in between.
-    assert answers == sorted(set(answers)), answers
+        replies = pipe.execute()
+    # Other clients' requests may be executed in between.
+    assert replies == sorted(set(replies)), replies
     done += 10
 print(done)

@@ -21,7 +21,7 @@ while rounds < count:
         client.set(key, number)
         read = int(client.get(key))
         if read != number:
-            sys.exit(f"{number} was acknowledged, {read} is read")
+            sys.exit(f"{number} was acknowledged, but a read returned {read}")
         rounds += 1
     except (RedisError, RedisClusterException):
         time.sleep(0.05)

@@ -1,6 +1,7 @@
-//! Counts how often a client library sends the same write if the connection always closes before
-//! the reply (PITFALLS 82). A relay between client and node counts the commands. `node/clients/errors.md`
-//! lists the numbers for several versions of each library. These tests check the installed version.
+//! Counts how many times a client library sends the same write when the connection always closes
+//! before the reply (PITFALLS 82). A relay between client and node counts the commands.
+//! `node/clients/errors.md` lists the counts for several versions of each library; these tests
+//! check the installed version.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -53,8 +54,8 @@ impl Relayed {
         Relayed { cluster, relay, arrived }
     }
 
-    /// Call this after a client has given up its write. Checks that the number of its attempts is
-    /// the number in `node/clients/errors.md`.
+    /// Call this after a client has given up on its write. Checks that its number of attempts
+    /// matches `node/clients/errors.md`.
     async fn check(&self, name: &str, version: &str) {
         let sent = self.arrived.load(Ordering::SeqCst);
         assert!(sent > 0, "{name} gave up before it sent its write");
@@ -67,16 +68,16 @@ impl Relayed {
         let guide = std::fs::read_to_string(guide).unwrap();
         let head = format!("| {name} | ");
         let rows: Vec<&str> = guide.lines().filter_map(|line| line.strip_prefix(&head)).collect();
-        assert!(!rows.is_empty(), "node/clients/errors.md does not tell of {name}");
-        // `node/clients/errors.md` may not list the installed version of the library. Then only print a
-        // message.
+        assert!(!rows.is_empty(), "node/clients/errors.md does not list {name}");
+        // If `node/clients/errors.md` does not list the installed version of the library, only
+        // print a message.
         match rows.iter().find_map(|row| row.strip_prefix(&format!("{version} | "))) {
             Some(told) => assert_eq!(told, format!("{sent} |"), "node/clients/errors.md: {name}"),
-            None => show(&format!("node/clients/errors.md tells of other versions of {name}")),
+            None => show(&format!("node/clients/errors.md lists only other versions of {name}")),
         }
     }
 
-    /// Runs a program that prints the version of its library, tries the write once, and ends.
+    /// Runs a client that prints its library version, attempts the write once, and exits.
     async fn check_program(&self, name: &str, mut command: Command) {
         command.args([self.relay.to_string(), KEY.to_owned()]);
         command.stdin(Stdio::null()).stderr(Stdio::inherit());
@@ -107,8 +108,7 @@ fn pass_on(mut client: TcpStream, mut node: TcpStream, arrived: &AtomicU32) {
     let (mut input, mut bytes) = (BytesMut::new(), [0; 16 << 10]);
     while let Ok(length @ 1..) = client.read(&mut bytes) {
         input.extend_from_slice(&bytes[..length]);
-        // A command has the same form as a reply with an array, so the parser for replies can read
-        // it.
+        // A command is encoded like an array reply, so the reply parser can read it.
         while let Some(Reply::Array(words)) = resp::take(&mut input).unwrap() {
             let word = |word: &Reply| match word {
                 Reply::Bulk(bytes) => bytes.clone(),
@@ -146,7 +146,7 @@ client = RedisCluster(host=host, port=int(port))
 print(redis.__version__)
 try:
     client.incr(sys.argv[2])
-    raise SystemExit("it was answered")
+    raise SystemExit("unexpected reply")
 except (redis.RedisError, redis.exceptions.RedisClusterException):
     pass
 "#;
@@ -162,7 +162,7 @@ const [address, key] = process.argv.slice(1);
 const cluster = createCluster({ rootNodes: [{ url: `redis://${address}` }] });
 cluster.on('error', () => {});
 console.log(require('redis/package.json').version);
-// node-redis may wait for the reply for ever, so the program gives up after ten seconds. All
+// node-redis may wait for the reply forever, so the script gives up after ten seconds. All
 // retries are sent by then, because node-redis does not pause between them.
 const late = new Promise((resolve, reject) => setTimeout(() => reject(new Error('late')), 10000));
 cluster.connect()
@@ -184,7 +184,7 @@ client = Redis.new(cluster: ["redis://#{ARGV[0]}"])
 puts Redis::VERSION
 begin
   client.incr(ARGV[1])
-  abort "it was answered"
+  abort "unexpected reply"
 rescue Redis::BaseError
 end
 "#;
@@ -207,8 +207,9 @@ async fn redis_rs_resends() {
     let mut connection = client.get_async_connection().await.unwrap();
     let answer: redis::RedisResult<i64> =
         redis::cmd("INCR").arg(KEY).query_async(&mut connection).await;
-    answer.expect_err("nobody answers");
+    answer.expect_err("the relay drops the reply");
     let lock = include_str!("../../../../../Cargo.lock");
-    let (_, version) = lock.split_once("name = \"redis\"\nversion = \"").expect("it is locked");
+    let (_, version) =
+        lock.split_once("name = \"redis\"\nversion = \"").expect("Cargo.lock lists the crate");
     relayed.check("redis-rs", version.split('"').next().expect("a version")).await;
 }

@@ -14,10 +14,10 @@ while acknowledged < count.to_i
   begin
     client.incr(key)
     acknowledged += 1
-  # ruby-redis does not wrap the error if the node dies during a connect.
+  # ruby-redis does not wrap the error if the node dies while it is connecting.
   rescue Redis::BaseError, Errno::ECONNRESET
     sleep 0.05
-    # ruby-redis refreshes its list of nodes only when the client is created or redirected. So create
+    # ruby-redis refreshes its node list only when the client is created or redirected, so create
     # a new client after each error.
     client = Redis.new(cluster: nodes.map { |node| "redis://#{node}" }, timeout: 5) rescue retry
   end

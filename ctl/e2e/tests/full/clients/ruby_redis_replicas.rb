@@ -15,9 +15,9 @@ while rounds < count.to_i
   begin
     client.set(key, number)
     read = client.get(key).to_i
-    abort "#{number} was acknowledged, #{read} is read" if read != number
+    abort "#{number} was acknowledged, but a read returned #{read}" if read != number
     rounds += 1
-  # ruby-redis does not wrap the error if the node dies during a connect.
+  # ruby-redis does not wrap the error if the node dies while it is connecting.
   rescue Redis::BaseError, Errno::ECONNRESET
     sleep 0.05
     client = connect.call rescue retry

@@ -1,5 +1,5 @@
-//! A btrfs in a loop file. After a bit has changed in this file, a read of its block fails with `EIO`,
-//! like a read of a bad sector.
+//! A btrfs file system on a loop device. Flipping a bit in the image file makes reads of that block
+//! fail with `EIO`, like a bad sector.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -21,7 +21,7 @@ pub(super) struct Btrfs {
 }
 
 impl Btrfs {
-    /// The error is the reason to skip a test. `.ci/run` knows its first words.
+    /// The error is the reason for skipping the test. `.ci/run` matches on its wording.
     pub(super) fn mount() -> Result<Btrfs, String> {
         if !rustix::process::geteuid().is_root() {
             return Err("a btrfs in a loop file needs root".to_owned());
@@ -44,7 +44,8 @@ impl Btrfs {
         self.dir.path().join("image")
     }
 
-    /// Makes the block with this byte unreadable. No process may write to the file meanwhile.
+    /// Makes the block that contains this byte unreadable. No process may write to the file during
+    /// the call.
     pub(super) fn make_unreadable(&self, path: &Path, offset: usize) {
         self.flip_bit_in_image(path, offset);
         let file = File::open(path).unwrap();
@@ -54,7 +55,8 @@ impl Btrfs {
         });
     }
 
-    /// Changes this byte below the file system. Reads succeed as long as its block is in the cache.
+    /// Flips a bit of this byte in the image, bypassing the file system. Reads succeed as long as
+    /// the block is cached.
     pub(super) fn flip_bit_in_image(&self, path: &Path, offset: usize) {
         let file = File::options().read(true).write(true).open(path).unwrap();
         // Write the same byte again, because a block that was only allocated has no checksum.
@@ -69,7 +71,7 @@ impl Btrfs {
 
     fn offset_in_image(&self, path: &Path, block: usize) -> usize {
         let map = format!("btrfs-map-logical -b {BLOCK_BYTES} -l {}", address_of(path, block));
-        // The output is like `mirror 1 logical 13631488 physical 13631488 device image`.
+        // The output looks like `mirror 1 logical 13631488 physical 13631488 device image`.
         let output = run(&map, &[&self.image()]).unwrap();
         let mut words = output.split_whitespace().skip_while(|word| *word != "physical");
         words.nth(1).expect(&output).parse().unwrap()
@@ -85,7 +87,7 @@ impl Drop for Btrfs {
 /// Returns the address that btrfs uses for this block of a file.
 fn address_of(path: &Path, block: usize) -> usize {
     let extents = run(&format!("filefrag -v -b{BLOCK_BYTES}"), &[path]).unwrap();
-    // The line of an extent is like `0:  0..  15:  3328..  3343:  16:`.
+    // An extent line looks like `0:  0..  15:  3328..  3343:  16:`.
     for line in extents.lines() {
         let words = line.split([' ', '.', ':']).filter(|word| !word.is_empty());
         let numbers: Vec<usize> = words.map_while(|word| word.parse().ok()).collect();

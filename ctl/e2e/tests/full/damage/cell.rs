@@ -1,4 +1,5 @@
-//! One cell of the table: damages one file of n1 in a new cluster, and finds out what follows.
+//! Runs one cell of the corruption table: corrupts one of n1's files in a new cluster, and
+//! determines the outcome.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -17,20 +18,21 @@ use e2e::local_cluster::{SOON, TestCluster, description, member, scrub, status_o
 pub(super) enum Harm {
     /// One bit in the middle of the content is flipped.
     Changed,
-    /// The file ends in the middle of its content.
+    /// The file is truncated in the middle of its content.
     Cut,
     Removed,
-    /// The block in the middle of the content answers `EIO`.
+    /// Reading the block in the middle of the content fails with `EIO`.
     Unreadable,
-    /// The file has an earlier content. A snapshot has the content of an earlier snapshot.
+    /// The file is reverted to an earlier version. A snapshot gets the content of an earlier
+    /// snapshot.
     Older,
-    /// The file has the content of the same kind of file of n2.
+    /// The file is overwritten with n2's file of the same kind.
     OtherNode,
-    /// The file has the content of the same kind of file of n1 in another cluster.
+    /// The file is overwritten with the file of the same kind from n1 of another cluster.
     OtherCluster,
 }
 
-/// The state of the node at the time of the damage.
+/// The state of the node when the file is corrupted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum State {
     Stopped,
@@ -39,13 +41,13 @@ pub(super) enum State {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// The node serves all keys, and counts no repair.
+    /// The node serves all keys and reports no repair.
     Harmless,
-    /// The node serves all keys, and counts a repair.
+    /// The node serves all keys and reports a repair.
     Repaired,
-    /// The node finds the damage, and does not start. A replacement under a new id works.
+    /// The node detects the corruption and refuses to start. Replacing it under a new id works.
     Refused,
-    /// Like `Refused`, but a peer has found that the node has forgotten something.
+    /// Like `Refused`, but it is a peer that detects that the node has lost state.
     Fenced,
 }
 
@@ -61,15 +63,15 @@ pub(super) type Contents = BTreeMap<Kind, Vec<u8>>;
 /// Three nodes, of which n1 and n2 have files of all kinds.
 pub(super) struct Experiment {
     cluster: TestCluster,
-    /// The disk of n1, if the cell needs a btrfs.
+    /// n1's disk, if the cell needs btrfs.
     disk: Option<Btrfs>,
     keys: Keys,
-    /// What the files of n1 held earlier.
+    /// Earlier contents of n1's files.
     older: Contents,
 }
 
 impl Cell {
-    /// Panics if the cell has none of the outcomes. `foreign` has the files of another cluster.
+    /// Panics if the result matches no `Outcome`. `foreign` holds the files of another cluster.
     pub(super) async fn run(self, foreign: &Contents) -> Outcome {
         let disk = (self.harm == Harm::Unreadable).then(|| Btrfs::mount().unwrap());
         let mut experiment = Experiment::start(disk, Keys::new("own")).await;
@@ -80,7 +82,7 @@ impl Cell {
                 experiment.cluster.node(1).resume();
             }
             State::Stopped => {
-                // A repair of the open segment needs the marker of a planned stop.
+                // Repairing the open segment requires the marker that a clean shutdown writes.
                 if self.kind == Kind::OpenSegment {
                     stop_node(&mut experiment.cluster, 1).await;
                 }
@@ -98,8 +100,8 @@ impl Cell {
         let is_repaired = has_socket && scrub(&experiment.cluster, 1).await > 0;
         experiment.keys.assert_at(&experiment.cluster, 1).await;
 
-        assert_eq!(experiment.restart().await, Ok(()), "the start after the repair");
-        assert_eq!(scrub(&experiment.cluster, 1).await, 0, "some damage was left");
+        assert_eq!(experiment.restart().await, Ok(()), "restart after the repair");
+        assert_eq!(scrub(&experiment.cluster, 1).await, 0, "some corruption remained");
         experiment.keys.assert_at(&experiment.cluster, 1).await;
         experiment.cluster.nobody_died().unwrap();
         if is_repaired { Outcome::Repaired } else { Outcome::Harmless }
@@ -111,7 +113,7 @@ impl Experiment {
         let cluster = prepare(disk.as_slice(), |spec| {
             spec.behaviour.command_bytes_max = 16 << 10;
             spec.behaviour.segment_bytes = 64 << 10;
-            // The first election comes sooner. No cell depends on which node leads.
+            // Speeds up the first election. No cell depends on which node is the leader.
             spec.behaviour.silence_ms = 600;
         });
         let mut experiment = Experiment { cluster, disk, keys, older: Contents::new() };
@@ -120,7 +122,7 @@ impl Experiment {
         experiment.skip("2000000.1.1.1.0");
         start_nodes(&mut experiment.cluster, &[1, 2, 3]).await;
         experiment.take_snapshots().await;
-        // This waits for the file, which another thread of the node writes.
+        // Wait for this file, which the node writes on a background thread.
         file_of(&experiment.cluster, 1, Kind::LeaderChanges);
         experiment.older = experiment.contents();
         experiment.older.insert(Kind::Skipped, skipped);
@@ -132,7 +134,8 @@ impl Experiment {
         experiment.restart().await.unwrap();
         experiment.take_snapshots().await;
         experiment.take_snapshots().await;
-        // Both segments get writes that no snapshot covers, and that their older contents lack.
+        // Both segments get writes that no snapshot covers, and that are missing from their older
+        // contents.
         experiment.older.insert(Kind::ClosedSegment, experiment.content(1, Kind::OpenSegment));
         experiment.fill_segment().await;
         experiment.older.insert(Kind::OpenSegment, experiment.content(1, Kind::OpenSegment));
@@ -142,14 +145,14 @@ impl Experiment {
         experiment
     }
 
-    /// Returns the content of one file of each kind that n1 has. That of the socket is empty.
+    /// Returns the content of one file of each kind on n1. The socket's content is empty.
     pub(super) fn contents(&self) -> Contents {
         let files = folder::list(&self.cluster.nodes[0].data_dir());
         files.into_iter().map(|(kind, path)| (kind, fs::read(path).unwrap_or_default())).collect()
     }
 
     fn content(&self, id: u32, kind: Kind) -> Vec<u8> {
-        // The node may rename a spare file just now.
+        // The node may be renaming a spare file at this moment.
         test_support::wait::blocking::eventually("a file", || {
             fs::read(file_of(&self.cluster, id, kind)).ok()
         })
@@ -161,7 +164,7 @@ impl Experiment {
         }
     }
 
-    /// Lets n1 and n2 write snapshots of different slots.
+    /// Makes n1 and n2 write snapshots at different slots.
     async fn take_snapshots(&mut self) {
         for id in [2, 1] {
             self.keys.write(&self.cluster, id, 1).await;
@@ -169,7 +172,7 @@ impl Experiment {
         }
     }
 
-    /// Writes a key, and waits until it is in the journal of n1. The quorum does not need n1.
+    /// Writes a key and waits until it is in n1's journal, since a quorum can form without n1.
     async fn write_to_journal(&mut self) {
         self.keys.write(&self.cluster, 1, 1).await;
         let (data_dir, key) = (self.cluster.node(1).data_dir(), self.keys.newest_name());
@@ -188,11 +191,11 @@ impl Experiment {
         }
     }
 
-    /// Pauses n1, so that its writes do not mix with the damage.
+    /// Pauses n1 so that its writes do not race with the injected corruption.
     async fn pause(&mut self) {
         self.cluster.node(1).pause();
         let threads = format!("/proc/{}/task", self.cluster.node(1).pid().unwrap());
-        until("the pause of all threads", async || {
+        until("all threads are stopped", async || {
             fs::read_dir(&threads).unwrap().flatten().all(|thread| {
                 fs::read_to_string(thread.path().join("stat")).is_ok_and(|it| it.contains(") T "))
             })
@@ -209,7 +212,7 @@ impl Experiment {
                 file.set_len(middle_of(&path) as u64).unwrap();
             }
             Harm::Removed => fs::remove_file(path).unwrap(),
-            // A running node maps this file, so its block cannot leave the cache.
+            // A running node maps this file, so its block cannot be evicted from the page cache.
             Harm::Unreadable if (state, kind) == (State::Running, Kind::Applying) => {
                 self.disk.as_ref().unwrap().flip_bit_in_image(&path, middle_of(&path))
             }
@@ -222,17 +225,18 @@ impl Experiment {
         }
     }
 
-    /// Writes through n1. Damage to a spare file can show only when the node takes this file.
+    /// Writes through n1. Corruption in a spare file can only surface once the node reuses that
+    /// file.
     async fn use_file(&mut self, kind: Kind) {
         match kind {
-            // These keys fill four segments, which is more than the node has spare files.
+            // These keys fill four segments, more than the node has spares for.
             Kind::SpareSegment => self.keys.write(&self.cluster, 1, 60).await,
             Kind::SpareSnapshot => self.take_snapshots().await,
             _ => self.keys.write(&self.cluster, 1, 1).await,
         }
     }
 
-    /// Kills and starts n1. Waits until it serves and both peers accept it, or until it exits.
+    /// Kills and restarts n1. Waits until it serves and both peers accept it, or until it exits.
     async fn restart(&mut self) -> Result<(), Outcome> {
         let node = self.cluster.node(1);
         node.kill();
@@ -251,7 +255,7 @@ impl Experiment {
         Err(if said.contains("is fenced") { Outcome::Fenced } else { Outcome::Refused })
     }
 
-    /// Replaces n1 by an empty node with a new id, as `paxosctl member rebuild` does.
+    /// Replaces n1 with an empty node with a new id, as `paxosctl member rebuild` does.
     async fn rebuild(&mut self) {
         self.cluster.node(1).kill();
         let new = self.cluster.prepare_another().unwrap();
@@ -269,9 +273,9 @@ impl Experiment {
         words: &[impl AsRef<str>],
         is_done: impl Fn(&Configuration) -> bool,
     ) {
-        until("the change of the members", async || {
+        until("the membership change", async || {
             let leader = self.cluster.wait_for_leader(SOON, |_| true).await.unwrap();
-            // A request can take effect although it has failed, if the leader changes.
+            // If the leader changes, a request can take effect even though it reported a failure.
             member(&self.cluster, leader, words).is_ok()
                 || is_done(&status_of(&self.cluster, leader).await.configuration)
         })

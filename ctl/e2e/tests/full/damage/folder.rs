@@ -1,11 +1,11 @@
-//! Lists and changes the files of a real data folder.
+//! Lists and modifies the files in a real data directory.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-/// The purpose of a file in a data folder.
+/// The purpose of a file in a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     Identity,
@@ -28,7 +28,7 @@ pub(super) enum Kind {
     AdminSocket,
 }
 
-/// Returns one file of each kind that the folder has. Panics if a file is of no known kind.
+/// Returns one file of each kind present in the directory. Panics on a file of unknown kind.
 pub(super) fn list(data_dir: &Path) -> BTreeMap<Kind, PathBuf> {
     let mut paths = files_below(data_dir);
     paths.sort();
@@ -57,7 +57,7 @@ pub(super) fn list(data_dir: &Path) -> BTreeMap<Kind, PathBuf> {
             "recent_starts" => Kind::RecentStarts,
             "trace/node..log" => Kind::Trace,
             "admin.sock" => Kind::AdminSocket,
-            // A file has such a name only while the node writes it.
+            // These names exist only while the node is writing the file.
             "journal/filling-" | "snapshots/snapshot-.part" => continue,
             _ => panic!("the file `{name}` is new: give it a kind, and a row in damage/table.rs"),
         };
@@ -75,13 +75,14 @@ fn files_below(dir: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// Returns the offsets of the bytes that surely have a meaning. Zeroes may be padding. A reused segment
-/// has old bytes behind its content, which no start reads.
+/// Returns the offsets of the bytes that are certain to matter. Zeros may be padding, and a reused
+/// segment has leftover bytes after its content that are never read at startup.
 pub(crate) fn used_offsets(file: &[u8]) -> Vec<usize> {
     (0..content_len(file)).filter(|offset| file[*offset] != 0).collect()
 }
 
-/// For a segment, returns the end of the groups with its number (`journal/src/frame.rs`).
+/// For a segment, returns the end of the last group that carries the segment's number
+/// (`journal/src/frame.rs`).
 fn content_len(file: &[u8]) -> usize {
     if !file.starts_with(b"JOURNAL") {
         return file.len();
@@ -101,7 +102,7 @@ pub(super) fn middle_of(path: &Path) -> usize {
     used.get(used.len() / 2).copied().unwrap_or(bytes.len() / 2)
 }
 
-/// Returns the last place at which the content of a file has this text.
+/// Returns the offset of the last occurrence of `text` in the file's content.
 pub(super) fn offset_of(path: &Path, text: &str) -> Option<usize> {
     let bytes = fs::read(path).unwrap();
     bytes[..content_len(&bytes)].windows(text.len()).rposition(|found| found == text.as_bytes())

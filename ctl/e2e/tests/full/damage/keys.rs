@@ -5,7 +5,7 @@ use redis_client::{Client, Target};
 
 use e2e::local_cluster::{TestCluster, call};
 
-/// Each write fills about one block of a disk.
+/// Each write fills about one disk block.
 const VALUE_BYTES: usize = 4000;
 
 /// The keys whose writes a cluster has acknowledged.
@@ -38,7 +38,7 @@ impl Keys {
         }
     }
 
-    /// Checks that node `id` has exactly these keys. Each node answers reads from its own store.
+    /// Checks that node `id` has exactly these keys. Each node serves reads from its own store.
     pub(super) async fn assert_at(&self, cluster: &TestCluster, id: u32) {
         let mut client = client_of(cluster, id);
         for number in 0..self.count {

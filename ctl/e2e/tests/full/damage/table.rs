@@ -1,6 +1,6 @@
-//! What follows from each kind of damage to each file of a data folder.
+//! The expected outcome of each kind of corruption in each file of a data directory.
 //!
-//! `CELLS='Stopped Starts'` runs only the cells whose names have all these words.
+//! `CELLS='Stopped Starts'` runs only the cells whose names contain all these words.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -31,16 +31,17 @@ const HARMLESS: Expected = &[Outcome::Harmless];
 const REPAIRED: Expected = &[Outcome::Repaired];
 const REFUSED: Expected = &[Outcome::Refused];
 const FENCED: Expected = &[Outcome::Fenced];
-/// The node notices a bad block only if its first write covers just a part of this block.
+/// The node notices a bad block only if its first write covers just part of that block.
 const SERVES: Expected = &[Outcome::Harmless, Outcome::Repaired];
-/// This damage cannot happen, because the file has no content.
+/// This kind of corruption is impossible, because the file has no content.
 const NONE: Expected = &[];
 
-/// A start cannot know that `skipped` or `longest_lease_us` is missing or older. That is harmless here,
-/// because the journal has no skipped request, and the length of the lease never changes.
+/// At startup, a node cannot tell that `skipped` or `longest_lease_us` is missing or stale. That
+/// has no effect here, because the journal contains no skipped request and the lease duration never
+/// changes.
 #[rustfmt::skip]
 const STOPPED: &[Row] = &[
-    //                       changed   cut       removed   EIO       older     of n2     of another cluster
+    //                       bit flip  truncated removed   EIO       stale     from n2   from another cluster
     (Kind::Identity,        [REFUSED,  REFUSED,  REFUSED,  REFUSED,  HARMLESS, REFUSED,  REFUSED]),
     (Kind::Starts,          [HARMLESS, REFUSED,  REFUSED,  HARMLESS, FENCED,   REFUSED,  REFUSED]),
     (Kind::Members,         [REPAIRED, REPAIRED, REPAIRED, REPAIRED, HARMLESS, REPAIRED, REPAIRED]),
@@ -61,12 +62,14 @@ const STOPPED: &[Row] = &[
     (Kind::AdminSocket,     [NONE,     NONE,     HARMLESS, NONE,     NONE,     NONE,     NONE]),
 ];
 
-/// In the harmless cells of the first five rows, the other file has the same content.
+/// In the first five rows, the `HARMLESS` cells are those where the replacement file has identical
+/// content.
 ///
-/// No cell cuts `applying` to zero bytes. The node maps this file, so it would crash once with `SIGBUS`.
+/// No cell truncates `applying` to zero bytes. The node maps this file, so it would crash once with
+/// `SIGBUS`.
 #[rustfmt::skip]
 const RUNNING: &[Row] = &[
-    //                       changed   cut       removed   EIO       older     of n2     of another cluster
+    //                       bit flip  truncated removed   EIO       stale     from n2   from another cluster
     (Kind::Identity,        [REPAIRED, REPAIRED, REPAIRED, REPAIRED, HARMLESS, REPAIRED, REPAIRED]),
     (Kind::Starts,          [REPAIRED, REPAIRED, REPAIRED, REPAIRED, REPAIRED, REPAIRED, REPAIRED]),
     (Kind::Members,         [REPAIRED, REPAIRED, REPAIRED, REPAIRED, HARMLESS, REPAIRED, REPAIRED]),
@@ -89,10 +92,10 @@ const RUNNING: &[Row] = &[
 
 const TABLES: [(State, &[Row]); 2] = [(State::Stopped, STOPPED), (State::Running, RUNNING)];
 
-/// This many cells run at the same time, because a cell mostly waits.
+/// Number of cells that run concurrently. A cell spends most of its time waiting.
 const THREAD_COUNT: usize = 4;
 
-/// The outcome of each cell that has run, or `None` if it has panicked.
+/// The outcome of each cell that has run, or `None` if it panicked.
 type Results = BTreeMap<Cell, Option<Outcome>>;
 
 /// Runs every `step`-th cell, and prints the outcomes.
@@ -106,7 +109,7 @@ fn check_cells(step: usize) {
     let mut cells = Vec::from_iter(expected_outcomes().into_iter().step_by(step));
     let wanted = std::env::var("CELLS").unwrap_or_default();
     cells.retain(|(cell, _)| wanted.split_whitespace().all(|word| name_of(cell).contains(word)));
-    assert!(!cells.is_empty(), "no cell has the words `{wanted}`");
+    assert!(!cells.is_empty(), "no cell matches `{wanted}`");
     if let Err(why) = Btrfs::mount() {
         skipped(&why);
         cells.retain(|(cell, _)| cell.harm != Harm::Unreadable);
@@ -158,7 +161,7 @@ fn run_all(cells: Vec<Cell>, foreign: &Contents) -> Results {
     results.into_inner().unwrap()
 }
 
-/// A panic ends only this cell, and its message has the name of the cell.
+/// A panic fails only this cell, and its message includes the cell's name.
 fn run_on_own_thread(cell: Cell, foreign: &Contents) -> Option<Outcome> {
     thread::scope(|scope| {
         let thread = thread::Builder::new().name(name_of(&cell));
@@ -189,7 +192,7 @@ fn show_row(title: &str, words: [String; HARMS.len()]) {
     show(&format!("{title:18}{}", columns.trim_end()));
 }
 
-/// Every fifth cell includes each kind of damage, and each file with content.
+/// Running every fifth cell covers each kind of corruption and each non-empty file.
 #[test]
 #[ignore = "needs root"]
 fn sample_of_damages_is_harmless_repaired_or_refused() {

@@ -1,4 +1,5 @@
-//! A wrong address or option ends the start of a gateway with a message that says what to do.
+//! Tests that a wrong address or option makes the gateway exit at startup with a message that
+//! explains the fix.
 
 use std::time::SystemTime;
 
@@ -25,7 +26,7 @@ async fn wrong_addresses_are_explained() {
     let closing = Gateway::start(&peer.to_string());
     for (gateway, cause, hint) in [
         (Gateway::start(&http.to_string()), "does not come from the client port", "other ports"),
-        (Gateway::start(&format!("{client} --tls")), "does not speak TLS", "leave out --tls"),
+        (Gateway::start(&format!("{client} --tls")), "does not speak TLS", "omit --tls"),
         (Gateway::start_with(&[], &format!("{client} --listen {client}")), "in use", "--listen"),
         (
             Gateway::start_with(&[], &format!("{own}:7378 --listen {own}:7378")),

@@ -1,4 +1,4 @@
-//! A real `paxosctl gateway`, and a client that compares the bytes of its replies.
+//! A real `paxosctl gateway` process, and a client that compares its replies byte for byte.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -18,12 +18,14 @@ pub(crate) struct Gateway {
 }
 
 impl Gateway {
-    /// Starts a gateway at free ports, whose clients wait as long as the tests.
+    /// Starts a gateway on free ports that holds requests for as long as the tests are willing to
+    /// wait.
     pub(crate) fn start(arguments: &str) -> Gateway {
         Gateway::start_with(&[], &format!("{arguments} --listen 127.0.0.1:0 --hold 2m"))
     }
 
-    /// `limits` are options of `prlimit`. The process has no inventory, no `HOME`, and cannot write to its folder.
+    /// `limits` are `prlimit` options. The process runs without an inventory or `HOME`, in a
+    /// read-only working directory.
     pub(crate) fn start_with(limits: &[&str], arguments: &str) -> Gateway {
         Gateway::start_program(paxosctl_binary(), limits, arguments)
     }
@@ -41,7 +43,7 @@ impl Gateway {
         std::fs::read_to_string(&self.log_file).unwrap()
     }
 
-    /// Waits for a text in the log, and returns the rest of its line.
+    /// Waits for `text` to appear in the log, and returns the rest of that line.
     #[track_caller]
     pub(crate) fn says(&self, text: &str) -> String {
         eventually(text, || Some(self.log().split_once(text)?.1.split_once('\n')?.0.to_owned()))
@@ -52,7 +54,7 @@ impl Gateway {
     }
 
     pub(crate) fn http(&self) -> SocketAddr {
-        self.says("serving HTTP pages at ").parse().unwrap()
+        self.says("serving HTTP endpoints at ").parse().unwrap()
     }
 
     pub(crate) async fn code_of(&self, page: &str) -> u16 {
@@ -80,7 +82,7 @@ impl Gateway {
     }
 
     pub(crate) fn exit_code(&mut self) -> Option<i32> {
-        eventually("the gateway ends", || self.process.0.try_wait().unwrap()).code()
+        eventually("the gateway exits", || self.process.0.try_wait().unwrap()).code()
     }
 
     pub(crate) fn connect(&self) -> Client {
@@ -98,11 +100,11 @@ impl Gateway {
 
 impl Drop for Gateway {
     fn drop(&mut self) {
-        crate::show(&format!("the log of the gateway:\n{}", self.log()));
+        crate::show(&format!("gateway log:\n{}", self.log()));
     }
 }
 
-/// In all texts, `|` stands for the end of a line.
+/// A raw RESP client. In all arguments and results, `|` stands for CRLF.
 pub(crate) struct Client(pub(crate) TcpStream);
 
 impl Client {
@@ -140,7 +142,7 @@ impl Client {
         value
     }
 
-    /// Checks that the connection ends here, without a reset.
+    /// Checks that the connection is closed at this point, without a reset.
     #[track_caller]
     pub(crate) fn expect_end(self) {
         assert_eq!(std::io::read_to_string(self.0).unwrap(), "");

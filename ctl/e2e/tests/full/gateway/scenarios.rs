@@ -1,4 +1,4 @@
-//! The gateway must tell a dead link from a slow node.
+//! Tests that the gateway can tell a dead upstream connection from a slow node.
 
 use std::time::Duration;
 

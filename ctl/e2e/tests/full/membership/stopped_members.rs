@@ -1,5 +1,5 @@
-//! Tests members that are stopped for a while. Meanwhile, the membership changes, or an older copy
-//! replaces their data.
+//! Tests members that are down for a while, during which the membership changes or their data is
+//! replaced with a stale copy.
 
 use std::fs;
 use std::time::Duration;
@@ -27,8 +27,8 @@ async fn with_removed_member(peers: PeerSecurity) -> (TestCluster, Load, u32) {
     (cluster, load, sleeper)
 }
 
-/// PITFALLS 24: a node is stopped, then removed, then started again. It must not disturb the other
-/// nodes. It must learn that it was removed, stop, and stay stopped.
+/// PITFALLS 24: a node is stopped, removed, and then restarted. It must not disrupt the other
+/// nodes. It must discover that it was removed, shut down, and stay down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_removed_while_down_disturbs_no_other_node() {
     for peers in [PeerSecurity::Plain, PeerSecurity::Tls] {
@@ -40,17 +40,17 @@ async fn node_removed_while_down_disturbs_no_other_node() {
     }
 }
 
-/// A removed node starts after the other nodes have restarted. The other nodes refuse its
-/// connections, but no longer know that it was a member. So the removed node does not learn of its
-/// removal, and keeps trying to connect. It must not disturb the other nodes. When an operator
-/// gives it the current list of members, it must stop.
+/// A removed node starts after the other nodes have restarted. They reject its connections but no
+/// longer know that it was a member, so it never finds out about its removal and keeps trying to
+/// connect. It must not disrupt the other nodes, and it must shut down when an operator gives it
+/// the current member list.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn refused_removed_node_stops_when_an_operator_tells_it() {
     for peers in [PeerSecurity::Plain, PeerSecurity::Tls] {
         let (mut cluster, load, sleeper) = with_removed_member(peers).await;
         verify(&mut cluster, load).await;
-        // Restart the other nodes. Then they know only the members of the newest configuration, and
-        // no longer know that the stopped node was a member.
+        // Restart the other nodes, so that they know only the newest configuration and forget that
+        // the stopped node was a member.
         for id in (1..=3).filter(|id| *id != sleeper) {
             cluster.node(id).kill();
             cluster.node(id).start().unwrap();
@@ -58,8 +58,8 @@ async fn refused_removed_node_stops_when_an_operator_tells_it() {
         let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
         let _ = fs::remove_file(cluster.node(sleeper).log_path());
         cluster.node(sleeper).start().unwrap();
-        until("the message that peers refuse the node", async || {
-            last_lines(&cluster.node(sleeper).log_path(), 200).contains("refuses this node")
+        until("the node logs that its peers reject it", async || {
+            last_lines(&cluster.node(sleeper).log_path(), 200).contains("rejected this node")
         })
         .await;
         // The removed node hears from no leader, so it could try to start an election. Give it time
@@ -69,13 +69,13 @@ async fn refused_removed_node_stops_when_an_operator_tells_it() {
         // The status of the removed node must name the problem and the solution.
         let advice = format!("`paxosctl member remove n{sleeper}` to stop it");
         let mut alone = None;
-        until("the status that says why the node is isolated", async || {
+        until("the status explains why the node is isolated", async || {
             alone = status_of(&cluster, sleeper).await.alone;
-            // On a busy machine, an attempt can also fail before the node has read the refusal.
-            alone.as_ref().is_some_and(|alone| alone.contains("refuses this node"))
+            // On a busy machine, an attempt can also fail before the node has read the rejection.
+            alone.as_ref().is_some_and(|alone| alone.contains("rejected this node"))
         })
         .await;
-        let alone = alone.expect("just seen");
+        let alone = alone.expect("the wait ended with a reason");
         for words in ["run 'paxosctl up'", &advice.replace('`', "'")] {
             assert!(alone.contains(words), "no `{words}` in: {alone}");
         }
@@ -88,8 +88,8 @@ async fn refused_removed_node_stops_when_an_operator_tells_it() {
     }
 }
 
-/// PITFALLS 113: while one member is stopped, all others are replaced. When this member starts
-/// again, it knows none of the new members. An operator must be able to give it the address of one.
+/// PITFALLS 113: while one member is stopped, all others are replaced. When this member restarts,
+/// it knows none of the new members. An operator must be able to give it the address of one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_that_knows_only_removed_peers_can_be_introduced() {
     for (peers, by_export) in [(PeerSecurity::Plain, true), (PeerSecurity::Tls, false)] {
@@ -122,7 +122,7 @@ async fn member_that_knows_only_removed_peers_can_be_introduced() {
             false => description("meet", &new[0]),
         };
         // First, the operator names a wrong node, with an unreachable address or an invalid key.
-        // The member must refuse this node, and must still accept the correct one afterwards.
+        // The member must reject this node, and must still accept the correct one afterwards.
         let mut outsider = new[0].clone();
         outsider.id += 50;
         match peers {
@@ -144,8 +144,8 @@ async fn member_that_knows_only_removed_peers_can_be_introduced() {
     }
 }
 
-/// PITFALLS 10: a member starts with an older copy of its data, so it has forgotten its newer
-/// promises. It must exit at each start, until it has its own data back.
+/// PITFALLS 10: a member starts with a stale copy of its data, so it has forgotten its newer
+/// promises. It must exit at every start until its current data is restored.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_with_an_older_copy_of_its_data_is_fenced() {
     let mut cluster = start(3, |spec| spec.peers = PeerSecurity::Tls).await;
@@ -165,7 +165,7 @@ async fn member_with_an_older_copy_of_its_data_is_fenced() {
         let node = cluster.node(victim);
         fs::remove_file(node.log_path()).unwrap();
         node.start().unwrap();
-        until("the end of the fenced node", async || node.has_ended()).await;
+        until("the fenced node exits", async || node.has_ended()).await;
         let said = last_lines(&node.log_path(), 5);
         assert_eq!(node.exit_status().unwrap().code(), Some(74), "{said}");
         assert!(said.contains("is fenced") && said.contains("member rebuild"), "{said}");

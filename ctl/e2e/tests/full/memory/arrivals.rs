@@ -1,6 +1,6 @@
-//! A load that sends writes at a fixed rate, even if earlier writes have no answer yet (an
-//! open-loop load). If the node reads too slowly, new writes have to wait. The load only counts the
-//! waiting writes, so they need no memory.
+//! An open-loop workload: it sends writes at a fixed rate, whether or not earlier writes have
+//! received a reply. If the node reads too slowly, new writes queue up. Queued writes are only
+//! counted, so they use no memory.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -23,7 +23,7 @@ const CONNECTIONS: u32 = 16;
 /// Each connection overwrites this many keys, so that the data does not grow.
 const KEYS: u64 = 4;
 const LOOK_EVERY: Duration = Duration::from_millis(5);
-/// Size of each socket's send buffer. It is small, so that only few writes wait in the kernel.
+/// Size of each socket's send buffer. It is small, so that only a few writes wait in the kernel.
 const SEND_BUFFER_BYTES: u32 = 16 << 10;
 
 /// The results of all writes.
@@ -32,12 +32,12 @@ pub(crate) struct Arrivals {
     pub(crate) count: u64,
     pub(crate) done: u64,
     pub(crate) refused: BTreeMap<String, u64>,
-    /// Number of writes that were sent but got no answer within a generous timeout.
+    /// Number of writes that were sent but got no reply within a generous timeout.
     pub(crate) unanswered: u64,
 }
 
 impl Arrivals {
-    /// Sends `per_second` writes per second over several connections, then waits for the answers.
+    /// Sends `per_second` writes per second over several connections, then waits for the replies.
     pub(crate) async fn at_rate(node: SocketAddr, per_second: f64, lasts: Duration) -> Arrivals {
         let mut connections = JoinSet::new();
         for number in 0..CONNECTIONS {
@@ -74,8 +74,8 @@ async fn at_one_connection(
     answers
 }
 
-/// Sends each write when it is due, or later if the node is still reading earlier writes. Returns
-/// the writing half of the connection, which must stay open until all answers have arrived.
+/// Sends each write at its scheduled time, or later if the node is still reading earlier writes.
+/// Returns the write half of the connection, which must stay open until all replies have arrived.
 async fn send(
     mut output: OwnedWriteHalf,
     number: u32,

@@ -1,4 +1,5 @@
-//! An assumption of a move breaks before its start, or at one of its steps.
+//! Tests migrations whose preconditions are violated, either before the start or at a specific
+//! step.
 
 use std::cell::RefCell;
 
@@ -25,7 +26,7 @@ async fn replica_is_a_source_only_while_its_link_is_up_and_without_a_switch() {
     let Some(mut pair) = Pair::start() else { return };
     let master = Redis::start(INSTALLED, "--repl-diskless-sync-delay 0").unwrap();
     master.call("SET a 1");
-    // No program listens on port 1.
+    // Nothing listens on port 1.
     let cut = "REPLICAOF 127.0.0.1 1";
     let down = "link to its master is down";
     for (existing, step, lines, why) in [
@@ -69,9 +70,9 @@ async fn slot_that_moves_to_a_new_master_ends_the_move() {
         let is_ready = |it: &Redis| it.call("CLUSTER INFO").contains("state:ok");
         (is_ready(old) && is_ready(&new) && old.call("CLUSTER NODES").contains(&id)).then_some(())
     });
-    // The new master may have keys of this slot already, although it owns none.
+    // The new master may already hold keys from this hash slot, even though it owns no slots.
     old.call(&format!("CLUSTER SETSLOT {slot} MIGRATING {id}"));
-    assert!(problems(&pair).await.contains("a hash slot is moving"));
+    assert!(problems(&pair).await.contains("a hash slot is migrating"));
     old.call(&format!("CLUSTER SETSLOT {slot} STABLE"));
 
     let script = |step: &str| {
@@ -131,7 +132,8 @@ async fn job_that_is_taken_at_the_target_ends_the_move_with_the_name_of_its_key(
     }
 }
 
-/// The worker takes its job in the moment of the first copy. The next copy of the busy queue would put it back.
+/// The worker takes its job just as the queue is first copied. The next copy of the busy queue
+/// would put the job back.
 #[tokio::test]
 async fn worker_that_waits_at_the_target_is_noticed_although_the_source_changes_too() {
     let Some(pair) = Pair::start() else { return };
@@ -140,7 +142,7 @@ async fn worker_that_waits_at_the_target_is_noticed_although_the_source_changes_
     let mut worker = std::net::TcpStream::connect(&pair.plan.target.address).unwrap();
     std::io::Write::write_all(&mut worker, b"BLPOP jobs 0\r\n").unwrap();
     let is_blocked = || pair.target.call("INFO clients").contains("blocked_clients:1");
-    test_support::wait::blocking::until("the worker waits", is_blocked);
+    test_support::wait::blocking::until("the worker is blocked", is_blocked);
     let script = |step: &str| {
         if step == "copying" {
             pair.source.call("RPUSH jobs c");
@@ -169,13 +171,13 @@ async fn all_that_stays_behind_is_named_even_if_it_appears_during_the_move() {
     assert_eq!((summary.keys, summary.kept), (3, 1));
     assert!(steps.borrow().contains("such as the key \"stray\""));
     for words in [
-        "databases stay behind: 4",
+        "databases are not copied: 4",
         "do not match [aps]*",
-        "\"paxosctl:move\" stays behind",
-        "idle times of consumers",
-        "functions stay behind: lib",
+        "\"paxosctl:move\" is not copied",
+        "consumer idle times",
+        "function libraries are not copied: lib",
         "cached scripts",
-        "users stay behind: ann",
+        "users are not copied: ann",
     ] {
         assert!(steps.borrow().contains(words), "{words}: {steps:?}");
         assert!(summary.left_behind.concat().contains(words), "{words}: {summary:?}");

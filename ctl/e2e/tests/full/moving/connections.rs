@@ -1,4 +1,4 @@
-//! The ways in which redis-cli can connect to a server work for a move too.
+//! Tests that a migration can connect to a server in every way that redis-cli can.
 
 use std::process::Command;
 
@@ -7,8 +7,9 @@ use tempfile::TempDir;
 use super::servers::{Cluster, INSTALLED, Redis};
 use crate::lab_site::Said;
 
-/// Makes certificates as the guides of Redis do. None of them has the address of its server.
-/// OpenSSL 3.0 gives `plain.crt` and `old.crt` X.509 version 1, because they have no extensions.
+/// Creates certificates the way the Redis documentation does. None of them contains its server's
+/// address. OpenSSL 3.0 issues `plain.crt` and `old.crt` as X.509 version 1, because they have no
+/// extensions.
 const CERTIFICATES: &str = "
 new='-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
 sign() { openssl req -new $2 -subj /CN=$1 -keyout $1.key | openssl x509 -req -CA ca.crt -CAkey ca.key $3 -out $1.crt; }
@@ -26,7 +27,7 @@ fn server_that_demands_client_certificates_is_read_and_each_refusal_names_its_fl
     let made =
         Command::new("sh").args(["-ec", CERTIFICATES]).current_dir(&folder).output().unwrap();
     if made.status.code() == Some(127) {
-        return crate::skipped("a move with TLS, because there is no openssl");
+        return crate::skipped("a migration with TLS, because openssl is not installed");
     }
     Said::of(made).expect(0);
     let path = folder.path().display();
@@ -46,9 +47,9 @@ fn server_that_demands_client_certificates_is_read_and_each_refusal_names_its_fl
     };
     let client =
         |options: &str| run("rediss", &format!("--cert plain.crt --key plain.key {options}"));
-    run("redis", "").expect(4).says("write `rediss://`");
+    run("redis", "").expect(4).says("use `rediss://`");
     run("redis", "--cert plain.crt").expect(2).says("need TLS");
-    run("rediss", "--cert plain.crt --key named.key").expect(2).says("does not belong");
+    run("rediss", "--cert plain.crt --key named.key").expect(2).says("does not match");
     for version in ["TLSv1.2", "TLSv1.3"] {
         redis.call(&format!("CONFIG SET tls-protocols {version}"));
         run("redis", "--tls --insecure").expect(4).says("--cert FILE");

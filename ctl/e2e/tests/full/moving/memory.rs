@@ -1,9 +1,11 @@
-//! The estimate of `--dry-run`, against the memory that the target counts after the move.
+//! Compares the `--dry-run` memory estimate with the usage that the target reports after the
+//! migration.
 
 use super::servers::{Cluster, INSTALLED, Redis};
 
-/// The number of keys, the number of steps for each, and a step in Lua. `k` is the key, `i` the number of the
-/// step, and `x(n)` a text with n bytes. The sizes are on both sides of the limits of each encoding.
+/// Each shape is a number of keys, a number of steps per key, and one step in Lua. `k` is the key,
+/// `i` the step number, and `x(n)` a string of n bytes. The sizes fall on both sides of each
+/// encoding's limits.
 const SHAPES: [(u32, u32, &str); 27] = [
     (1_000, 1, "r('SET', k, i)"),
     (1_000, 1, "r('SET', k, x(40), 'EX', 9999)"),
@@ -39,7 +41,7 @@ const SHAPES: [(u32, u32, &str); 27] = [
     (20, 1, "r('PFADD', k, i) r('SETBIT', k .. 'bits', 40000, 1)"),
 ];
 
-/// Returns the number behind `words`, and the word behind this number.
+/// Returns the number that follows `words`, and the word after that number.
 fn number_in<'a>(text: &'a str, words: &str) -> (f64, &'a str) {
     let mut rest = text.split_once(words).expect(text).1.split([' ', ',']);
     (rest.next().unwrap().parse().unwrap(), rest.next().unwrap())
@@ -69,7 +71,7 @@ fn estimate_of_the_dry_run_is_not_too_low_for_any_type() {
         ));
     }
     cluster.ctl(&["import", &old.url]).expect(0);
-    // Redis 7.0 has no expiry of fields.
+    // Redis 7.0 does not support hash field expiry.
     cluster.ctl(&["export", &new.url, "--skip-unsupported"]).expect(0);
     let used_bytes = || number_in(&cluster.call("DBSIZE\nINFO memory"), "used_memory:").0;
     for (index, shape) in SHAPES.iter().enumerate() {
@@ -83,7 +85,7 @@ fn estimate_of_the_dry_run_is_not_too_low_for_any_type() {
         let real: f64 = new.call(&sum("'MEMORY', 'USAGE', k, 'SAMPLES', 0")).parse().unwrap();
         let said = estimate(&cluster, "export", &new, &pattern);
         println!("{shape:?}: Redis counts {real}, and the estimate is {said}");
-        // `MEMORY USAGE` of Redis 7.0 shows six times the memory that pending entries take.
+        // In Redis 7.0, `MEMORY USAGE` overstates the memory of pending entries by a factor of six.
         let real = if shape.2.contains("XREADGROUP") { real / 6.0 } else { real };
         assert!(said >= real, "{shape:?}");
 

@@ -1,4 +1,5 @@
-//! Changes that happen at a certain step of a move. The tests lead the move themselves, between two Redis servers.
+//! Tests changes that happen at a specific step of a migration. The tests drive the migration
+//! in-process, between two Redis servers.
 
 use std::cell::RefCell;
 
@@ -6,7 +7,8 @@ use ctl::migration::{self, Endpoint, Error, Event, Existing, Operator, Plan, Sum
 
 use super::servers::{INSTALLED, Redis};
 
-/// Calls its function with the name of each step. `stop` is the last moment at which programs run.
+/// Calls its function with the name of each step. `stop` is the last moment at which applications
+/// are running.
 pub(super) struct Script<'a>(pub(super) &'a dyn Fn(&str));
 
 impl Operator for Script<'_> {
@@ -69,7 +71,7 @@ impl Pair {
         Some(Pair { source, target, plan })
     }
 
-    /// Sends `lines` to one of the servers when the move reaches `step`.
+    /// Sends `lines` to one of the servers when the migration reaches `step`.
     pub(super) async fn run(
         &self,
         step: &str,
@@ -77,7 +79,7 @@ impl Pair {
         lines: &str,
     ) -> Result<Summary, Error> {
         let script = |reached: &str| {
-            assert!(!reached.starts_with("a program still writes"), "{lines}: {reached}");
+            assert!(!reached.starts_with("an application is still writing"), "{lines}: {reached}");
             if reached == step {
                 server.call(lines);
             }
@@ -129,7 +131,7 @@ async fn source_without_reports_cannot_be_followed_but_is_compared() {
     assert!(matches!(pair.run("", &pair.source, "").await, Err(Error::CannotFollow(_))));
     pair.plan.follows = false;
     pair.run("comparing", &pair.source, "SET new 1\nDEL a").await.unwrap();
-    pair.assert_equal("without reports");
+    pair.assert_equal("without change notifications");
 }
 
 #[tokio::test]
@@ -192,7 +194,7 @@ async fn program_that_still_runs_is_noticed_and_its_write_arrives() {
         migration::run(&pair.plan, &Script(&script)).await.unwrap();
         let steps = steps.take();
         assert!(
-            steps.ends_with(&format!("still writes to the key {key:?}. stop. check. ")),
+            steps.ends_with(&format!("still writing to the key {key:?}. stop. check. ")),
             "{steps}"
         );
         pair.assert_equal(write);

@@ -1,4 +1,4 @@
-//! The two sides of a move: a real Redis or Valkey, and the cluster of `paxosctl run`.
+//! The two sides of a migration: a real Redis or Valkey server, and a `paxosctl run` cluster.
 
 use std::io::{Seek, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -16,10 +16,11 @@ use crate::run::nodes_of;
 use e2e::binaries::{node_binary, paxosctl_binary};
 use e2e::local_cluster::own_address;
 
-/// The Redis of this machine, which is 7.0 in Debian 12. Other names are those of `ctl/xtask/scripts/servers`.
+/// The system's Redis, which is 7.0 on Debian 12. Other names refer to the servers that
+/// `ctl/xtask/scripts/servers` installs.
 pub(crate) const INSTALLED: &str = "redis-server";
 
-/// Sends commands, one on each line. Returns the words of all replies, with a space between them.
+/// Sends one command per line. Returns the words of all replies, joined by spaces.
 fn call(address: SocketAddr, lines: &str) -> String {
     let mut input = tempfile::tempfile().unwrap();
     writeln!(input, "{lines}").and_then(|()| input.rewind()).unwrap();
@@ -54,11 +55,11 @@ impl Redis {
         server.current_dir(&folder).stdout(Stdio::null());
         let (Ok(process), true) = (spawn_child(server), has_redis_cli()) else {
             crate::skipped(&format!(
-                "a move, because there is no {name}; see ctl/xtask/scripts/servers"
+                "a migration, because {name} is not installed; see ctl/xtask/scripts/servers"
             ));
             return None;
         };
-        eventually("Redis answers", || TcpStream::connect(address).ok());
+        eventually("Redis accepts connections", || TcpStream::connect(address).ok());
         Some(Redis { _process: process, address, url: format!("redis://{address}"), folder })
     }
 
@@ -105,7 +106,7 @@ impl Cluster {
         Said::of(self.command(words).output().unwrap())
     }
 
-    /// Starts a command with `--follow`, and waits until it is ready for the switch.
+    /// Starts a command with `--follow`, and waits until it is ready for the cutover.
     pub(super) fn follow(&self, words: &[&str]) -> Following {
         let mut command = self.command(words);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -122,7 +123,7 @@ impl Cluster {
     }
 }
 
-/// A running move. Dropping it kills the process.
+/// A running migration. Dropping it kills the process.
 pub(super) struct Following(ChildProcess);
 
 impl Following {
@@ -134,7 +135,7 @@ impl Following {
         writeln!(self.0.0.stdin.as_ref().unwrap()).unwrap();
     }
 
-    /// Presses Enter, and ends the search for late writes with Ctrl-C.
+    /// Presses Enter to cut over, then stops the watch for late writes with Ctrl-C.
     pub(super) fn switch(mut self) -> Said {
         self.press_enter();
         let earlier = self.until(" your programs");

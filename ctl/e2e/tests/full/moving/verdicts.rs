@@ -1,4 +1,4 @@
-//! The words of a move match the state of the target.
+//! Tests that what a migration reports matches the actual state of the target.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -22,13 +22,13 @@ fn libraries_that_only_the_target_has_are_deleted_with_consent_or_named() {
     let (Some(redis), cluster) = (Redis::start(INSTALLED, ""), Cluster::start(1)) else { return };
     let url = &*redis.url;
     redis.call(&load("old", "f"));
-    cluster.ctl(&["export", url, "--delete"]).expect(2).says("libraries of functions: old?");
+    cluster.ctl(&["export", url, "--delete"]).expect(2).says("function libraries: old?");
     let said = cluster.ctl(&["export", url, "--delete", "--dry-run"]).expect(0);
-    said.says("deleted at the target: old");
+    said.says("deleted on the target: old");
     for [url, option] in [[url, "--replace"], [&format!("{url}/1"), "--delete"]] {
         for mode in ["--dry-run", "--yes"] {
             let said = cluster.ctl(&["export", url, option, mode]).expect(0);
-            said.says("keeps its own libraries of functions: old");
+            said.says("keeps its own function libraries: old");
         }
     }
     assert_eq!(redis.call("FCALL f 0"), "old");
@@ -36,15 +36,15 @@ fn libraries_that_only_the_target_has_are_deleted_with_consent_or_named() {
     cluster.call(&load("renamed", "f"));
     let following = cluster.follow(&["export", url, "--delete", "--follow", "--yes"]);
     redis.call(&load("late", "g"));
-    following.switch().says("keeps its own libraries of functions: late;");
+    following.switch().says("keeps its own function libraries: late;");
     assert_eq!(redis.call("FCALL f 0\nFCALL g 0"), "renamed late");
     redis.call("ACL SETUSER default -function|load");
     cluster.ctl(&["export", url, "--replace", "--skip-unsupported"]).expect(0);
-    assert_eq!(redis.call("FCALL f 0"), "renamed", "an equal library stays");
+    assert_eq!(redis.call("FCALL f 0"), "renamed", "an identical library is kept");
 
     let import = ["import", url, "--delete", "--skip-unsupported", "--yes"];
     redis.call("FUNCTION FLUSH\nACL SETUSER default -function");
-    cluster.ctl(&import).expect(0).says("keeps its own libraries of functions: renamed");
+    cluster.ctl(&import).expect(0).says("keeps its own function libraries: renamed");
     redis.call("ACL SETUSER default +function");
     cluster.ctl(&import).expect(0);
     assert_eq!(cluster.call("FUNCTION LIST"), "");
@@ -62,18 +62,21 @@ fn target_has_no_old_version_of_what_is_left_out() {
     let said = following.switch();
     assert_eq!(redis.call("GET grows\nSELECT 2\nEXISTS grows"), "small OK 0");
     assert_eq!(redis.call("FUNCTION LIST LIBRARYNAME lib\nFCALL taken 0"), "own");
-    said.says("that are left out: 2").never_says("both sides are equal");
+    said.says("skipped keys and libraries: 2").never_says("the target matches the source");
 
     redis.call("SELECT 2\nSET grows earlier");
-    cluster.ctl(&export(&["--dry-run"])).expect(7).says("--skip-unsupported deletes them there");
+    cluster
+        .ctl(&export(&["--dry-run"]))
+        .expect(7)
+        .says("--skip-unsupported deletes them from the target");
     cluster.ctl(&export(&[])).expect(2);
     assert_eq!(redis.call("SELECT 2\nGET grows"), "OK earlier");
     cluster.ctl(&export(&["--skip-unsupported"])).expect(0);
     assert_eq!(redis.call("SELECT 2\nEXISTS grows"), "OK 0");
 }
 
-/// Imitates a newer server, and returns its URL. Its version is in the key `version`, and each set
-/// member with the name `brief` expires.
+/// Runs a proxy that imitates a newer server, and returns its URL. It reports the version stored in
+/// the key `version`, and an expiry time for every set member named `brief`.
 fn newer_server(redis: SocketAddr) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("redis://{}", listener.local_addr().unwrap());
@@ -100,7 +103,7 @@ fn pass_requests(mut client: TcpStream, mut server: TcpStream) -> io::Result<()>
         while let Some(Reply::Array(request)) = resp::take(&mut input).unwrap() {
             let mut words = Vec::from_iter(request.iter().map(|word| match word {
                 Reply::Bulk(bytes) => &bytes[..],
-                other => panic!("{other:?} is no word"),
+                other => panic!("{other:?} is not a bulk string"),
             }));
             for (name, script) in [("INFO", INFO), ("SPEXPIRETIME", DEADLINES)] {
                 if words[0] == name.as_bytes() {
@@ -123,10 +126,10 @@ fn source_that_is_newer_than_the_tested_ones_is_named() {
         cluster.ctl(&["import", &url, option]).expect(0)
     };
     let valkey = |version| format!(r"redis_version:7.2.4\r\nvalkey_version:{version}");
-    import("redis_version:8.8.9", "--dry-run").never_says("tested only");
-    import(&valkey("9.1.3"), "--dry-run").never_says("tested only");
-    import(&valkey("10.0.0"), "--dry-run").says("Valkey 10.0.0, but moves are tested only");
-    import("redis_version:8.12.0", "--yes").says("Redis 8.12.0, but moves are tested only");
+    import("redis_version:8.8.9", "--dry-run").never_says("only tested");
+    import(&valkey("9.1.3"), "--dry-run").never_says("only tested");
+    import(&valkey("10.0.0"), "--dry-run").says("Valkey 10.0.0, but migration is only tested");
+    import("redis_version:8.12.0", "--yes").says("Redis 8.12.0, but migration is only tested");
 }
 
 #[test]
@@ -134,7 +137,7 @@ fn set_whose_members_expire_is_not_copied_without_their_deadlines() {
     let (Some(redis), cluster) = (Redis::start(INSTALLED, ""), Cluster::start(1)) else { return };
     let url = newer_server(redis.address);
     redis.call("SET version redis_version:8.12.0\nSADD plain a b\nSADD bans a brief");
-    let reason = "\"bans\": the target has no expiry of set members";
+    let reason = "\"bans\": the target does not support set member expiry";
     cluster.ctl(&["import", &url]).expect(2).says(reason);
     cluster.ctl(&["import", &url, "--dry-run"]).expect(7).says(reason);
     cluster.ctl(&["import", &url, "--skip-unsupported", "--yes"]).expect(0).says(reason);

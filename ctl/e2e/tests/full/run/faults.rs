@@ -10,12 +10,14 @@ use e2e::local_cluster::call;
 use redis_client::{Client, Target};
 use rustix::process::{Pid, Signal, kill_process};
 
-/// Its first faults kill, freeze and cut off the leader, which the gateway uses. Then all nodes are killed.
+/// With this seed, the first faults kill, freeze and partition the leader, which the gateway is
+/// using. Then all nodes are killed.
 const SEED_FOR_GATEWAY: &str = "29499";
-/// Its first faults damage disks, and freeze a follower.
+/// With this seed, the first faults corrupt disks and freeze a follower.
 const SEED_FOR_FREEZE: &str = "216";
 
-/// Returns the report that the last line of the output names. Checks that it needs no other file.
+/// Returns the report named in the last line of the output, after checking that it is
+/// self-contained.
 fn report(out: &str) -> String {
     let last = out.lines().last().expect("some output");
     let (_, path) = last.split_once("Report: ").unwrap_or_else(|| panic!("no report: {out}"));
@@ -26,7 +28,8 @@ fn report(out: &str) -> String {
     html
 }
 
-/// Returns a row of the table in the output: for direct clients, and for those behind the gateway.
+/// Returns a row of the output's comparison table: the counts for direct clients and for gateway
+/// clients.
 fn compared(out: &str, title: &str) -> [u64; 2] {
     let row = out.lines().find_map(|line| line.strip_prefix(title)).expect(out);
     let (direct, behind_gateway) = row.trim().split_once("  ").expect(row);
@@ -39,26 +42,27 @@ fn chaos_run_passes_and_its_report_lists_the_faults() {
     let more = ["--chaos", "--seed", SEED_FOR_GATEWAY, "--duration", "10s"];
     let said = paxosctl(&args(dir.path(), free_base_port(), &more), 0);
     let (out, html) = (&said.stdout, report(&said.stdout));
-    assert!(out.lines().last().unwrap().starts_with("No confirmed write was lost."), "{out}");
-    assert!(html.contains("No confirmed write was lost."), "{html}");
+    assert!(out.lines().last().unwrap().starts_with("No acknowledged write was lost."), "{out}");
+    assert!(html.contains("No acknowledged write was lost."), "{html}");
     assert!(html.contains(&format!("--seed {SEED_FOR_GATEWAY} --duration 10s")), "{html}");
     assert!(html.contains(" random commands") && !html.contains("sent 0 random"), "{html}");
-    assert!(html.contains(" elements of queues") && !html.contains(" got 0 "), "{html}");
+    assert!(html.contains(" queue elements") && !html.contains(" received 0 "), "{html}");
     let (single_faults, _) = out.split_once("killing all nodes").expect(out);
     assert!(
-        single_faults.contains("the gateway moved "),
-        "no fault has hit the node of the gateway: {out}"
+        single_faults.contains("the gateway rerouted "),
+        "no fault hit the gateway's node: {out}"
     );
     let [direct, behind_gateway] = compared(out, "errors");
     assert!(direct > 0 && behind_gateway == 0, "{out}");
-    assert!(html.contains("<th>behind the gateway</th>"), "{html}");
+    assert!(html.contains("<th>via the gateway</th>"), "{html}");
     let faults = html.matches("class=\"noticed\"").count();
     assert_eq!(faults, 4, "{out}");
-    assert_eq!(nodes_of(dir.path()), Vec::<u32>::new(), "no process is left");
+    assert_eq!(nodes_of(dir.path()), Vec::<u32>::new(), "no process may be left");
 }
 
-/// A blocked client gets its timeout when another client has taken the element. This happens all the
-/// time. Most other broken rules do harm only if a fault hits the right millisecond.
+/// With this rule broken, a blocked client times out when another client takes the element, which
+/// happens constantly. Most other broken rules only matter if a fault hits at exactly the right
+/// moment.
 #[test]
 fn chaos_run_explains_the_harm_of_a_broken_rule() {
     let dir = tempfile::tempdir().unwrap();
@@ -68,11 +72,12 @@ fn chaos_run_explains_the_harm_of_a_broken_rule() {
     args[binary] = node_that_can_break_rules().to_str().unwrap().to_owned();
     args.extend(["--broken-rule", "PopWithoutElementSleepsAgain"].map(Into::into));
     let html = report(&paxosctl(&args, 6).stdout);
-    assert!(html.contains("The database has broken its promises."), "{html}");
-    assert!(html.contains("A waiting client or a subscriber was served wrongly"), "{html}");
+    assert!(html.contains("The database violated its guarantees."), "{html}");
+    assert!(html.contains("Incorrect delivery to a blocked client or a subscriber"), "{html}");
 }
 
-/// The gateway closes a client whose link gets `CLIENT KILL`. No data is harmed.
+/// The gateway closes a client whose upstream connection is hit by `CLIENT KILL`. No data is
+/// affected.
 #[tokio::test]
 async fn chaos_run_fails_if_clients_behind_the_gateway_are_closed() {
     let (dir, port) = (tempfile::tempdir().unwrap(), free_base_port());
@@ -90,7 +95,7 @@ async fn chaos_run_fails_if_clients_behind_the_gateway_are_closed() {
     assert_eq!(child.wait().unwrap().code(), Some(6), "{out}");
     assert!(compared(&out, "waiting clients cut off")[1] > 0, "{out}");
     let html = report(&out);
-    assert!(html.contains("Clients behind the gateway have noticed a fault"), "{html}");
+    assert!(html.contains("A fault was visible to gateway clients"), "{html}");
     assert_eq!(html.matches("class=\"problem\"").count(), 1, "{out}");
 }
 
@@ -106,13 +111,14 @@ fn interrupted_chaos_run_leaves_a_report_and_no_frozen_node() {
     let status = child.wait().unwrap();
     assert!(status.success(), "{status}\n{out}");
     assert!(report(&out).contains("frozen for "), "{out}");
-    assert_eq!(nodes_of(dir.path()), Vec::<u32>::new(), "no process is left");
+    assert_eq!(nodes_of(dir.path()), Vec::<u32>::new(), "no process may be left");
 }
 
 mod long_runs {
     use super::*;
 
-    /// The clients of the run know nothing of the `FLUSHALL`. For them, the cluster loses confirmed writes.
+    /// The run's clients do not know about the `FLUSHALL`, so from their point of view the cluster
+    /// loses acknowledged writes.
     #[tokio::test]
     #[ignore = "long run"]
     async fn chaos_run_explains_a_lost_write() {
@@ -126,8 +132,8 @@ mod long_runs {
         stdout.read_to_string(&mut out).unwrap();
         assert_eq!(child.wait().unwrap().code(), Some(6), "{out}");
         let html = report(&out);
-        assert!(html.contains("The database has broken its promises."), "{html}");
-        assert!(html.contains("Contradictory answers about the key"), "{html}");
+        assert!(html.contains("The database violated its guarantees."), "{html}");
+        assert!(html.contains("Contradictory replies for the key"), "{html}");
         assert!(html.contains("<p>Client "), "{html}");
     }
 }

@@ -1,4 +1,4 @@
-//! What `paxosctl logs` shows about the last minutes.
+//! Tests what `paxosctl logs` shows about recent activity.
 
 use std::process::Command;
 
@@ -7,7 +7,7 @@ use test_support::wait::blocking::eventually;
 use crate::clients::has_redis_cli;
 use crate::moving::servers::Cluster;
 
-/// Waits until the lines with `text` stand for `count` writes.
+/// Waits until the log lines that contain `text` account for `count` writes, and returns them.
 fn lines_about(cluster: &Cluster, text: &str, count: u32) -> Vec<String> {
     let count_in = |line: &str| line.rsplit_once("count=").unwrap().1.parse::<u32>().unwrap();
     eventually(&format!("{count} times {text}"), || {
@@ -20,7 +20,7 @@ fn lines_about(cluster: &Cluster, text: &str, count: u32) -> Vec<String> {
 #[test]
 fn flushes_and_slow_writes_are_logged_with_their_user_also_in_a_flood() {
     if !has_redis_cli() {
-        return crate::skipped("the log of slow writes, because there is no redis-cli");
+        return crate::skipped("slow write logging, because redis-cli is not installed");
     }
     let cluster = Cluster::start(1);
     cluster.call("CONFIG SET slowlog-log-slower-than -1\nINCR secret\nFLUSHALL");
@@ -30,7 +30,7 @@ fn flushes_and_slow_writes_are_logged_with_their_user_also_in_a_flood() {
     let added = cluster.ctl(&["user", "add", "ann", "--yes", "-o", "json"]).expect(0).json();
     let password = added["password"].as_str().unwrap();
     let call = |lines: &str| cluster.call(&format!("AUTH ann {password}\n{lines}"));
-    // So many clients share the links of the gateway.
+    // With this many clients, the gateway multiplexes them over shared upstream connections.
     let flood = |command: &str| {
         let port = cluster.gateway().port();
         let words = format!("-p {port} --user ann -a {password} -c 50 -n 500 {command}");
@@ -71,6 +71,6 @@ fn since_takes_durations_and_printed_times_and_says_what_it_leaves_out() {
         let said = since(time, "1").expect(0).says("n1 has more lines since that time");
         assert_eq!(said.stdout.trim_end(), all[2]);
     }
-    since(&words, "1").expect(2).says("a time with its zone");
+    since(&words, "1").expect(2).says("a timestamp with a time zone");
     since("2999-01-01T00:00Z", "1").expect(2).says("in the future");
 }

@@ -1,4 +1,4 @@
-//! The commands that a person types in a second terminal while `paxosctl run` runs.
+//! The commands that a user types in a second terminal while `paxosctl run` is running.
 
 use std::fs::{self, Permissions};
 use std::io::{BufReader, Write};
@@ -11,7 +11,7 @@ use crate::lab_site::Said;
 use crate::make_target::checkout;
 use e2e::binaries::paxosctl_binary;
 
-/// A terminal in the folder that contains `.run`.
+/// A terminal in the directory that contains `.run`.
 pub(super) struct Terminal<'a> {
     pub(super) folder: &'a Path,
     pub(super) port: u16,
@@ -39,7 +39,7 @@ impl Terminal<'_> {
         status["leader"]["name"].as_str().unwrap().to_owned()
     }
 
-    /// `talk` is the output of `run` at its start.
+    /// `talk` is what `run` printed at startup.
     pub(super) fn uses_the_cluster(&self, talk: &str) {
         let [n1, n2, n3] = [0, 10, 20].map(|offset| self.port + offset);
         let program = paxosctl_binary();
@@ -49,7 +49,7 @@ impl Terminal<'_> {
         self.ctl("status --wait healthy -o wide").expect(0).says("3 voters, 2 needed");
         self.ctl("call SET greeting hello").expect(0);
         let said = self.ctl("call GET greeting").expect(0);
-        let choice = format!("cluster of `paxosctl run`: {} (found on this machine)\n", self.dir());
+        let choice = format!("`paxosctl run` cluster: {} (found on this machine)\n", self.dir());
         assert_eq!((said.stdout.as_str(), said.stderr.as_str()), ("hello\n", choice.as_str()));
         self.ctl(&format!("-i {} restart --yes", self.dir())).expect(2).says("only `status`");
         let mut login = self.command("call --user app GET greeting");
@@ -88,7 +88,7 @@ impl Terminal<'_> {
         };
         assert_eq!(first_line("-i a.toml logs"), "inventory: a.toml (from -i)");
         assert_eq!(first_line("status"), "inventory: b.toml (from PAXOS_INVENTORY)");
-        // A command that changes hosts never chooses the cluster of `run`.
+        // A command that changes hosts never chooses a `run` cluster.
         self.ctl("restart --yes").expect(2).says("no cluster is selected");
         let default = self.folder.join(ctl::cli::DEFAULT_INVENTORY);
         fs::create_dir_all(default.parent().unwrap()).unwrap();
@@ -100,8 +100,9 @@ impl Terminal<'_> {
         let set =
             |mode| fs::set_permissions(self.folder.join(".run"), Permissions::from_mode(mode));
         set(0o777).unwrap();
-        // The command may choose the cluster of another test. It has no such node, so nothing is read.
-        let said = self.ctl("logs -n none").expect(2).says("every account can write to");
+        // The command may pick another test's cluster. That cluster has no such node, so nothing is
+        // read.
+        let said = self.ctl("logs -n none").expect(2).says("is world-writable");
         assert!(!said.stderr.contains(&format!("{} (found", self.dir())), "{}", said.stderr);
         self.ctl(&format!("-i {} logs", self.dir())).expect(0).never_says("warning");
         set(0o755).unwrap();
@@ -110,17 +111,17 @@ impl Terminal<'_> {
     pub(super) fn starts_the_dead_node(&self, name: &str) {
         let said = self.ctl("status --wait available").expect(0).says(&format!("{name} is down"));
         assert!(!said.stdout.contains("power") && !said.stdout.contains("ssh"), "{}", said.stdout);
-        let (before, _) = said.stdout.split_once("` starts it again").expect(&said.stdout);
+        let (before, _) = said.stdout.split_once("` restarts it").expect(&said.stdout);
         let (_, step) = before.rsplit_once("`paxosctl ").unwrap();
         self.ctl(&format!("{step} --dry-run")).expect(0).says(&format!("would start {name}"));
         self.ctl(step).expect(0).says(&format!("started {name}"));
         self.ctl("status --wait healthy").expect(0).says("3/3 up");
-        self.ctl("start").expect(0).says("run already");
+        self.ctl("start").expect(0).says("are already running");
     }
 
     pub(super) fn finds_the_run_ended(&self) {
         let dir = self.dir();
-        self.ctl(&format!("-i {dir} start")).expect(2).says("has ended").says("run --keep");
+        self.ctl(&format!("-i {dir} start")).expect(2).says("has exited").says("run --keep");
         self.ctl("logs -n none").never_says(&format!("{dir} (found"));
         self.ctl(&format!("-i {dir} logs")).expect(0).says("n1 ");
     }

@@ -1,4 +1,4 @@
-//! Tests of backup, restore, and recovery after the loss of a majority, on lab hosts.
+//! Tests backup, restore, and recovery from the loss of a majority, on lab hosts.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -24,8 +24,8 @@ fn backup(site: &Site, inventory: &Path, name: &str) -> Value {
     said
 }
 
-/// A shell script that runs on a host. It asks the node for a snapshot of everything that the
-/// cluster has chosen so far, and waits for this snapshot.
+/// A shell script that makes a host's node snapshot everything chosen so far, and waits for that
+/// snapshot.
 pub(super) const SNAPSHOT: &str = r#"
 node="/opt/paxos/paxos-host node"
 slot=$($node get /status | sed -n 's/.*"first_unchosen": "\([0-9]*\)".*/\1/p')
@@ -37,9 +37,9 @@ done
 exit 1
 "#;
 
-/// The nodes n1 to n3 still serve clients, but this machine cannot connect to their hosts. It can
-/// connect only to the host n4, whose node is stopped. From n4, `recover` and `restore` must notice
-/// that the other nodes run, and must refuse to start a second cluster.
+/// n1 to n3 are still serving clients, but this machine can reach only n4, whose node is stopped.
+/// From n4, `recover` and `restore` must detect that the other nodes are running, and refuse to
+/// start a second cluster.
 fn hidden_majority_is_not_lost(site: &Site, inventory: &Path) {
     let text = fs::read_to_string(inventory).unwrap();
     let (head, _) = text.split_once("[[host]]").unwrap();
@@ -50,9 +50,8 @@ fn hidden_majority_is_not_lost(site: &Site, inventory: &Path) {
     let (network, _) = address.rsplit_once('.').unwrap();
     let hide = |verb: &str| {
         for host in ["n1", "n2", "n3"] {
-            // With `add`, the host drops all packets that it sends to this machine, whose address
-            // in the network of the lab ends with `.1`. With `del`, the host sends such packets
-            // again.
+            // `add` makes the host drop all packets to this machine, whose address in the lab
+            // network ends in `.1`. `del` undoes that.
             site.lab.output(host, &format!("ip route {verb} blackhole {network}.1")).unwrap();
         }
     };
@@ -61,14 +60,14 @@ fn hidden_majority_is_not_lost(site: &Site, inventory: &Path) {
     let restore = ["restore", "one.paxos", "--set-aside", "--yes"];
     for command in [&recover, &restore] {
         let said = site.ctl(partial, command).expect(7);
-        said.says("this member is not lost: n4 reaches it at");
+        said.says("this member is not lost: n4 can reach it at");
     }
     hide("del");
 }
 
-/// The data of n1 and n2 is lost, and another program uses the port of n1. If this program may be
-/// n1, `recover` must refuse and leave n3 running. If it is certainly not n1, `recover` must
-/// continue.
+/// The data of n1 and n2 is lost, and another process is listening on n1's port. If that process
+/// could be n1, `recover` must fail and leave n3 running. If it is certainly not n1, `recover` must
+/// proceed.
 fn refused_recover_leaves_the_last_node_running(site: &Site, inventory: &Path) {
     let recover = || {
         eventually("the cluster has no leader", || {
@@ -77,49 +76,52 @@ fn refused_recover_leaves_the_last_node_running(site: &Site, inventory: &Path) {
         })
     };
     let n3_runs = || assert_eq!(site.lab.processes("n3", "paxos-node").unwrap().len(), 1);
-    // `recover` must stop n3 before it notices that the disk of n4 cannot be read. Then it must
-    // start n3 again.
+    // `recover` has to stop n3 before it discovers that n4's disk is unreadable, so it must restart
+    // n3 afterward.
     site.lab.output("n4", "mv /var/lib/paxos/journal /var/lib/paxos/away").unwrap();
-    recover().expect(4).says("this command has started the stopped nodes again: n3");
+    recover().expect(4).says("this command restarted the nodes that it had stopped: n3");
     n3_runs();
     site.lab.output("n4", "mv /var/lib/paxos/away /var/lib/paxos/journal").unwrap();
     if !site.lab.run("n1", "command -v python3").unwrap().status.success() {
-        crate::skipped("other programs at the address of a lost node, because there is no python3");
+        crate::skipped(
+            "other processes at a lost node's address, because python3 is not installed",
+        );
         recover().expect(2).says("--accept-data-loss");
         return;
     }
     let listen = |program: &str| {
         site.lab.output("n1", &format!("setsid {program} >/dev/null 2>&1 </dev/null &")).unwrap();
-        eventually("the program listens", || {
+        eventually("the process is listening", || {
             let connect = "bash -c 'exec 3<>/dev/tcp/127.0.0.1/7381'";
             site.lab.run("n1", connect).unwrap().status.success().then_some(())
         });
     };
     let silent = "import socket, time; s = socket.create_server((\"\", 7381)); time.sleep(600)";
     listen(&format!("python3 -c '{silent}'"));
-    recover().expect(7).says("an unknown program at").says("--stopped n1");
+    recover().expect(7).says("an unidentified process at").says("--stopped n1");
     n3_runs();
     site.lab.output("n1", "kill $(pidof python3)").unwrap();
     listen("python3 -m http.server 7381");
-    let said = recover().expect(2).says("--accept-data-loss").says("users come back: app.");
+    let said = recover().expect(2).says("--accept-data-loss").says("users will be restored: app.");
     site.lab.output("n1", "kill $(pidof python3)").unwrap();
     assert!(said.stderr.contains("Without the disks of n1, n2"), "{}", said.stderr);
-    assert!(!said.stderr.contains("unknown whether"), "the hosts answer: {}", said.stderr);
+    assert!(!said.stderr.contains("determine whether"), "the hosts are reachable: {}", said.stderr);
 }
 
-/// Returns the only command that `status` suggests. `start` must refuse, and lead to that command.
+/// Returns the only command that `status` suggests. Also checks that `start` fails and points to
+/// `status`.
 fn next_step_of_unfinished_restore(site: &Site, inventory: &Path) -> String {
     let said =
         site.ctl(inventory, &["start", "-n", "n3"]).expect(7).says("was interrupted on this");
     assert_eq!(said.suggested(), ["status"], "{said:?}");
-    let said = site.ctl(inventory, &["status"]).expect(5).says("has begun, but has not finished");
+    let said = site.ctl(inventory, &["status"]).expect(5).says("started but has not finished");
     let [command] = &said.suggested()[..] else { panic!("{said:?}") };
     command.clone()
 }
 
 /// Backs up a cluster, wipes it and restores the backup. The new cluster must have the same state
-/// hash, but another identity. Then two of four disks are lost. `recover` must save the data of the
-/// other two disks, and report what is lost.
+/// hash but a new identity. Then two of four disks are lost: `recover` must salvage the data on the
+/// other two, and report what is lost.
 #[test]
 #[ignore = "needs root"]
 fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
@@ -145,10 +147,10 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
     let good = fs::read(site.path("one.paxos")).unwrap();
     assert_eq!(fs::read(&path).unwrap(), good);
 
-    // `restore` refuses to replace a running cluster, and refuses damaged files.
+    // `restore` refuses to replace a running cluster, and rejects corrupt files.
     site.ctl(inventory, &["restore", "one.paxos", "--yes"]).expect(7).says(" stop --all` first");
     fs::write(&path, &good[..good.len() - 20]).unwrap();
-    site.ctl(inventory, &["restore", "stdout.paxos"]).expect(2).says("damaged or incomplete");
+    site.ctl(inventory, &["restore", "stdout.paxos"]).expect(2).says("corrupt, incomplete");
     site.ctl(inventory, &["recover", "--yes"]).expect(7).says("has a leader");
 
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
@@ -162,7 +164,7 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
     let said = Said::of(restore.env("PAXOS_STORE_VERSION", "0").output().unwrap());
     said.expect(2).says(&format!("needs store version {}", e2e::binaries::store_version()));
     site.ctl(inventory, &["destroy", "--yes-destroy", &name]).expect(0);
-    site.ctl(inventory, &["restore", "one.paxos"]).expect(2).says("users come back: app.");
+    site.ctl(inventory, &["restore", "one.paxos"]).expect(2).says("users will be restored: app.");
     let restore = ["restore", "one.paxos", "--yes"];
     let said = site.ctrl_c_at(inventory, &restore, "==> copy the backup").expect(9);
     let finish = format!("restore {}", site.path("one.paxos").display());
@@ -180,8 +182,8 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
     }
     assert_ne!(uuid(), former_uuid);
 
-    // Write two keys that the backup does not contain: `city` before n4 is stopped, and `lock`
-    // afterwards. When n1 and n2 are lost too, only the disk of n3 still has `lock`.
+    // Write two keys that are not in the backup: `city` before n4 is stopped, and `lock` afterward.
+    // Once n1 and n2 are lost too, only n3's disk has `lock`.
     call(&site, inventory, &["SET", "city", "Leiden"]);
     site.lab.output("n4", SNAPSHOT).unwrap();
     site.ctl(inventory, &["stop", "--yes", "-n", "n4"]).expect(0);
@@ -192,12 +194,12 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
         site.lab.output(host, "rm -rf /var/lib/paxos /opt/paxos").unwrap();
     }
     refused_recover_leaves_the_last_node_running(&site, inventory);
-    // The operator gives up the host of n2.
+    // The operator abandons the host of n2.
     let text = fs::read_to_string(inventory).unwrap();
     let tables: Vec<&str> = text.split("[[host]]").filter(|it| !it.contains("\"n2\"")).collect();
     fs::write(inventory, tables.join("[[host]]")).unwrap();
-    // Kill the first run after it has moved the old data away. When the same command runs again, it
-    // must finish the work.
+    // Kill the first run after it has set the old data aside. Rerunning the same command must
+    // finish the recovery.
     let recover = ["recover", "--yes", "--accept-data-loss", &name, "--allow=missing-data"];
     let ended = site.kill_at(inventory, &recover, |line| line.contains("copy the backup"));
     assert!(ended.is_none(), "{ended:?}");

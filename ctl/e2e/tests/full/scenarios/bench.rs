@@ -1,6 +1,7 @@
-//! Tests `cargo xtask bench`, which compares the cluster with other servers such as Redis, and `paxosctl bench`.
-//! They run only for a moment, so the tests check no speeds. They check that every installed server is
-//! measured, that the report shows it, and that no process and no key is left.
+//! Tests `cargo xtask bench`, which compares the cluster with other servers such as Redis, and
+//! `paxosctl bench`. The runs are too short to check performance. The tests check that every
+//! installed server is measured and appears in the report, and that no process or key is left
+//! behind.
 
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
@@ -12,8 +13,9 @@ use serde_json::Value;
 
 const CURRENT_SERVERS: &str = "--installed=../target/servers";
 
-/// Runs the benchmark with the current `paxos-node`, and with the other servers found in `path`. It
-/// runs in the folder `ctl`, so it finds those of `target/servers` only with [`CURRENT_SERVERS`].
+/// Runs the benchmark with the current `paxos-node` and the other servers found in `path`. The
+/// working directory is `ctl`, so the servers in `target/servers` are found only with
+/// [`CURRENT_SERVERS`].
 fn bench(path: &str, dir: &Path, only: &str, more: &[&str]) -> Output {
     let output = Command::new(xtask_binary())
         .args(["-o", "json", "bench", "--only", only, "--binary"])
@@ -35,7 +37,7 @@ fn json(output: &Output) -> Value {
     serde_json::from_slice(&output.stdout).expect("one JSON object on stdout")
 }
 
-/// Returns the command lines of all running processes that mention the folder `dir`.
+/// Returns the command lines of all running processes that mention the directory `dir`.
 fn left_behind(dir: &Path) -> Vec<String> {
     let mark = dir.to_str().unwrap();
     let lines = std::fs::read_dir("/proc").unwrap().flatten().filter_map(|entry| {
@@ -52,7 +54,7 @@ fn row<'a>(table: &'a Value, name: &str, server: &str) -> Option<&'a Value> {
 }
 
 fn number(value: &Value) -> f64 {
-    value.as_f64().unwrap_or_else(|| panic!("{value} is no number"))
+    value.as_f64().unwrap_or_else(|| panic!("{value} is not a number"))
 }
 
 fn path() -> String {
@@ -86,11 +88,14 @@ fn all_installed_servers_are_measured_in_turns() {
     let per_sync = number(&ours["commands_per_sync"]);
     assert!(per_sync > 0.5 && per_sync < 3.0, "one client waits for each command: {per_sync}");
     let order = Vec::from_iter(report["loads"].as_array().unwrap().iter().map(|it| &it["server"]));
-    assert!(order.iter().eq(order.iter().rev()), "the second round goes backwards: {order:?}");
+    assert!(
+        order.iter().eq(order.iter().rev()),
+        "the second round runs in reverse order: {order:?}"
+    );
     assert!(said.contains(&format!("{0}/{0} ", order.len())), "no progress: {said}");
     assert!(report["floor"]["round_trip_us"].as_u64().unwrap() > 0, "{report}");
     assert_eq!(left_behind(dir.path()), Vec::<String>::new());
-    assert!(!dir.path().join("paxos").exists(), "the data of the nodes is left");
+    assert!(!dir.path().join("paxos").exists(), "the nodes' data was left behind");
 }
 
 #[test]
@@ -107,7 +112,7 @@ fn paxos_is_compared_with_a_baseline_without_other_servers() {
     assert_eq!(Vec::from_iter(servers), ["baseline", "paxos", "paxos-spread"]);
 }
 
-/// A wrong reply fails a measurement, so this also shows that the jobs are finished.
+/// A wrong reply fails a measurement, so this also shows that the jobs complete.
 #[test]
 fn jobs_pass_installed_gateways_and_all_get_the_same_random_arrivals() {
     let dir = tempfile::tempdir().unwrap();
@@ -213,7 +218,7 @@ mod long_runs {
         }
     }
 
-    /// A refused command fails the measurement.
+    /// A rejected command fails the measurement.
     #[test]
     #[ignore = "long run"]
     fn commands_on_collections_are_compared_with_redis() {

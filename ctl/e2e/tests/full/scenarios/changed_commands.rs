@@ -1,5 +1,5 @@
-//! A release changes one letter of an error text, and a script depends on this text. The update must
-//! not change any data.
+//! Tests a release that diverges: it changes one letter of an error message that a script depends
+//! on. The upgrade must not change any data.
 
 use std::fs;
 use std::time::Duration;
@@ -20,7 +20,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Starts the real release. The next `up` installs the changed one.
+    /// Starts the unmodified release. The next `up` installs the modified one.
     fn new(purpose: &str, count: usize) -> Option<Cluster> {
         let releases = Releases::of(Site::new(purpose, count)?);
         releases.site.ctl(&releases.inventory, &["up"]).expect(0);
@@ -30,7 +30,7 @@ impl Cluster {
         let places = (0..program.len())
             .filter(|at| program[*at] == b'E' && program[*at..].starts_with(text));
         let places = Vec::from_iter(places);
-        assert!(!places.is_empty(), "the program does not contain the text");
+        assert!(!places.is_empty(), "the binary does not contain the error message");
         for at in places {
             program[at + 4] = b'N';
         }
@@ -56,7 +56,7 @@ impl Cluster {
     #[track_caller]
     fn update_fails(&self, args: &[&str]) {
         let said = self.ctl(&[&["up", "--yes"], args].concat());
-        let said = said.says(REASON).says(&format!("went back to release {}", self.good));
+        let said = said.says(REASON).says(&format!("rolled back to release {}", self.good));
         assert_ne!(said.code, 0);
     }
 
@@ -91,7 +91,7 @@ fn updated_node_fails_its_trial_or_is_outvoted_and_goes_back() {
     cluster.update_fails(&["-n", "n3"]);
     cluster.good_release_serves(100);
 
-    // A snapshot covers the script, so no replay executes it, and the trial succeeds.
+    // A snapshot covers the script, so it is not replayed, and the deployment is confirmed.
     let admin = |words: &str| -> serde_json::Value {
         let command = format!("/opt/paxos/paxos-host node admin {words}");
         serde_json::from_str(&site.lab.output("n3", &command).unwrap()).unwrap()
@@ -104,7 +104,7 @@ fn updated_node_fails_its_trial_or_is_outvoted_and_goes_back() {
     let peers = || ["n1", "n2"].map(|host| site.lab.processes(host, "paxos-node").unwrap());
     let peers_before = peers();
     cluster.add_100();
-    until("the end of the watcher", || site.lab.processes("n3", "paxos-host").unwrap().is_empty());
+    until("the agent exits", || site.lab.processes("n3", "paxos-host").unwrap().is_empty());
     cluster.ctl(&["logs", "-n", "n3"]).says("differs from the data of the other members");
     cluster.ctl(&["rollback", "--yes"]).expect(0);
     cluster.good_release_serves(200);

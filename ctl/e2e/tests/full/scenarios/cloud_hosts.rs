@@ -10,14 +10,15 @@ use crate::skipped;
 use crate::terminal::tmux::Tmux;
 use e2e::binaries::paxosctl_binary;
 
-/// Lets `faillock` record each failure of sudo, and keep it after a success.
+/// A PAM configuration in which `faillock` records each sudo failure, and keeps the record after a
+/// success.
 const PAM: &str = "auth sufficient pam_unix.so nodelay
 auth requisite pam_faillock.so authfail nodelay dir=/run/lock
 auth required pam_deny.so
 account required pam_permit.so
 session required pam_permit.so";
 
-/// Creates a lab, and an inventory with these logins, as the lines in README do.
+/// Creates a lab and an inventory with these logins, following the steps in the README.
 fn init(purpose: &str, logins: &[&str]) -> Option<(Site, PathBuf)> {
     if !Path::new("/usr/bin/sudo").exists() {
         skipped("no sudo (Debian: sudo)");
@@ -53,7 +54,7 @@ fn login_with_sudo_gives_the_same_result_as_root() {
     site.ctl(&inventory, &["check", "-n", "n1"]).expect(4).says(remedy).never_says("NOPASSWD");
     configure(remedy);
     site.ctl(&inventory, &["check"]).expect(0);
-    assert_eq!(site.lab.output("n1", "ls -A /opt").unwrap(), "", "`check` leaves nothing");
+    assert_eq!(site.lab.output("n1", "ls -A /opt").unwrap(), "", "`check` leaves nothing behind");
     site.ctl(&inventory, &["up"]).expect(0);
     site.ctl(&inventory, &HEALTHY).expect(0);
     site.ctl(&inventory, &["up"]).expect(0).says("No changes");
@@ -78,9 +79,9 @@ fn password_of_sudo_is_asked_once_and_only_on_a_terminal() {
     let Some(terminal) = Tmux::open(site.folder.path(), 200) else { return };
     let is_question = |line: &str| line.contains("sudo") && line.trim_end().ends_with(':');
     terminal.enter(&format!("{} -i mine.toml up --yes", paxosctl_binary()));
-    terminal.until("the question", |screen| screen.lines().any(is_question));
+    terminal.until("the password prompt", |screen| screen.lines().any(is_question));
     terminal.answer("mistyped");
-    terminal.until("the second question", |screen| screen.contains("wrong password"));
+    terminal.until("the second prompt", |screen| screen.contains("wrong password"));
     terminal.answer(SUDO_PASSWORD);
     terminal.until_exit(0);
     let shown = terminal.history();

@@ -56,8 +56,8 @@ impl Project {
         said(&docker(&["ps", "-aq", "--filter", &project, "--filter", &service]))
     }
 
-    /// Returns the leader that each node reports, or `None` if a node knows no leader or does not
-    /// answer.
+    /// Returns the leader that each node reports, or `None` for a node that knows no leader or is
+    /// not responding.
     fn leaders(&self) -> BTreeMap<String, Option<u64>> {
         let ask = |id: u32| {
             let status = page(&format!("{}.{}:7381", self.network, 10 + id));
@@ -119,13 +119,13 @@ fn page(address: &str) -> Option<serde_json::Value> {
     serde_json::from_str(answer.split_once("\r\n\r\n")?.1).ok()
 }
 
-/// Returns the reason why no containers can run on this machine, or `None` if they can run.
+/// Returns the reason why this machine cannot run containers, or `None` if it can.
 fn missing() -> Option<&'static str> {
     let answers = |program: &str, args: &[&str]| {
         Command::new(program).args(args).output().is_ok_and(|output| output.status.success())
     };
     if !answers("docker", &["info"]) {
-        return Some("no Docker engine answers (Debian: apt-get install docker.io)");
+        return Some("no Docker engine is running (Debian: apt-get install docker.io)");
     }
     let compose = answers("docker", &["compose", "version"]);
     if !compose && !answers("docker-compose", &["version"]) {
@@ -169,7 +169,7 @@ fn containers_elect_another_leader_when_the_leaders_is_killed() {
     project.wait_for_writes("client2", writes);
 
     project.documented("make down").expect(0);
-    assert_eq!(project.left(), "", "a container or network is left");
+    assert_eq!(project.left(), "", "a container or network was left behind");
     project.documented("make show").expect(0).says("no containers here: make up");
     if rustix::process::geteuid().is_root() {
         let mut route = Command::new("ip");
@@ -181,5 +181,5 @@ fn containers_elect_another_leader_when_the_leaders_is_killed() {
     assert_ne!(members(), first, "`make up` after `make down` must create new nodes");
     project.wait_for_leader(SERVERS as usize, None);
     project.documented("make kill").expect(0);
-    assert_eq!(project.left(), "", "a container or network is left");
+    assert_eq!(project.left(), "", "a container or network was left behind");
 }

@@ -1,4 +1,4 @@
-//! Tests operators who have lost the inventory, and get it back from the copies on the hosts.
+//! Tests recovering a lost inventory from the copies on the hosts.
 
 use std::fs;
 use std::path::Path;
@@ -26,7 +26,8 @@ fn lost_inventory_comes_back_and_one_host_cannot_forge_it() {
     fs::copy(site.lab.known_hosts(), home.join(".ssh/known_hosts")).unwrap();
     init(&[&format!("{n1}/opt/elsewhere")]).expect(4).says("/opt/elsewhere/inventory.toml");
 
-    // n2 names a folder that `up` would give to the account of the node, and a program to run.
+    // Forge n2's copy: it names a binary to run, and a directory that `up` would hand to the node's
+    // account.
     let copy = site.lab.dir().join("hosts/n2/disk/opt/paxos/inventory.toml");
     let forged = fs::read_to_string(&copy)
         .unwrap()
@@ -35,7 +36,7 @@ fn lost_inventory_comes_back_and_one_host_cannot_forge_it() {
     fs::write(&copy, forged).unwrap();
     run(&format!("ssh://{n2}"), &["up"]).expect(2).says("`paxosctl init --from");
     assert_eq!(init(&[&n2, &n1]).expect(7).says("different inventories").stdout, "");
-    let alone = init(&[&n2, &n2]).expect(0).says("it may be forged").says("binary").stdout;
+    let alone = init(&[&n2, &n2]).expect(0).says("it could be forged").says("binary").stdout;
     assert!(alone.contains("crontabs") && !alone.contains("evil"), "{alone}");
 
     let level = format!("{{{}=", ["a"; 78].join("."));

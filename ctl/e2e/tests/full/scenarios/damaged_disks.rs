@@ -1,4 +1,4 @@
-//! What operators do about damaged and wiped disks.
+//! Tests how operators recover from corrupt and wiped disks.
 
 use std::fs;
 
@@ -20,9 +20,9 @@ fn check_and_restart_let_idle_nodes_repair_their_journals() {
     for host in ["n1", "n2", "n3"] {
         site.lab.output(host, SPOIL_JOURNAL).unwrap();
     }
-    ctl("check -n n1,n2").says("n1, n2 (scrub): the node has repaired 1 damaged file");
-    site.ctl(&inventory, &HEALTHY).expect(0).says("n1 has repaired 1 damaged file");
-    ctl("restart --yes").expect(0).says("n3: the node has repaired 1 damaged file");
+    ctl("check -n n1,n2").says("n1, n2 (scrub): the node repaired 1 corrupt file");
+    site.ctl(&inventory, &HEALTHY).expect(0).says("n1 repaired 1 corrupt file");
+    ctl("restart --yes").expect(0).says("n3: the node repaired 1 corrupt file");
     ctl("call GET k").expect(0).says("kept");
 }
 
@@ -32,12 +32,12 @@ fn start_repairs_a_majority_and_status_names_the_remedy_for_the_rest() {
     let Some(site) = Site::new("repair", 3) else { return };
     let inventory = site.open_inventory();
     let ctl = |words: &str| site.ctl(&inventory, &Vec::from_iter(words.split(' ')));
-    // Damages the entry with this value while all nodes are stopped.
+    // Writes this value, then corrupts its entry while all nodes are stopped.
     let write_and_spoil = |value: &str, hosts: &[&str]| {
         ctl(&format!("call SET k {value}")).expect(0);
         let journal = "/var/lib/paxos/journal/segment-*";
         for host in hosts {
-            // A marker has the addresses of the members.
+            // A journal marker is recognizable by the member addresses that it contains.
             let last = format!("grep -aoh -e {value} -e :7380 {journal} | uniq | tail -n 2");
             let marked = format!("{value}\n:7380");
             eventually("a marker", || {
@@ -56,14 +56,10 @@ fn start_repairs_a_majority_and_status_names_the_remedy_for_the_rest() {
     ctl("up").expect(0);
     write_and_spoil("first-value", &["n1", "n2"]);
     ctl("start").expect(0);
-    site.until_said(
-        &inventory,
-        0,
-        &["n1 has repaired 1 damaged file", "n2 has repaired 1 damaged file"],
-    );
+    site.until_said(&inventory, 0, &["n1 repaired 1 corrupt file", "n2 repaired 1 corrupt file"]);
     ctl("call -n n1 GET k").expect(0).says("first-value");
 
-    // Only an operator can help if the newest segment is cut.
+    // A node cannot repair a truncated newest segment without an operator.
     ctl("stop -n n2 --yes").expect(0);
     let cut = "truncate -s 5000 $(ls /var/lib/paxos/journal/segment-* | tail -n 1)";
     site.lab.output("n2", cut).unwrap();
@@ -71,27 +67,29 @@ fn start_repairs_a_majority_and_status_names_the_remedy_for_the_rest() {
     ctl("status").expect(12).says("member rebuild n2").never_says("start -n n2");
     ctl("member rebuild n2 --yes").expect(0).says("redundancy restored");
 
-    // The cluster does not guess a value that is on no disk.
+    // The cluster does not guess a value that is lost on every disk.
     write_and_spoil("second-value", &["n1", "n2", "n3"]);
     ctl("start --settle 3s");
-    site.until_said(&inventory, 5, &["no running node can supply them", "recover` combines"]);
+    site.until_said(&inventory, 5, &["no running node has them", "recover` merges"]);
     ctl("stop --all --yes").expect(0);
     for host in ["n1", "n2"] {
         site.lab.output(host, "mv /var/lib/paxos/starts /var/lib/paxos/starts.out").unwrap();
     }
     ctl("start --settle 1s");
-    site.until_said(&inventory, 5, &["too few voters can start", "recover` starts"]);
+    site.until_said(&inventory, 5, &["too few voters can start", "recover` to start"]);
     ctl("stop --all --yes").expect(0);
     let said = ctl(&format!("recover --yes --accept-data-loss {}", site.lab.name())).expect(2);
-    said.says("lost permanently, because disks are damaged").never_says("all data");
+    said.says("permanently lost because of disk corruption").never_says("all data");
 }
 
 const MOUNT_IMAGE: &str = "mount -o loop /var/lib/image /var/lib/paxos";
 
-/// Flips one bit of the value of `key` in the image of a stopped node. btrfs then answers `EIO` for this block.
+/// Flips one bit of the value of `key` in the disk image of a stopped node. btrfs then returns
+/// `EIO` for that block.
 fn flip_bit(site: &Site, host: &str, key: &str) {
-    eventually("the disk is free", || site.lab.output(host, "umount /var/lib/paxos").ok());
-    // The border of a block may divide one of the two marks. The image also has former versions of the block.
+    eventually("the disk is unmounted", || site.lab.output(host, "umount /var/lib/paxos").ok());
+    // One of the two marks may straddle a block boundary. The image also contains old versions of
+    // the block.
     let flip = format!(
         "cd /var/lib; find_mark() {{ LC_ALL=C grep -Fabo \"<{key}-$1>\" image; }}; \
          {{ find_mark begin || find_mark end; }} | while IFS=: read -r at _; do \
@@ -111,7 +109,7 @@ fn unreadable_blocks_of_btrfs_cost_no_key() {
     );
     for host in ["n1", "n2", "n3"] {
         if let Err(error) = site.lab.output(host, &format) {
-            return crate::skipped(&format!("cannot mount a btrfs (Debian: btrfs-progs): {error}"));
+            return crate::skipped(&format!("cannot mount btrfs (Debian: btrfs-progs): {error}"));
         }
     }
     let inventory = site.open_inventory_with(SMALL_FILES);
@@ -132,7 +130,7 @@ fn unreadable_blocks_of_btrfs_cost_no_key() {
     ctl(&format!("{recover} --accept-damage")).expect(0).says("n1, n2, n3 is unreadable");
     assert_eq!(site.key_count(&inventory, "n1"), 300);
 
-    // While one disk is whole, the other nodes repair themselves.
+    // As long as one disk is intact, the other nodes repair themselves.
     site.write_keys("n3", "b", 300);
     for host in ["n1", "n2"] {
         assert_eq!(site.key_count(&inventory, host), 600);
@@ -142,7 +140,7 @@ fn unreadable_blocks_of_btrfs_cost_no_key() {
         flip_bit(&site, host, "b50");
     }
     ctl("start").expect(0);
-    site.until_said(&inventory, 0, &["n1 has repaired 1 damaged file"]);
+    site.until_said(&inventory, 0, &["n1 repaired 1 corrupt file"]);
     assert_eq!(site.key_count(&inventory, "n1"), 600);
 }
 
@@ -150,7 +148,8 @@ fn unreadable_blocks_of_btrfs_cost_no_key() {
 #[ignore = "needs root"]
 fn rebuild_needs_a_quorum_and_finishes_after_each_interruption() {
     let Some(site) = Site::new("rebuild", 3) else { return };
-    // A new node stops if its folder is removed while it fills its spare segments. Small ones are filled at once.
+    // A new node stops if its directory is removed while it is filling its spare segments. Small
+    // segments are filled immediately.
     let inventory = site.open_inventory_with(SMALL_FILES);
     let ctl = |words: &str| site.ctl(&inventory, &Vec::from_iter(words.split(' ')));
     ctl("up").expect(0);
@@ -161,8 +160,8 @@ fn rebuild_needs_a_quorum_and_finishes_after_each_interruption() {
     ctl("member lead n1").expect(0);
     ctl("stop -n n2 --yes").expect(0);
     site.lab.output("n1", "rm -r /var/lib/paxos/*").unwrap();
-    site.until_said(&inventory, 12, &["the data folder of n1 is gone"]);
-    ctl("member rebuild n1 --yes").expect(7).says("a quorum needs 2 other voters");
+    site.until_said(&inventory, 12, &["the data directory of n1 is gone"]);
+    ctl("member rebuild n1 --yes").expect(7).says("a quorum needs 2 other caught-up voters");
     ctl("start").expect(0);
     ctl("member rebuild n1").expect(2).says("is mounted");
     assert_eq!(fs::read_to_string(&inventory).unwrap(), text);

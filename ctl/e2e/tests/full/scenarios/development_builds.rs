@@ -1,4 +1,5 @@
-//! A debug build of the node or of `paxos-host` is installed only on this machine and its labs.
+//! Tests that a debug build of `paxos-node` or `paxos-host` can be installed only on this machine
+//! and its labs.
 
 use e2e::binaries::{node_that_can_break_rules, static_programs};
 
@@ -23,12 +24,14 @@ fn debug_node_is_rejected_for_another_machine_before_any_change() {
     site.ctl(&inventory, &["check"]).expect(4).says("development build");
     site.ctl(&inventory, &["up", "--dry-run", "-n", "n1,n3"]).never_says(defect);
 
-    // A debug `paxosctl` would install its own `paxos-host` beside a release node.
+    // A debug `paxosctl` would install its own `paxos-host` alongside a release node.
     let binary = format!("[cluster]\nbinary = {:?}", static_programs().join("paxos-node"));
     std::fs::write(&inventory, text.replace("[cluster]", &binary)).unwrap();
     let debug = node_that_can_break_rules().with_file_name("paxosctl");
     let mut debug = site.command_of(debug.to_str().unwrap(), &inventory, &["up", "--yes"]);
-    Said::of(debug.output().unwrap()).expect(2).says("the paxos-host of this paxosctl");
+    Said::of(debug.output().unwrap())
+        .expect(2)
+        .says("the paxos-host that comes with this paxosctl");
 
     for host in site.lab.host_names() {
         assert!(site.lab.processes(&host, "paxos-node").unwrap().is_empty(), "on {host}");

@@ -1,5 +1,6 @@
-//! `paxosctl` names the true cause of a failure: a firewall or a refused login, not a cluster that
-//! is down. One lab serves all cases, because a lab takes long to start.
+//! Tests that `paxosctl` reports the real cause of a failure, such as a firewall or a rejected ssh
+//! login, instead of claiming that the cluster is down. The cases share one lab, because a lab is
+//! slow to start.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -44,8 +45,8 @@ impl Cluster {
         cluster
     }
 
-    /// Writes an inventory with this number of hosts. The key for the hosts `refusing` is encrypted.
-    /// The HTTP pages answer this machine with "no access".
+    /// Writes an inventory with this number of hosts. The hosts in `refusing` get an encrypted key,
+    /// so their login fails. The HTTP endpoints deny access to this machine.
     fn inventory(&self, hosts: usize, refusing: &[&str]) -> PathBuf {
         let text = fs::read_to_string(self.site.open_inventory()).unwrap();
         let text = text.replace("\nscrape_from =", "\n# scrape_from =");
@@ -94,14 +95,14 @@ impl Cluster {
         self.firewall(&VOTERS, "tcp dport 7380 drop");
         let said = self.ctl("up --settle 1s").expect(9);
         said.says("n1: the peer port 7380 cannot be reached from the other hosts: open it")
-            .says("(the same for n2, n3)");
+            .says("(same for n2, n3)");
         self.firewall(&VOTERS, "accept");
         self.ctl("up").expect(0);
         self.site.ctl(&self.three, &HEALTHY).expect(0);
     }
 
     fn firewalls_are_named_while_nodes_run(&self) {
-        // The connections between the nodes exist already, so the cluster stays healthy.
+        // The peer connections are already established, so the cluster stays healthy.
         self.firewall(&["n3"], "tcp flags syn tcp dport { 6379, 7380 } reject with tcp reset");
         let said = self.ctl("check").expect(4);
         let said = said
@@ -111,7 +112,7 @@ impl Cluster {
 
         self.firewall(&VOTERS, "tcp dport 6379 reject with icmpx type admin-prohibited");
         for line in ["call GET k", "import redis://127.0.0.1:1"] {
-            self.ctl(line).expect(11).says("the cluster may be healthy").says("firewall");
+            self.ctl(line).expect(11).says("the cluster may still be healthy").says("firewall");
         }
         self.firewall(&VOTERS, "accept");
     }
@@ -182,17 +183,17 @@ impl Cluster {
         self.ctl_with(&self.inventory(3, &["n2"]), "backup two.paxos").expect(0);
     }
 
-    /// Runs each command, and expects its exit code and the error of ssh.
+    /// Runs each command, and checks that it exits with the given code and reports the ssh error.
     #[track_caller]
     fn expect_error_of_ssh(&self, inventory: &Path, commands: &[(&str, i32)]) {
         let mut wrong = String::new();
         for (line, code) in commands {
             let said = self.ctl_with(inventory, line);
             let text = said.stdout + &said.stderr;
-            let says_down = ["is down", "does not serve", " start`", "No changes", "new cluster"];
+            let says_down = ["is down", "is not serving", " start`", "No changes", "new cluster"];
             let is_down = says_down.iter().any(|words| text.contains(words));
             if said.code != *code || !text.contains(DENIED) || is_down {
-                wrong += &format!("`{line}` ends with {}, expected {code}:\n{text}\n", said.code);
+                wrong += &format!("`{line}` exited with {}, expected {code}:\n{text}\n", said.code);
             }
         }
         assert!(wrong.is_empty(), "{wrong}");
@@ -206,7 +207,7 @@ impl Cluster {
 
     fn destroy_removes_old_data(&self) {
         let on = |host, script| self.site.lab.output(host, script).unwrap();
-        // n1 gets the files of a killed `recover`, and data that the operator has moved away.
+        // Give n1 the leftovers of a killed `recover`, and data that the operator set aside.
         on(
             "n1",
             "cd /var/lib/paxos && mkdir -p replaced-recovery/snapshots replaced-Ab12Cd && \
@@ -231,8 +232,9 @@ impl Cluster {
     }
 }
 
-/// An administrator lets a shared group write to `/opt`. Each member of this group could now replace
-/// a program that root runs. So `up` must install nothing, but commands that read, stop or save data must work.
+/// An administrator makes `/opt` writable by a shared group, so any member of the group could
+/// replace a binary that root runs. `up` must not install anything, but commands that read, stop or
+/// back up must still work.
 #[test]
 #[ignore = "needs root"]
 fn commands_name_the_same_fix_for_a_shared_folder() {
@@ -280,5 +282,5 @@ fn damaged_file_of_the_next_start_prevents_a_restart_until_check_repairs_it() {
     let file = "members.toml";
     site.lab.output("n1", &format!("echo 'x[' > /var/lib/paxos/{file}")).unwrap();
     site.ctl(inventory, &["restart", "--yes"]).expect(7).says(file).says("check -n n1");
-    site.ctl(inventory, &["check"]).says("has repaired 1 damaged file").never_says(file);
+    site.ctl(inventory, &["check"]).says("repaired 1 corrupt file").never_says(file);
 }

@@ -1,8 +1,9 @@
-//! Goes through the reasons why a node does not start, on one node and on a majority.
+//! Tests each reason why a node may fail to start, on one node and on a majority.
 //!
-//! Each cell of the table causes the failure on lab hosts, checks the cause that `status` and `start`
-//! name, tries the destructive commands, follows the advice, and reads back all acknowledged writes.
-//! `CELLS='owner majority'` runs only the cells whose names have all these words.
+//! Each cell of the table causes the failure on lab hosts, checks the cause that `status` and
+//! `start` report, tries the destructive commands, follows the advice, and reads back all
+//! acknowledged writes. `CELLS='owner majority'` runs only the cells whose names contain all of
+//! these words.
 
 mod cases;
 
@@ -46,7 +47,7 @@ mod long_runs {
         check_cells(MAJORITY, "majority");
     }
 
-    /// The volume is really gone, so the operator overrides the finding.
+    /// The volume is permanently gone, so the operator overrides the safety check.
     #[test]
     #[ignore = "long run"]
     fn override_replaces_a_volume_that_is_gone_for_good() {
@@ -63,7 +64,7 @@ mod long_runs {
         cluster.expect_all_keys();
     }
 
-    /// The sandbox of the unit hides mounts, and the host starts its node without an operator.
+    /// The unit's sandbox hides mounts, and the host starts its node without an operator.
     #[test]
     #[ignore = "long run"]
     fn systemd_does_not_start_a_stale_copy_and_starts_the_node_when_its_volume_is_back() {
@@ -118,7 +119,8 @@ fn case(name: &str) -> &'static Case {
 fn check_cell(case: &Case, victims: &[&str]) {
     let Some(cluster) = Cluster::new() else { return };
     (case.prepare)(&cluster, victims);
-    // If the advice can keep the data of the victims, they get the only copies of the last writes.
+    // If following the advice can preserve the victims' data, give them the only copies of the last
+    // writes.
     let is_n3_behind = victims == MAJORITY && !case.needs_n3;
     match is_n3_behind {
         true => cluster.ctl("stop -n n3 --yes").expect(0),
@@ -144,8 +146,8 @@ fn check_cell(case: &Case, victims: &[&str]) {
     let status = eventually(case.cause, || {
         let status = cluster.ctl("status");
         let names_cause = status.stdout.contains(case.status_cause.unwrap_or(case.cause))
-            && (victims == ONE_NODE || status.stdout.contains("(the same for n2)"));
-        // A host starts a failing node again, and `status` may see that process.
+            && (victims == ONE_NODE || status.stdout.contains("(same for n2)"));
+        // A host restarts a failing node, and `status` may catch that process while it is starting.
         (names_cause && !status.stdout.contains(" is starting: ")).then_some(status)
     });
     crate::show(&status.stdout);
@@ -154,7 +156,10 @@ fn check_cell(case: &Case, victims: &[&str]) {
     }
     match case.repair {
         Repair::Lossless(by_hand) => {
-            let status = status.never_says("recover").never_says("rebuild").never_says("restore ");
+            let status = status
+                .never_says("recover")
+                .never_says("rebuild")
+                .never_says("restore --set-aside");
             cluster.follow_lossless_advice(&status, case, by_hand, victims);
         }
         Repair::MoveBack(by_hand) => {
@@ -186,7 +191,7 @@ struct Cluster {
 
 impl Cluster {
     fn new() -> Option<Cluster> {
-        // Cells run at the same time, and each needs a lab with its own name.
+        // Cells run concurrently, so each needs a unique lab name.
         let thread = rustix::thread::gettid().as_raw_nonzero();
         let site = Site::new(&format!("s{thread}"), 3)?;
         let cluster = Cluster { inventory: site.open_inventory_with(SMALL_FILES), site };
@@ -207,13 +212,14 @@ impl Cluster {
         self.site.lab.output(host, script).unwrap();
     }
 
-    /// Cuts the power of a host and switches it on again. Its volume is not mounted afterwards.
+    /// Power-cycles a host. Its volume is not mounted afterward.
     fn reboot(&self, host: &str) {
         self.site.lab.switch_off(host).unwrap();
         self.site.lab.switch_on(host).unwrap();
     }
 
-    /// Runs the destructive command that would fit a real loss, with all general confirmations.
+    /// Runs the destructive command that would be right for real data loss, with all the general
+    /// confirmation flags, and checks that it is rejected.
     fn expect_refusal(&self, case: &Case, guard: &Guard, victims: &[&str]) {
         let command = match (victims == MAJORITY, guard) {
             (true, _) => "recover --yes --accept-data-loss NAME --accept-damage",
@@ -234,8 +240,8 @@ impl Cluster {
         assert_eq!(fs::read_to_string(&self.inventory).unwrap(), inventory);
     }
 
-    /// Does what the hint asks for in words, and then runs its commands: shell commands as root on the
-    /// hosts, and the first command of `paxosctl`.
+    /// Performs the manual step that the hint describes, then runs the commands that it quotes: the
+    /// shell commands as root on the hosts, and the first `paxosctl` command.
     fn follow_lossless_advice(
         &self,
         status: &Said,
@@ -254,7 +260,7 @@ impl Cluster {
                 self.on(host, command);
             }
         }
-        // Equal hints are merged, so one command starts all victims.
+        // Identical hints are merged, so one command starts all victims.
         let command = quoted.clone().find_map(|text| text.strip_prefix("paxosctl -i ")).unwrap();
         let (_inventory, arguments) = command.split_once(' ').unwrap();
         self.ctl(&format!("{arguments} --yes")).expect(0);

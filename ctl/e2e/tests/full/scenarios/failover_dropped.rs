@@ -1,9 +1,10 @@
-//! Measures how long no write succeeds when all packets of the leader's host are dropped. No
-//! connection is closed, so the other nodes notice only that the leader is silent. The test prints
-//! the total time and its parts, which depend on the machine. It checks that the packets were
-//! really dropped, that writes succeed again every time, and that no acknowledged write is lost.
+//! Measures how long writes are unavailable when all packets to and from the leader's host are
+//! dropped. No connection is closed, so the other nodes can detect the failure only by timeout. The
+//! test prints the total time and its phases, which depend on the machine. It checks that the
+//! packets were really dropped, that writes resume every time, and that no acknowledged write is
+//! lost.
 //!
-//! `cargo xtask measures` measures the numbers for a report, with the default timeouts.
+//! For reportable numbers with the default timeouts, use `cargo xtask measures`.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpStream};
@@ -20,22 +21,22 @@ use redis_client::Target;
 use serde_json::Value;
 use test_support::wait::blocking::eventually;
 
-/// Timeout of the clients. It is short, because otherwise the test would measure how long the
-/// clients wait for the silent node. Commands that time out have an unknown outcome, and the check
-/// of the results allows for that.
+/// The client timeout. It is short, because otherwise the test would measure how long clients wait
+/// for the unreachable node. Commands that time out have an unknown outcome, which the consistency
+/// check allows.
 const CLIENT_PATIENCE: Duration = Duration::from_millis(100);
 const DAY: Duration = Duration::from_secs(86_400);
 const CLIENTS: usize = 8;
-/// Number of rounds between two restarts of the cluster. After three elections within a minute, the
-/// nodes wait twice as long before the next one, which would distort the times. The start of the
-/// cluster is the first election, so two rounds are left.
+/// The number of rounds between cluster restarts. After three elections within a minute, the nodes
+/// wait twice as long before the next one, which would skew the results. Cluster startup counts as
+/// the first election, which leaves two rounds.
 const CALM_ROUNDS: usize = 2;
 
-/// The times of one round, measured from the moment when the packets were dropped.
+/// The timings of one round, measured from when packet dropping starts.
 struct Round {
-    /// The time until the next leader began phase 1. Before that, this node had to notice that the
-    /// old leader was silent, ask the other nodes to confirm this, and let candidates with a higher
-    /// priority start first.
+    /// The time until the next leader started phase 1. Before that, it had to detect that the old
+    /// leader was silent, have the other nodes confirm this, and let higher-priority candidates go
+    /// first.
     phase1_began: Duration,
     led: Duration,
     gap: Duration,
@@ -57,8 +58,7 @@ async fn writes_come_back_after_the_leaders_packets_are_dropped() {
     let mut seen = Vec::new();
     for round in 0..rounds {
         // After three elections within a minute, the nodes wait twice as long before the next one.
-        // Restart all nodes after every two rounds, because a restart resets the count of
-        // elections.
+        // Restart all nodes every two rounds to reset the election count.
         if round > 0 && round % CALM_ROUNDS == 0 {
             site.ctl(&inventory, &["stop", "--all", "--yes"]).expect(0);
             site.ctl(&inventory, &["up", "--yes"]).expect(0);
@@ -67,9 +67,9 @@ async fn writes_come_back_after_the_leaders_packets_are_dropped() {
     }
     let numbers =
         |what: &str, of: fn(&Round) -> Duration| show_times(what, seen.iter().map(of).collect());
-    show("packets of the leader dropped:");
-    numbers("  until phase 1 of the next leader began", |round| round.phase1_began);
-    numbers("  until it led", |round| round.led);
+    show("leader's packets dropped:");
+    numbers("  until the next leader started phase 1", |round| round.phase1_began);
+    numbers("  until it became the leader", |round| round.led);
     let (median, worst) = numbers("  time without a write", |round| round.gap);
     within("median without a leader", median, Duration::from_millis(300));
     within("worst without a leader", worst, Duration::from_millis(800));
@@ -78,12 +78,12 @@ async fn writes_come_back_after_the_leaders_packets_are_dropped() {
     assert_no_lost_writes(load.stop().await, &target).await;
 }
 
-/// Drops the leader's packets until another node leads and writes succeed again.
+/// Drops the leader's packets until another node is the leader and writes resume.
 async fn drop_the_leader(site: &Site, inventory: &Path, load: &Load) -> Round {
     let leader = eventually("a cluster without lag", || settled(site, inventory));
     wait_for_writes(load, 20).await;
     for host in ["n1", "n2", "n3"] {
-        // The log shows the start of phase 1 only at the level `debug`.
+        // The start of phase 1 is logged only at `debug` level.
         let command = "/opt/paxos/paxos-host node admin log-level \
                        info,node=debug";
         site.lab.output(host, command).unwrap();
@@ -107,13 +107,14 @@ async fn drop_the_leader(site: &Site, inventory: &Path, load: &Load) -> Round {
     let new = log_file(site, &elected).split_off(lines[elected.as_str()]);
     let at = |words: &str| {
         let line = new.iter().rfind(|line| line.contains(words));
-        let time = time_of(line.unwrap_or_else(|| panic!("no `{words}` after the cut: {new:#?}")));
+        let time =
+            time_of(line.unwrap_or_else(|| panic!("no `{words}` after the partition: {new:#?}")));
         if time < cut_at { time + DAY - cut_at } else { time - cut_at }
     };
-    Round { phase1_began: at("phase 1 begins"), led: at("this node leads"), gap }
+    Round { phase1_began: at("starting phase 1"), led: at("this node leads"), gap }
 }
 
-/// Returns the leader's name if all three nodes run and have little lag.
+/// Returns the leader's name if all three nodes are running with little lag.
 fn settled(site: &Site, inventory: &Path) -> Option<String> {
     let status = site.status(inventory);
     let rows = status["rows"].as_array()?;
@@ -124,13 +125,17 @@ fn settled(site: &Site, inventory: &Path) -> Option<String> {
     all.then_some(leader)
 }
 
-/// Checks that the packets of a host are really dropped. Its node must still run, but a connection
-/// to the host must time out instead of being refused.
+/// Checks that a host's packets are really being dropped: its node must still be running, but
+/// connecting to it must time out instead of being refused.
 fn prove_silence(site: &Site, host: &str) {
-    assert_eq!(site.lab.processes(host, "paxos-node").unwrap().len(), 1, "the leader still runs");
+    assert_eq!(
+        site.lab.processes(host, "paxos-node").unwrap().len(),
+        1,
+        "the leader is still running"
+    );
     let address: SocketAddr = format!("{}:6379", site.address(host)).parse().unwrap();
     let error = TcpStream::connect_timeout(&address, Duration::from_millis(300))
-        .expect_err("nothing answers behind the cut");
+        .expect_err("the partitioned host is unreachable");
     assert_eq!(error.kind(), std::io::ErrorKind::TimedOut, "{error}");
 }
 

@@ -1,5 +1,5 @@
-//! An attacker controls a host of the cluster. `paxosctl` must not let the host control the machine
-//! of the operator, and must notice a changed node program.
+//! Tests clusters in which an attacker controls a host. `paxosctl` must not let that host take over
+//! the operator's machine, and must detect a modified node binary.
 
 use std::fs;
 use std::io::{ErrorKind, Read, Write};
@@ -11,10 +11,10 @@ use crate::lab_site::{HEALTHY, Said, Site};
 use e2e::binaries::{host_binary, paxosctl_binary};
 use test_support::wait::blocking::eventually;
 
-/// A shell script that appends a byte to the program of the only release on a host.
+/// A shell script that appends a byte to the node binary of the only release on a host.
 const CHANGE_PROGRAM: &str =
     "cd /opt/paxos/releases/* && cp -p paxos-node new && echo >> new && mv new paxos-node";
-/// The folder with the pages of `posing_node.c`.
+/// The directory of the `/status` responses that `posing_node.c` serves.
 const POSE: &str = "/tmp/pose";
 
 #[test]
@@ -31,7 +31,7 @@ fn attacker_on_a_host_cannot_harm_the_machine_of_the_operator() {
     silent_program_is_named(&site);
     json_of_a_long_answer_takes_little_memory(&site);
 
-    // From now on, each command on the host first prints without end.
+    // From now on, every command on the host first produces endless output.
     fs::write(site.lab.dir().join("hosts/n1/disk/root/.bashrc"), "cat /dev/zero\n").unwrap();
     site.ctl(inventory, &["up", "--dry-run"]).expect(3).says("than 256 KiB");
 }
@@ -41,7 +41,8 @@ fn status_page(site: &Site, host: &str) -> serde_json::Value {
     serde_json::from_str(&site.lab.output(host, get).unwrap()).unwrap()
 }
 
-/// Returns a status page on which `host` leads a newer configuration without the member `removed_id`.
+/// Returns a `/status` response in which `host` is the leader of a newer configuration without the
+/// member `removed_id`.
 fn forged_removal_page(site: &Site, host: &str, removed_id: u32) -> serde_json::Value {
     let mut page = status_page(site, host);
     page["role"] = "leader".into();
@@ -52,7 +53,7 @@ fn forged_removal_page(site: &Site, host: &str, removed_id: u32) -> serde_json::
     page
 }
 
-/// Lets the stopped host run `posing_node.c` as its release, with `page` as its status.
+/// Makes the stopped host run `posing_node.c` as its release, reporting `page` as its status.
 fn pose_as_node(site: &Site, host: &str, page: &serde_json::Value) {
     let (disk, program) = (site.disk(host), site.path("posing_node"));
     let source =
@@ -64,7 +65,7 @@ fn pose_as_node(site: &Site, host: &str, page: &serde_json::Value) {
     let (name, folder) = (deploy::digest::name(&digest), disk.join("opt/paxos"));
     fs::create_dir(folder.join("releases").join(name)).unwrap();
     fs::copy(program, folder.join(deploy::layout::release(name))).unwrap();
-    // A removal has deleted this program.
+    // Removing the member deleted this binary.
     fs::copy(host_binary(), folder.join("paxos-host")).unwrap();
     let path = folder.join("state.json");
     let mut state: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
@@ -74,15 +75,15 @@ fn pose_as_node(site: &Site, host: &str, page: &serde_json::Value) {
     site.lab.output(host, &format!("install -d -o paxos {POSE}")).unwrap();
     write_page(site, host, "page", page);
     site.start_node(host);
-    eventually("the program poses", || site.running_release(host));
+    eventually("the impostor is running", || site.running_release(host));
 }
 
 fn write_page(site: &Site, host: &str, name: &str, page: &serde_json::Value) {
     fs::write(site.disk(host).join(&POSE[1..]).join(name), page.to_string()).unwrap();
 }
 
-/// n1 has a changed program. First, the audit log of n2 pretends that a rollback is the cause. Then n1 is
-/// down, and n2 says that n1 is no member.
+/// n1 has a modified binary. First, n2's audit log pretends that a rollback is the cause. Then n1
+/// is down, and n2 claims that n1 is not a member.
 #[test]
 #[ignore = "needs root"]
 fn host_hides_no_warning_about_another_host() {
@@ -95,35 +96,36 @@ fn host_hides_no_warning_about_another_host() {
         sed 's/"what":"[^"]*"/"what":"rollback"/; s/"result":"[^"]*"/"result":"running"/' >> audit.ndjson"#;
     site.lab.output("n2", forge).unwrap();
     let said = eventually("status believes n2", || {
-        Some(site.ctl(inventory, &["status"])).filter(|said| said.stdout.contains("`rollback` has"))
+        Some(site.ctl(inventory, &["status"]))
+            .filter(|said| said.stdout.contains("`rollback` started"))
     });
-    said.says("the node program on n1 was changed");
+    said.says("on n1 was modified");
 
     let mut page = status_page(&site, "n2");
     page["configuration"]["members"].as_array_mut().unwrap().remove(0);
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
-    // A copy under its own digest does not make the changed program an installed release.
+    // Copying the modified binary under its own digest does not make it an installed release.
     let copy = "cd /opt/paxos/releases && cp -a * $(cat */paxos-node | sha256sum | cut -c1-12)";
     site.lab.output("n1", copy).unwrap();
     pose_as_node(&site, "n2", &page);
-    site.ctl(inventory, &["status"]).says("non-member").says("the node program on n1 was changed");
+    site.ctl(inventory, &["status"]).says("non-member").says("the node binary on n1 was modified");
 
-    // Another program answers at the HTTP port of n1.
+    // Another process responds on n1's HTTP port.
     let answer = r#"setsid perl -MIO::Socket::INET -e '
         $SIG{PIPE} = "IGNORE"; $port = IO::Socket::INET->new(LocalPort => 7381, Listen => 9, ReuseAddr => 1);
         while ($peer = $port->accept) {
             sysread $peer, $_, 999; print $peer "HTTP/1.0 200 OK\r\n\r\nx"; close $peer }
         ' </dev/null >/dev/null 2>&1 &"#;
     site.lab.output("n1", answer).unwrap();
-    eventually("the program listens", || {
+    eventually("the process is listening", || {
         let connect = "bash -c 'echo > /dev/tcp/127.0.0.1/7381'";
         site.lab.run("n1", connect).unwrap().status.success().then_some(())
     });
-    site.ctl(inventory, &["status"]).says("the node program on n1 was changed");
+    site.ctl(inventory, &["status"]).says("the node binary on n1 was modified");
 }
 
-/// n3 was removed. Its host says that n3 leads a newer configuration with n1, and that n2 was removed. If
-/// `paxosctl` believed this, it would ask n3 for its key, and give this key to n1.
+/// n3 was removed. Its host claims that n3 is the leader of a newer configuration with n1, and that
+/// n2 was removed. If `paxosctl` believed this, it would fetch n3's key and give it to n1.
 #[test]
 #[ignore = "needs root"]
 fn removed_host_cannot_pose_as_the_leader() {
@@ -131,7 +133,7 @@ fn removed_host_cannot_pose_as_the_leader() {
     let inventory = &site.open_inventory();
     site.ctl(inventory, &["up"]).expect(0);
     let page = forged_removal_page(&site, "n3", 2);
-    // The last step of the first removal fails, because n3 takes no tombstone.
+    // The last step of the first removal fails, because the tombstone cannot be written on n3.
     site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(0);
     site.lab.output("n3", "chmod u-w /var/lib/paxos").unwrap();
     let remove = ["member", "remove", "n3", "--yes"];
@@ -143,10 +145,10 @@ fn removed_host_cannot_pose_as_the_leader() {
     site.ctl(inventory, &["start"]).expect(0).never_says("read the membership");
     site.ctl(inventory, &HEALTHY).expect(0).says("2/2 up").never_says("n3");
     site.ctl(inventory, &["backup"]).expect(0).never_says("backup of n3");
-    assert_eq!(site.kill_node("n3"), 1, "n3 still poses");
+    assert_eq!(site.kill_node("n3"), 1, "the impostor is still running on n3");
 }
 
-/// The host of n3 says that it leads a newer configuration without n3, to stay a member.
+/// To remain a member, the host of n3 claims to be the leader of a newer configuration without n3.
 #[test]
 #[ignore = "needs root"]
 fn host_cannot_pretend_its_own_removal() {
@@ -156,15 +158,15 @@ fn host_cannot_pretend_its_own_removal() {
     let (honest, page) = (status_page(&site, "n3"), forged_removal_page(&site, "n3", 3));
     site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(0);
     pose_as_node(&site, "n3", &page);
-    // Without its data, the plan has no step in which a quorum must confirm the removal.
+    // Without n3's data, the plan has no step in which a quorum must confirm the removal.
     site.lab.output("n3", "mv /var/lib/paxos /var/lib/hidden").unwrap();
     let removal_is_not_believed = || {
         let said = site.ctl(inventory, &["member", "remove", "n3", "--yes"]).expect(9);
-        said.says("the other nodes still list n3 as a member").never_says("is never used again");
+        said.says("the other nodes still list n3 as a member").never_says("be reused");
     };
     removal_is_not_believed();
 
-    // Now it gives its name to an invented learner, and pretends to remove that one.
+    // Now the host gives its name to a fabricated learner, and pretends to remove that learner.
     let mut page = honest;
     page["role"] = "leader".into();
     page["leader"] = 3.into();
@@ -181,7 +183,8 @@ fn host_cannot_pretend_its_own_removal() {
     removal_is_not_believed();
 }
 
-/// Returns a folder, and in it the path of an inventory whose only node has this `number` as its `port`.
+/// Returns a directory and the path of an inventory in it. The inventory has one node, whose `port`
+/// key is set to `number`.
 fn inventory_with(port: &str, number: u16) -> (tempfile::TempDir, String) {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("mine.toml").display().to_string();
@@ -194,7 +197,8 @@ fn inventory_with(port: &str, number: u16) -> (tempfile::TempDir, String) {
     (folder, path)
 }
 
-/// Like [`inventory_with`], with a server at `port` that sends `answer` on each connection.
+/// Like [`inventory_with`], but also starts a server on that port that sends `answer` on each
+/// connection.
 pub(crate) fn node_that_answers(port: &str, answer: String) -> (tempfile::TempDir, String) {
     let node = TcpListener::bind("127.0.0.1:0").unwrap();
     let inventory = inventory_with(port, node.local_addr().unwrap().port());
@@ -251,7 +255,7 @@ fn redirect_to_an_address_outside_the_inventory_is_not_followed() {
     }
 }
 
-/// The host sends codes that write to the clipboard, clear the screen and forge a line.
+/// The host sends escape sequences that write to the clipboard, clear the screen and forge a line.
 fn control_characters_are_escaped(site: &Site) {
     let on = |script: &str| site.lab.output("n1", script).unwrap();
     let inventory = &site.open_inventory();
@@ -290,7 +294,8 @@ fn control_characters_are_escaped(site: &Site) {
     drop(lock);
 }
 
-/// Backquotes mark the commands that `paxosctl` suggests.
+/// Backticks mark the commands that `paxosctl` suggests, so they must not survive in text from a
+/// host.
 fn host_suggests_no_command(site: &Site) {
     let profile = site.lab.dir().join("hosts/n1/disk/root/.bashrc");
     fs::write(&profile, "echo 'run `evil`' >&2; exit\n").unwrap();
@@ -298,14 +303,14 @@ fn host_suggests_no_command(site: &Site) {
         site.ctl(&site.open_inventory(), command).says("evil").never_says("`evil");
     }
     fs::remove_file(profile).unwrap();
-    // The host names the folder that a link leads to.
+    // The host controls the name of a symlink's target directory.
     let link = "cd /var/lib; mkdir -m 777 '`evil`'; mv paxos '`evil`'; ln -s '`evil`/paxos' paxos";
     site.lab.output("n1", link).unwrap();
     site.ctl(&site.open_inventory(), &["check"]).says("evil").never_says("`evil");
     site.lab.output("n1", "cd /var/lib; rm paxos; mv '`evil`/paxos' .").unwrap();
 }
 
-/// Each byte of the answer needs six bytes in JSON.
+/// Each byte of the response takes six bytes in JSON.
 fn json_of_a_long_answer_takes_little_memory(site: &Site) {
     let answer = r"head -c 8000000 /dev/zero | tr '\0' '\177' | tee /dev/stderr";
     let exec = site.command(&site.open_inventory(), &["exec", "-o", "json", "--", answer]);
@@ -315,7 +320,8 @@ fn json_of_a_long_answer_takes_little_memory(site: &Site) {
     assert!(said.stdout.trim().parse::<u64>().unwrap() > 96_000_000, "{said:?}");
 }
 
-/// The attacker runs a changed program that no account may read, or puts the installed file back.
+/// The attacker runs a modified binary, and either makes it unreadable or puts the installed file
+/// back.
 fn hidden_program_is_replaced(site: &Site) {
     let on = |script: &str| site.lab.output("n1", script).unwrap();
     let inventory = &site.open_inventory();
@@ -326,51 +332,51 @@ fn hidden_program_is_replaced(site: &Site) {
         ));
         site.crash_node("n1");
         on(&format!("cd /opt/paxos/releases/* && {then}"));
-        site.ctl(inventory, &["stop", "--all", "--dry-run"]).says("program on n1 was changed");
+        site.ctl(inventory, &["stop", "--all", "--dry-run"]).says("binary on n1 was modified");
         if mode == "755" {
             site.ctl(inventory, &HEALTHY).expect(0);
-            site.ctl(inventory, &["backup"]).expect(0).says("the node program was changed");
+            site.ctl(inventory, &["backup"]).expect(0).says("the node binary was modified");
         }
         site.ctl(inventory, &["up", "--yes"]).expect(0).says("replace release");
         site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("No changes");
     }
 }
 
-/// The attacker replaces the program by a script, which starts a copy with another name in another folder.
+/// The attacker replaces the binary with a script that runs a renamed copy from another directory.
 fn wrapped_program_is_replaced(site: &Site) {
     let on = |script: &str| site.lab.output("n1", script).unwrap();
     let inventory = &site.open_inventory();
     on(r#"cd /opt/paxos/releases/* && cp -p paxos-node new && cp -p paxos-node /opt/paxos/copy &&
         printf '#!/bin/sh\nexec /opt/paxos/copy "$@"\n' > new && mv new paxos-node"#);
     site.lab.kill_processes("n1", "paxos-node").unwrap();
-    site.ctl(inventory, &HEALTHY).expect(0).says("n1 was changed");
+    site.ctl(inventory, &HEALTHY).expect(0).says("n1 was modified");
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
     assert!(site.lab.processes("n1", "copy").unwrap().is_empty());
     site.ctl(inventory, &["up", "--yes"]).expect(0);
-    site.ctl(inventory, &HEALTHY).expect(0).never_says("n1 was changed");
+    site.ctl(inventory, &HEALTHY).expect(0).never_says("n1 was modified");
 }
 
 fn changed_program_is_replaced(site: &Site) {
     let on = |script: &str| site.lab.output("n1", script).unwrap();
     let inventory = &site.open_inventory();
-    let status_warns = || site.ctl(inventory, &["status"]).stdout.contains("n1 was changed");
+    let status_warns = || site.ctl(inventory, &["status"]).stdout.contains("n1 was modified");
     let plan_warns = || {
         site.ctl(inventory, &["up", "--dry-run"])
             .expect(0)
-            .says("the node program on n1 was changed");
+            .says("the node binary on n1 was modified");
     };
     let program = format!("/opt/paxos/releases/{}/paxos-node", site.running_release("n1").unwrap());
 
-    // Reading a named pipe would never end.
+    // Reading a named pipe would block forever.
     on(&format!("mv {program} /opt/kept; mkfifo -m 755 {program}"));
     plan_warns();
     assert!(status_warns());
-    site.ctrl_c_at(inventory, &["status", "--watch"], "n1 was changed").says("n1 was changed");
+    site.ctrl_c_at(inventory, &["status", "--watch"], "n1 was modified").says("n1 was modified");
     on(&format!("mv /opt/kept {program}"));
 
-    for (file, part) in [("node-*.toml", "settings file"), ("paxos-host", "watcher")] {
+    for (file, part) in [("node-*.toml", "settings file"), ("paxos-host", "agent")] {
         on(&format!("cd /opt/paxos; cp -p {file} new; echo >> new; mv new {file}"));
-        site.ctl(inventory, &["restart"]).expect(7).says(&format!("the node {part} was changed"));
+        site.ctl(inventory, &["restart"]).expect(7).says(&format!("the node {part} was modified"));
         site.ctl(inventory, &["up", "--yes"]).expect(0);
     }
 
@@ -378,19 +384,19 @@ fn changed_program_is_replaced(site: &Site) {
     on(CHANGE_PROGRAM);
     assert!(status_warns());
     plan_warns();
-    site.ctl(inventory, &["restart"]).expect(7).says("the node program was changed");
+    site.ctl(inventory, &["restart"]).expect(7).says("the node binary was modified");
 
-    // The host starts the changed program after a crash.
+    // The host starts the modified binary after a crash.
     let changed = on(&format!("sha256sum < {program} | cut -c1-12"));
     let changed = changed.trim();
     site.crash_node("n1");
-    eventually("the changed program runs", || {
+    eventually("the modified binary is running", || {
         site.status(inventory).to_string().contains(changed).then_some(())
     });
     assert!(status_warns());
-    site.ctl(inventory, &["status", "-o", "wide"]).says(&format!("{changed} (program changed)"));
+    site.ctl(inventory, &["status", "-o", "wide"]).says(&format!("{changed} (binary changed)"));
     site.ctl(inventory, &["status", "-o", "wide-json"]).says(r#""changed":"program""#);
-    site.ctl(inventory, &["member", "lead"]).says("the node program on n1 was changed");
+    site.ctl(inventory, &["member", "lead"]).says("on n1 was modified");
     site.ctl(inventory, &["up", "--dry-run"])
         .expect(0)
         .says(&format!("replace release {changed} with"));
@@ -398,17 +404,17 @@ fn changed_program_is_replaced(site: &Site) {
     site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("No changes");
     assert!(!site.status(inventory).to_string().contains(changed) && !status_warns());
 
-    // The node is down, and its changed program cannot read the data folder.
+    // The node is down, and its modified binary cannot read the data directory.
     site.ctl(inventory, &["stop", "-n", "n1", "--yes"]).expect(0);
     on(&format!("cat /bin/false > {program}"));
     assert!(status_warns());
     site.ctl(inventory, &["up", "--yes", "--allow=undo-stop"])
         .expect(0)
-        .says("the node program on n1 was changed");
+        .says("the node binary on n1 was modified");
     site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("No changes");
 }
 
-/// The changed program runs, but it is no node, and cannot read the data folder.
+/// The modified binary runs, but it is not a node and cannot read the data directory.
 fn silent_program_is_named(site: &Site) {
     let on = |script: &str| site.lab.output("n1", script).unwrap();
     let inventory = &site.open_inventory();
@@ -416,9 +422,9 @@ fn silent_program_is_named(site: &Site) {
         r"cd /opt/paxos/releases/* && printf '#!/bin/sh\nsleep 600\n' > new && chmod 755 new && mv new paxos-node",
     );
     assert_eq!(site.lab.kill_processes("n1", "paxos-node").unwrap(), 1);
-    eventually("the changed program runs", || {
+    eventually("the modified binary is running", || {
         on("cat /proc/[0-9]*/cmdline 2>/dev/null; true").contains("sleep\x00600").then_some(())
     });
-    site.ctl(inventory, &["up", "--dry-run"]).says("the node program on n1 was changed");
-    site.ctl(inventory, &["status"]).says("the node program on n1 was changed");
+    site.ctl(inventory, &["up", "--dry-run"]).says("the node binary on n1 was modified");
+    site.ctl(inventory, &["status"]).says("the node binary on n1 was modified");
 }

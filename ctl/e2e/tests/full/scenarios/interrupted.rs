@@ -1,6 +1,6 @@
-//! Tests `paxosctl` commands that are disturbed on real lab hosts: by a second operator,
-//! a released lock, Ctrl-C, the death of another node during a rolling restart, or the
-//! files of an interrupted run.
+//! Tests `paxosctl` commands that are disrupted on real lab hosts: by a second operator, a released
+//! lock, Ctrl-C, another node crashing during a rolling restart, or files left by an interrupted
+//! run.
 
 use std::io::{Read, Write};
 use std::path::Path;
@@ -12,8 +12,7 @@ use crate::lab_site::{HEALTHY, Releases, Said, Site, read_until};
 use e2e::binaries::paxosctl_binary;
 
 /// Two operators each try to stop one of three nodes. The cluster needs two running nodes, so only
-/// one of the commands may succeed. Each command must check the quorum again after the operator has
-/// confirmed it.
+/// one command may succeed. Each command must recheck the quorum after the operator confirms.
 #[test]
 #[ignore = "needs root"]
 fn two_operators_cannot_stop_one_node_each() {
@@ -22,7 +21,7 @@ fn two_operators_cannot_stop_one_node_each() {
     site.ctl(inventory, &["up"]).expect(0);
     site.ctl(inventory, &HEALTHY).expect(0);
 
-    // The first operator has been asked for confirmation and has not answered yet.
+    // The first operator is at the confirmation prompt and has not answered yet.
     let mut slow = on_terminal(inventory, "stop -n n2").spawn().expect("script(1), of util-linux");
     let mut voice = slow.stdout.take().unwrap();
     let mut said = read_until(&mut voice, "[y/N]");
@@ -39,8 +38,8 @@ fn two_operators_cannot_stop_one_node_each() {
     site.ctl(inventory, &["stop", "-n", "n2", "--yes", "--accept-quorum-loss"]).expect(0);
 }
 
-/// With `--lock-wait`, `up` waits until another run has released the lock. Then it must read the
-/// state of the hosts again and make a new plan.
+/// With `--lock-wait`, `up` waits until another run releases the lock. It must then reread the
+/// state of the hosts and make a new plan.
 #[test]
 #[ignore = "needs root"]
 fn run_that_waited_for_the_lock_makes_a_new_plan() {
@@ -67,10 +66,10 @@ fn run_that_waited_for_the_lock_makes_a_new_plan() {
     let rest = Said::of(tool.wait_with_output().unwrap());
     said += &rest.stderr;
     assert_eq!(rest.code, 0, "{said}");
-    assert!(said.contains("the operator lock is free; making the plan"), "{said}");
+    assert!(said.contains("the operator lock is free; planning"), "{said}");
     site.ctl(inventory, &["up"]).expect(0).says("No changes");
 
-    // Another operator holds the lock. Without `--lock-wait`, `up` is refused and changes nothing.
+    // Another operator holds the lock. Without `--lock-wait`, `up` fails and changes nothing.
     let _lock = site.hold_lock("n1");
     site.kill_node("n3");
     site.ctl(inventory, &["up"]).expect(8).says("ann@desk");
@@ -78,7 +77,7 @@ fn run_that_waited_for_the_lock_makes_a_new_plan() {
 }
 
 /// A rolling restart is interrupted in three ways. Each time, the node that was just restarted must
-/// keep its new release, and the tool must restart no other node.
+/// keep its new release, and `paxosctl` must not restart any other node.
 #[test]
 #[ignore = "needs root"]
 fn interrupted_rolling_restart_changes_nothing_else() {
@@ -92,11 +91,11 @@ fn interrupted_rolling_restart_changes_nothing_else() {
     kill_process(Pid::from_child(&tool), Signal::INT).unwrap();
     let said = Said::of(tool.wait_with_output().unwrap()).expect(9);
     assert!(
-        said.stderr.contains(&format!("{first} runs the new release and settings")),
+        said.stderr.contains(&format!("{first} is running the new release and settings")),
         "{}",
         said.stderr
     );
-    assert!(!said.stderr.contains("went back"), "{}", said.stderr);
+    assert!(!said.stderr.contains("rolled back to"), "{}", said.stderr);
     site.ctl(inventory, &HEALTHY).expect(0);
     site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("2 nodes to restart");
 
@@ -109,13 +108,15 @@ fn interrupted_rolling_restart_changes_nothing_else() {
     kill_process(Pid::from_child(&tool), Signal::CONT).unwrap();
     released.expect(0);
     let said = Said::of(tool.wait_with_output().unwrap()).expect(9);
-    assert!(said.stderr.contains("and settings on trial"), "{}", said.stderr);
+    assert!(said.stderr.contains("the deployment is unconfirmed"), "{}", said.stderr);
     assert!(
-        said.stderr.contains("another operator removed the lock that this command was holding"),
+        said.stderr.contains(
+            "the lock that this command held has expired or was removed by another operator"
+        ),
         "{}",
         said.stderr
     );
-    assert!(!said.stderr.contains("went back"), "{}", said.stderr);
+    assert!(!said.stderr.contains("rolled back to"), "{}", said.stderr);
     let shown = site.ctl(inventory, &["debug", "lock", "show"]).expect(0);
     assert!(!shown.stdout.contains("held"), "{}", shown.stdout);
 
@@ -128,14 +129,18 @@ fn interrupted_rolling_restart_changes_nothing_else() {
     site.kill_node(other);
     let said = Said::of(tool.wait_with_output().unwrap());
     assert!([4, 5, 9].contains(&said.code), "{said:?}");
-    assert!(!said.stderr.contains("went back"), "{}", said.stderr);
-    assert_eq!(site.lab.processes(&first, "paxos-node").unwrap().len(), 1, "it still runs");
+    assert!(!said.stderr.contains("rolled back to"), "{}", said.stderr);
+    assert_eq!(
+        site.lab.processes(&first, "paxos-node").unwrap().len(),
+        1,
+        "the node is still running"
+    );
     site.ctl(inventory, &["up"]).expect(0);
     site.ctl(inventory, &HEALTHY).expect(0);
 }
 
-/// If a new release does not run, the node must return to the last release that was confirmed, even if
-/// an interrupted run has left another release on trial.
+/// If a new release fails to start, the node must roll back to the last confirmed release, even if
+/// an interrupted run left another release unconfirmed.
 #[test]
 #[ignore = "needs root"]
 fn failed_update_returns_to_the_release_that_ran() {
@@ -143,27 +148,27 @@ fn failed_update_returns_to_the_release_that_ran() {
     let Releases { site, inventory, .. } = &release;
     site.ctl(inventory, &["up"]).expect(0);
     let confirmed = site.running_release("n2").unwrap();
-    release.build("a build that nobody confirms");
+    release.build("a build that is never confirmed");
     let up = ["up", "-n", "n2"];
     assert!(site.kill_at(inventory, &up, |line| line.contains(" started ")).is_none());
     site.ctl(inventory, &HEALTHY).expect(0);
 
     let Some(bad) = release.build_one_that_does_not_run() else { return };
     let said = site.ctl(inventory, &up).expect(9).says("I will not run");
-    said.says(&format!("went back to release {confirmed}"));
+    said.says(&format!("rolled back to release {confirmed}"));
     site.ctl(inventory, &HEALTHY).expect(0);
     assert_eq!(site.running_release("n2"), Some(confirmed));
     assert!(!site.lab.output("n2", "cat /opt/paxos/state.json").unwrap().contains(&bad));
 }
 
-/// The nodes of a cluster can be started and stopped although one of its hosts does not work.
+/// The nodes of a cluster can be started and stopped even if one of its hosts is broken.
 #[test]
 #[ignore = "needs root"]
 fn cluster_with_a_broken_host_can_be_started_and_stopped() {
     let Some(site) = Site::new("rest", 3) else { return };
     let inventory = &site.open_inventory();
     site.ctl(inventory, &["up"]).expect(0);
-    // `paxosctl` cannot write to the deploy folder of n3. It must still be able to start n1.
+    // `paxosctl` cannot write to n3's deploy directory, but must still be able to start n1.
     let mount = "mount --bind /opt/paxos /opt/paxos && mount -o remount,bind,ro /opt/paxos";
     site.lab.output("n3", mount).unwrap();
     site.kill_node("n1");
@@ -191,7 +196,8 @@ fn cluster_with_a_broken_host_can_be_started_and_stopped() {
     }
 }
 
-/// Returns a `paxosctl` command that can ask questions, because `script` gives it a terminal.
+/// Returns a `paxosctl` command that can prompt for confirmation, because `script` gives it a
+/// terminal.
 fn on_terminal(inventory: &Path, arguments: &str) -> Command {
     let paxosctl = paxosctl_binary();
     let mut command = Command::new("script");

@@ -64,7 +64,7 @@ impl Drop for Newcomer {
     }
 }
 
-/// Returns the pids of all processes that name this folder.
+/// Returns the pids of all processes whose command line mentions this directory.
 fn pids(machine: &str) -> String {
     Said::of(Command::new("pgrep").args(["-d", " ", "-f", machine]).output().unwrap()).stdout
 }
@@ -98,7 +98,7 @@ fn user_gets_a_cluster_and_commands_that_work_as_printed() {
     user.run(&format!("echo '[[' >> {INVENTORY}; make ssh_down")).expect(0).says("with signals");
     assert_eq!(pids(&machine), "");
     user.run("make ssh_show").expect(2).says("`make ssh_up` starts");
-    user.ctl("restart --yes").expect(5).says("`make ssh_up` starts");
+    user.ctl("restart --yes").expect(5).says("`make ssh_up` to start");
 }
 
 #[test]
@@ -127,7 +127,7 @@ fn neither_variables_nor_a_copy_of_the_checkout_reach_another_cluster() {
     user.ctl("call GET greeting").expect(0).says("hello");
 
     let machine = user.machine();
-    // `CARGO=false` stands for sources that do not compile.
+    // `CARGO=false` simulates sources that do not compile.
     let said = user.run(&format!("{exported}; make ssh_down CARGO=false"));
     said.expect(0).never_says("with signals");
     assert_eq!(pids(&machine), "");
@@ -160,10 +160,10 @@ mod long_runs {
         ));
         beside_run.says("hello\n").says("paxosctl -i ");
 
-        // Children end with their parents, so `kill` may miss some of them.
+        // Children exit with their parents, so some may be gone before `kill` reaches them.
         let machine = root.machine();
         root.run(&format!("echo 1 > {machine}/sshd.pid; kill -9 {}", pids(&machine)));
-        root.ctl("check").expect(5).says("`make ssh_up` starts");
+        root.ctl("check").expect(5).says("`make ssh_up` to start");
         root.run("make ssh_up").expect(0);
         root.run("make ssh_down").expect(0).never_says("with signals");
         assert_eq!(pids(&machine), "");

@@ -12,7 +12,7 @@ use e2e::local_cluster::PATIENT;
 use lab::{Lab, LabSettings};
 use test_support::wait::blocking::eventually;
 
-/// Folders that a run creates in the checkout. They are removed at the end of the test.
+/// Directories that a run creates in the checkout. They are removed at the end of the test.
 struct Leftovers(Vec<PathBuf>);
 
 impl Drop for Leftovers {
@@ -23,8 +23,7 @@ impl Drop for Leftovers {
     }
 }
 
-/// Returns a free base port as an argument for make, and the folders that a run with this port
-/// uses.
+/// Returns a free base port as a make argument, and the directories that a run on this port uses.
 fn own_port() -> (String, Leftovers) {
     let port = free_base_port();
     let folders = vec![checkout().join(".run").join(port.to_string())];
@@ -54,13 +53,13 @@ fn a_run_shows_live_lines_and_ends_with_a_verdict() {
     let made = made.says("starting 3 servers").says("with 3 servers, 1 clients");
     let ran = made.stdout.lines().find_map(|line| line.strip_prefix("ran ")?.split(' ').next());
     assert!(ran.is_some_and(|ran| ran.parse::<f64>().unwrap() >= 6.0), "{}", made.stdout);
-    assert!(made.stdout.contains("s  leader n"), "a line a second:\n{}", made.stdout);
-    made.says("proof   passed");
+    assert!(made.stdout.contains("s  leader n"), "one line per second:\n{}", made.stdout);
+    made.says("check   passed");
 
     let made =
         documented("make run SERVERS=5 CLIENTS=8 CONFIG=highest-id", &["DURATION=3s", &port]);
     let made = made.expect(0).says("with 5 servers, 8 clients, config highest-id");
-    made.says("proof   passed");
+    made.says("check   passed");
 }
 
 #[test]
@@ -73,7 +72,7 @@ fn bad_servers_and_taken_ports_get_one_clear_line() {
         assert_eq!(made.complaints(), [expected]);
     }
     let made = make(&["run", "SERVERS=2", "CLIENTS=16", "DURATION=3s", &port]).expect(0);
-    made.says("warning: a cluster of 2 servers survives no more failures than a cluster of 1");
+    made.says("warning: a cluster of 2 servers tolerates no more failures than a cluster of 1");
 
     let base: u16 = port.trim_start_matches("BASE_PORT=").parse().unwrap();
     let held = base + 11;
@@ -98,7 +97,7 @@ fn bench_and_greedy_show_their_numbers() {
     made.says("no greedy clients").says("heartbeat late ms");
 }
 
-/// Runs the lab commands from the guides, with a name and folders that no other lab uses.
+/// Runs the lab commands from the guides, with a name and directories that no other lab uses.
 #[test]
 #[ignore = "needs root"]
 fn lab_commands_create_and_remove_a_cluster() {
@@ -133,7 +132,10 @@ fn lab_commands_create_and_remove_a_cluster() {
     let dir = labs.clone();
     let lab = Lab::up(&LabSettings { name: name.clone(), dir, hosts: 3, systemd: false }).unwrap();
     for host in lab.host_names() {
-        assert!(lab.processes(&host, "paxos-node").unwrap().is_empty(), "a node is left on {host}");
+        assert!(
+            lab.processes(&host, "paxos-node").unwrap().is_empty(),
+            "a node is still running on {host}"
+        );
     }
     // The cluster is stopped, so this command must report that it is unavailable, and must fail.
     documented(show, &[&inventory]).expect(2).says("unavailable");
@@ -150,8 +152,7 @@ fn in_terminal(hosts: &str, answer: &str) -> Said {
     Said::of(shell.current_dir(checkout()).output().unwrap())
 }
 
-/// Starts Prometheus for the lab's cluster, checks that it can read the metrics, and stops it
-/// again.
+/// Starts Prometheus for the lab's cluster, checks that it can scrape the metrics, and stops it.
 fn watch(inventory: &str, folder: &std::path::Path) {
     if Command::new("prometheus").arg("--version").output().is_err() {
         return skipped("prometheus is not installed (Debian: prometheus)");
@@ -163,11 +164,11 @@ fn watch(inventory: &str, folder: &std::path::Path) {
         command.args([format!("--prometheus-port={port}"), format!("--grafana-port={}", port + 1)]);
         Said::of(command.output().unwrap()).expect(0)
     };
-    monitor("up").says("prometheus   ready").never_says("cannot read the metrics");
+    monitor("up").says("prometheus   ready").never_says("cannot scrape the metrics");
     monitor("down").says("stopped prometheus");
 }
 
-/// Dropping this value removes the lab, even if the test has failed.
+/// Dropping this value removes the lab, even if the test fails.
 struct Down {
     labs: PathBuf,
     name: String,
@@ -182,18 +183,18 @@ impl Drop for Down {
 mod long_runs {
     use super::*;
 
-    /// Runs a short soak test. The command must report whether the leader has changed, and find no lost
-    /// write.
+    /// Runs a short soak test. The command must report whether the leader changed, and find no lost
+    /// writes.
     #[test]
     #[ignore = "long run"]
     fn a_soak_says_whether_the_leader_stayed() {
         let (port, _leftovers) = own_port();
         let made = make(&["run", "STEADY=1", "DURATION=3s", "CLIENTS=16", &port]);
-        // A soak test succeeds only if the leader stays the same. On a machine that is busy with other
-        // tests, the leader may change. In this case, the run must report an error.
+        // A soak test passes only if the leader never changes. On a machine that is busy with other
+        // tests it may change, and then the run must report an error.
         let stayed = made.stdout.contains("changes after the first election: 0\n");
         let made = made.expect(if stayed { 0 } else { 2 });
         assert_eq!(made.complaints().is_empty(), stayed, "{}", made.stderr);
-        made.says("with 3 servers, 16 clients").says("proof   passed");
+        made.says("with 3 servers, 16 clients").says("check   passed");
     }
 }

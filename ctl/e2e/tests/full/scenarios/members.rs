@@ -1,9 +1,8 @@
-//! Tests of the `paxosctl member` commands on lab hosts, while clients write. A cluster grows and
-//! shrinks, hosts are replaced, and an interrupted command is continued.
+//! Tests the `paxosctl member` commands on lab hosts while clients are writing: growing and
+//! shrinking a cluster, replacing hosts, and resuming an interrupted command.
 //!
-//! The tests check that clients get no errors except requests to retry, that no write
-//! is lost, and that a removed node never votes again. They print the longest time without an
-//! acknowledged write.
+//! The tests check that clients get only retryable errors, that no write is lost, and that a
+//! removed node never votes again. They print the longest gap between acknowledged writes.
 
 mod broken_off;
 
@@ -84,8 +83,8 @@ impl Cluster {
     fn target(&self, machines: &[&str]) -> Target {
         let nodes = machines.iter().map(|machine| format!("{}:6379", self.site.address(machine)));
         let mut target = Target::open(nodes.collect());
-        // Set a long timeout. Otherwise a slow answer would count as an unknown outcome, which
-        // these tests do not allow.
+        // Use a long timeout, because a timed-out request has an unknown outcome, which these tests
+        // do not allow.
         target.patience = Duration::from_secs(30);
         target
     }
@@ -100,12 +99,12 @@ async fn writes_go_on(load: &Load) {
     until("more acknowledged writes", async || load.stats().total().writes_ok > before + 100).await;
 }
 
-/// Checks that no write is lost or has an unknown outcome. Clients may get requests to
-/// retry and the errors in `also`, but no other errors.
+/// Checks that no write is lost or has an unknown outcome. The only errors allowed are `TRYAGAIN`
+/// and those in `also`.
 async fn prove(mut finished: Finished, target: &Target, also: &[&str]) {
     let total = finished.stats.total();
     show(&format!(
-        "{} writes acknowledged; clients were told {:?}; unknown outcome {}",
+        "{} writes acknowledged; errors {:?}; unknown outcome {}",
         total.writes_ok, total.words, total.unknown
     ));
     assert_eq!(total.unknown, 0, "{:?}", total.words);
@@ -145,7 +144,7 @@ async fn a_cluster_grows_from_one_to_five_and_shrinks_to_three_under_load() {
     for (name, left) in [("n5", 4), ("n4", 3)] {
         let said = cluster.ctl(&["member", "remove", name, "--yes"]).expect(0);
         let said = said.says(&format!("redundancy: {left} of {left} voters caught up"));
-        said.says("is never used again").says("into a comment");
+        said.says("will never be reused").says("commented out the [[host]]");
         writes_go_on(&load).await;
         pause(&format!("remove {name}"));
         let left = cluster.site.lab.output(name, "cat /var/lib/paxos/tombstone").unwrap();
@@ -160,8 +159,8 @@ async fn a_cluster_grows_from_one_to_five_and_shrinks_to_three_under_load() {
     prove(load.stop().await, &cluster.target(&["n1", "n2", "n3"]), &[]).await;
 }
 
-/// The data of a host is wiped. The host can come back only with a new id. When a node starts with
-/// a copy of the old data, the cluster must not accept this node (PITFALLS 8, 27).
+/// A host's data is wiped. The host can rejoin only with a new id, and the cluster must reject a
+/// node that starts from a copy of the old data (PITFALLS 8, 27).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs root"]
 async fn wiped_host_returns_with_a_new_id_and_its_old_id_never_votes() {
@@ -169,15 +168,15 @@ async fn wiped_host_returns_with_a_new_id_and_its_old_id_never_votes() {
     let load = cluster.load(8, &["n1", "n3"]);
     writes_go_on(&load).await;
     let lab = &cluster.site.lab;
-    // The next step kills n2, so another node must lead. If a leader is killed, its pending writes
-    // have an unknown outcome, which this test does not allow.
+    // The next step kills n2, so make another node the leader. Killing a leader leaves its pending
+    // writes with an unknown outcome, which this test does not allow.
     cluster.ctl(&["member", "lead", "n1"]).expect(0);
     // Keep a copy of n2's data, including its promises, for later in this test.
     cluster.site.kill_node("n2");
     lab.output("n2", "cp -a /var/lib/paxos /opt/found && rm -rf /var/lib/paxos").unwrap();
     writes_go_on(&load).await;
 
-    // `up` must not start n2 again with its old id. Its error must name the solution.
+    // `up` must not restart n2 with its old id, and its error must suggest the fix.
     let said = cluster.ctl(&["up"]).expect(7);
     said.says("error[GUARD] n2").says(" member rebuild n2`");
     let said = cluster.ctl(&["member", "add", "n2", "--yes"]).expect(7);
@@ -197,7 +196,7 @@ async fn wiped_host_returns_with_a_new_id_and_its_old_id_never_votes() {
     assert_eq!(cluster.voters(), ["n1", "n6", "n3"]);
     assert_eq!(cluster.members()["configuration"]["removed"], serde_json::json!([2]));
     writes_go_on(&load).await;
-    // If the command is repeated, it has nothing to do.
+    // Repeating the command does nothing.
     cluster.ctl(&["member", "replace", "n2", "n6", "--yes"]).expect(0).says("No changes");
 
     // Start a node with the old data of n2, on other ports. The cluster must not accept this node
@@ -211,7 +210,7 @@ async fn wiped_host_returns_with_a_new_id_and_its_old_id_never_votes() {
                (setsid old/paxos-node --config old/node.toml >old/out 2>&1 </dev/null &)";
     lab.output("n2", old).unwrap();
     let ask = "/opt/old/paxos-node --config /opt/old/node.toml";
-    eventually("the old node runs, or has gone for good", || {
+    eventually("the old node is running, or has written its tombstone", || {
         let runs = lab.run("n2", &format!("{ask} get /status")).unwrap();
         let gone = lab.run("n2", "test -e /opt/found/tombstone").unwrap();
         (runs.status.success() || gone.status.success()).then_some(())
@@ -240,21 +239,21 @@ async fn wiped_host_returns_with_a_new_id_and_its_old_id_never_votes() {
 #[ignore = "needs root"]
 async fn pitfall_113_member_returns_after_all_others_were_replaced() {
     let Some(cluster) = replaced_while_one_slept("slept") else { return };
-    cluster.ctl(&["up", "--allow=undo-stop"]).expect(0).says("got the address of");
+    cluster.ctl(&["up", "--allow=undo-stop"]).expect(0).says("was given the address of");
     cluster.ctl(&HEALTHY).expect(0).says("can lose 1 more");
     assert_eq!(cluster.ctl(&["call", "GET", "k"]).expect(0).stdout, "v\n");
 }
 
 /// PITFALLS 113: only n3 and n5 are left. They are a quorum, but n3 does not know n5. There is no
-/// leader that `up` could ask for the current members, so `up` must give n3 the address of n5.
+/// leader that `up` could query for the current members, so `up` must give n3 the address of n5.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs root"]
 async fn pitfall_113_two_members_that_do_not_know_each_other_form_a_quorum() {
     let Some(cluster) = replaced_while_one_slept("outsiders") else { return };
     cluster.site.lab.switch_off("n4").unwrap();
     let said = cluster.ctl(&["up", "--skip-unreachable", "--allow=undo-stop"]);
-    said.says("got the address of n5");
-    let read = eventually("an answer", || {
+    said.says("was given the address of n5");
+    let read = eventually("a reply", || {
         let said = cluster.ctl(&["call", "GET", "k"]);
         (said.code == 0).then_some(said.stdout)
     });
@@ -280,8 +279,8 @@ fn replaced_while_one_slept(lab: &str) -> Option<Cluster> {
     Some(cluster)
 }
 
-/// A harmful change must be refused, and the message must name a solution. While the inventory and
-/// the membership differ, every command must name the same solution.
+/// An unsafe change must be rejected with a message that suggests a fix. While the inventory and
+/// the membership differ, every command must suggest the same fix.
 #[test]
 #[ignore = "needs root"]
 fn pitfall_25_harmful_change_is_refused_with_a_solution() {
@@ -293,7 +292,7 @@ fn pitfall_25_harmful_change_is_refused_with_a_solution() {
     cluster.ctl(&["member", "remove", "n3"]).expect(2).says("--yes");
 
     // n4 is in the inventory, but is not a member yet. `up` must not start it, and every command
-    // must say how to add it.
+    // must explain how to add it.
     cluster.write_host("n4", 4, "n4", "role = \"learner\"\n");
     cluster.every_look_says("member add n4");
     assert!(cluster.site.lab.processes("n4", "paxos-node").unwrap().is_empty());
@@ -301,8 +300,7 @@ fn pitfall_25_harmful_change_is_refused_with_a_solution() {
     cluster.ctl(&["status", "-o", "wide"]).expect(0).says("not a member").says("voter");
     cluster.ctl(&HEALTHY).expect(0).says("can lose 1 more");
 
-    // Change a setting of the whole cluster. The second command is the same, so it has nothing to
-    // do.
+    // Change a cluster setting. Repeating the command does nothing.
     cluster.ctl(&["member", "settings", "--lease-ms", "80", "--yes"]).expect(0);
     cluster.ctl(&["member", "settings", "--lease-ms", "80", "--yes"]).expect(0).says("No changes");
     let version = e2e::binaries::store_version();
@@ -310,15 +308,18 @@ fn pitfall_25_harmful_change_is_refused_with_a_solution() {
         format!("settings: leases of 80 ms, clock drift of 20 %, store version {version}");
     cluster.ctl(&["status", "-o", "wide"]).expect(0).says(&settings);
 
-    // While one voter is down, no other voter may be removed, but a learner may be added. Before
-    // that, move the leadership to n2 and back, because the audit log must contain a move to n1.
+    // While one voter is down, no other voter may be removed, but a learner may be added. First
+    // transfer leadership to n2 and back, so that the audit log contains a transfer to n1.
     cluster.ctl(&["member", "lead", "n2"]).expect(0);
     cluster.ctl(&["member", "lead", "n1"]).expect(0);
     cluster.site.kill_node("n3");
     let said = cluster.ctl(&["member", "remove", "n1", "--yes"]).expect(7);
     said.says("n3 is down; removing n1 leaves 1 caught-up voter of 2, but a quorum needs 2");
     cluster.ctl(&["member", "add", "n4", "--yes"]).expect(0).says("n3 is down");
-    cluster.ctl(&["member", "lead", "n4"]).expect(2).says("is a learner, and cannot lead");
+    cluster
+        .ctl(&["member", "lead", "n4"])
+        .expect(2)
+        .says("is a learner and cannot become the leader");
     cluster.ctl(&["member", "promote", "n4", "--yes"]).expect(2).says("role = \"voter\"");
     let text = cluster.text().replace("role = \"learner\"", "role = \"voter\"");
     fs::write(&cluster.inventory, text).unwrap();
@@ -328,7 +329,7 @@ fn pitfall_25_harmful_change_is_refused_with_a_solution() {
     // A dead voter may be removed. Its host is still reachable, but the node must not start again.
     let with_n3 = cluster.text();
     let said = cluster.ctl(&["member", "remove", "n3", "--yes"]).expect(0);
-    said.says("redundancy: 3 of 3 voters caught up").says("id 3 is never used again");
+    said.says("redundancy: 3 of 3 voters caught up").says("id 3 will never be reused");
     // Another operator still has n3 in the inventory.
     fs::write(&cluster.inventory, &with_n3).unwrap();
     let tombstone = cluster.site.lab.output("n3", "cat /var/lib/paxos/tombstone").unwrap();
@@ -345,16 +346,16 @@ fn pitfall_25_harmful_change_is_refused_with_a_solution() {
         .expect(10)
         .says("n3 (id 3) was removed");
     cluster.ctl(&["status", "-o", "wide"]).expect(0).says("removed");
-    cluster.ctl(&["member", "add", "n3", "--yes"]).expect(2).says("never used again");
+    cluster.ctl(&["member", "add", "n3", "--yes"]).expect(2).says("be reused");
     cluster.ctl(&["member", "remove", "n3", "--dry-run"]).expect(0).says("No changes");
     cluster.ctl(&["member", "remove", "3", "--yes"]).expect(0).says("delete its [[host]] now");
     assert_eq!(cluster.text(), with_n3);
-    cluster.ctl(&["member", "remove", "n3", "--yes"]).expect(0).says("into a comment");
+    cluster.ctl(&["member", "remove", "n3", "--yes"]).expect(0).says("commented out the [[host]]");
     let audit = cluster.ctl(&["debug", "audit"]).expect(0);
     audit.says("member add n4").says("member remove n3").says("member lead n1");
 }
 
-/// A learner that is down would believe the key of a removed member after its start.
+/// A learner that is down would still trust the removed member's key when it restarts.
 #[test]
 #[ignore = "needs root"]
 fn removal_warns_if_a_learner_has_missed_it() {
@@ -362,12 +363,12 @@ fn removal_warns_if_a_learner_has_missed_it() {
     cluster.write_host("n3", 3, "n3", "role = \"learner\"\n");
     cluster.ctl(&["member", "add", "n3", "--yes"]).expect(0);
     cluster.ctl(&["stop", "-n", "n3", "--yes"]).expect(0);
-    let warning = "a member that has missed the removal";
+    let warning = "a member that missed the removal";
     cluster.ctl(&["member", "remove", "n2", "--yes"]).expect(0).says(warning);
     cluster.ctl(&["member", "remove", "n3", "--yes"]).expect(0).never_says(warning);
 }
 
-/// After a crash, the learner would believe the key of the removed member again.
+/// After a crash, the learner would trust the removed member's key again.
 #[test]
 #[ignore = "needs root"]
 fn removal_warns_if_it_is_not_on_the_disk_of_a_learner() {
@@ -380,9 +381,9 @@ fn removal_warns_if_it_is_not_on_the_disk_of_a_learner() {
     };
     admin("chaos disk 10000 600");
     let said = cluster.ctl(&["member", "remove", "n2", "--yes"]).expect(0);
-    // On a slow machine, the sync may end before the command does.
+    // On a slow machine, the fsync may finish before the command does.
     if admin("member list").replace(' ', "").contains(r#""change_under_way":true"#) {
-        said.says("a member that has missed the removal");
+        said.says("a member that missed the removal");
     }
 }
 
@@ -396,7 +397,7 @@ mod long_runs {
     async fn three_hosts_are_replaced_by_three_others_under_load() {
         let Some(cluster) = Cluster::new("swap", 6, 3) else { return };
         cluster.ctl(&["member", "lead", "n1"]).expect(0);
-        // No client uses n3, because its host is switched off later. Pending writes of its own clients
+        // No client uses n3, because its host is switched off later. Its clients' pending writes
         // would have an unknown outcome, which this test does not allow.
         let load = Load::start(LoadSpec::new(cluster.target(&["n1", "n2", "n4", "n5", "n6"]), 16));
         writes_go_on(&load).await;

@@ -1,6 +1,5 @@
-//! Tests the monitoring as an operator uses it: real hosts with their own sshd, and a real
-//! Prometheus with our rules. The test kills the leader, and runs every query of every dashboard
-//! panel.
+//! Tests monitoring as an operator uses it: real hosts with their own sshd, and a real Prometheus
+//! with our rules. The main test kills the leader and runs every query of every dashboard panel.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -68,7 +67,7 @@ async fn every_panel_has_data_after_a_leader_was_killed() {
     watched.wait_for("the headroom is gone", |w| {
         w.number("cluster:paxos_quorum_headroom:min") == Some(0.0)
     });
-    watched.wait_for("the alert waits to fire", |w| {
+    watched.wait_for("the alert is pending", |w| {
         let alerts = w.query("ALERTS{alertname=\"PaxosNodeDown\",early=\"\"}");
         alerts.len() == 1 && alerts[0]["metric"]["node"] == leader.as_str()
     });
@@ -82,8 +81,8 @@ async fn every_panel_has_data_after_a_leader_was_killed() {
         eventually(&what, || Some(()).filter(|()| !watched.query(&query).is_empty()));
     }
 
-    let dark = format!("warning: Prometheus cannot read the metrics of {leader}");
-    let said = watched.monitor("up").expect(0).says("prometheus is running already").says(&dark);
+    let dark = format!("warning: Prometheus cannot scrape the metrics of {leader}");
+    let said = watched.monitor("up").expect(0).says("prometheus is already running").says(&dark);
     let (link, _) = said.stderr.split_once(" shows the firing alerts").unwrap();
     let (address, path) = address_and_path(link);
     assert_eq!(exchange(address, path).0, 200, "{link}");
@@ -91,7 +90,10 @@ async fn every_panel_has_data_after_a_leader_was_killed() {
     let request = "GET /api/v1/query?query=up HTTP/1.0\r\nOrigin: https://example.com\r\n\r\n";
     std::io::Write::write_all(&mut browser, request.as_bytes()).unwrap();
     let answer = std::io::read_to_string(browser).unwrap();
-    assert!(!answer.contains("Access-Control-Allow-Origin"), "a web site may read: {answer}");
+    assert!(
+        !answer.contains("Access-Control-Allow-Origin"),
+        "any website could read this: {answer}"
+    );
     drop(load.stop().await);
     status_page_and_overview_show_the_same_stats(&watched, &leader);
     watched.monitor("down").expect(0).says("stopped prometheus");
@@ -110,7 +112,7 @@ fn overview_names_the_dead_node(watched: &Watched<'_>, dead: &str) {
     }
     assert_eq!(watched.nodes_in("Nodes that are down"), [dead]);
 
-    // Follow the link of the alert, as a click in Grafana does.
+    // Follow the alert's link, as a click in Grafana would.
     let labels = eventually("the alert fires", || {
         let alerts = watched.result_of(&panel("Firing alerts")["targets"][0]);
         let mut labels = alerts.into_iter().map(|alert| alert["metric"].clone());
@@ -126,7 +128,7 @@ fn overview_names_the_dead_node(watched: &Watched<'_>, dead: &str) {
     assert!(exchange(address, path).1.contains(&format!("id=\"{anchor}\"")), "{link}");
 }
 
-/// The clients have ended, and `dead` has missed their last writes.
+/// The clients have stopped, and `dead` missed their last writes.
 fn status_page_and_overview_show_the_same_stats(watched: &Watched<'_>, dead: &str) {
     let alive = if dead == "n1" { "n2" } else { "n1" };
     let in_overview = |title: &str| {
@@ -173,7 +175,7 @@ fn property(panel: &Value, column: &str, id: &str) -> Value {
     found.map_or(Value::Null, |found| found["value"].clone())
 }
 
-/// The texts of the cells of one node, by the title of their column.
+/// The cells of one node's row, keyed by column title.
 type Row = BTreeMap<String, String>;
 
 /// PITFALLS 50, 86: a node without a quorum must report "not ready", but "healthy", because a
@@ -187,7 +189,7 @@ fn without_a_quorum_a_node_is_not_ready_and_stays_healthy() {
     let page = |host: &str, path: &str| exchange(&format!("{}:7381", site.address(host)), path);
     for host in ["n1", "n2", "n3"] {
         eventually("every node is ready", || page(host, "/readyz").0.eq(&200).then_some(()));
-        assert_eq!(page(host, "/status").0, 200, "a lab's inventory lets this machine scrape");
+        assert_eq!(page(host, "/status").0, 200, "a lab's inventory allows this machine to scrape");
     }
     for host in ["n1", "n2"] {
         assert_eq!(site.kill_node(host), 1);
@@ -197,10 +199,10 @@ fn without_a_quorum_a_node_is_not_ready_and_stays_healthy() {
         (code == 503).then_some(reason)
     });
     assert!(reason.starts_with("not ready: "), "{reason}");
-    // On a busy machine, a process may have no CPU time for two seconds, and is
-    // then reported as stalled until it runs again.
+    // On a busy machine, a process may get no CPU time for two seconds, and is then reported as
+    // stalled until it runs again.
     let is_healthy = || page("n3", "/healthz").eq(&(200, "ok\n".to_owned())).then_some(());
-    eventually("it is healthy all the same", is_healthy);
+    eventually("the node is still healthy", is_healthy);
     eventually("the cluster is unavailable", || {
         (site.ctl(&inventory, &["status"]).code == 5).then_some(())
     });
@@ -224,32 +226,36 @@ impl Watched<'_> {
         let cluster = site.lab.name().to_owned();
         let inventory = site.open_inventory();
         let watched = Watched { site, cluster, inventory, prometheus_port: free_base_port() };
-        // Set a short scrape interval. The lab's inventory already allows this machine to read the
-        // metrics.
+        // Set a short scrape interval. The lab's inventory already allows this machine to scrape
+        // the metrics.
         let mut text = std::fs::read_to_string(&watched.inventory).unwrap();
         text.push_str("\n[monitoring]\nscrape_interval = \"1s\"\n");
         std::fs::write(&watched.inventory, text).unwrap();
         site.ctl(&watched.inventory, &["up", "--yes"]).expect(0);
-        // A copy of an alert that fires at once, so that the test need not wait for half a minute.
+        // A copy of an alert that fires immediately, so that the test does not have to wait half a
+        // minute.
         let early = "groups: [{name: early, rules: [{alert: PaxosNodeDown, expr: up == 0, \
                      labels: {severity: warning, early: 'yes'}}]}]";
         let rules = site.path(".monitor/prometheus/rules");
         std::fs::create_dir_all(&rules).unwrap();
         std::fs::write(rules.join("early.yml"), early).unwrap();
         let said = watched.monitor("up").expect(0).says("prometheus   ready");
-        assert!(!said.stderr.contains("cannot read the metrics"), "{}", said.stderr);
+        assert!(!said.stderr.contains("cannot scrape the metrics"), "{}", said.stderr);
         watched
     }
 
-    /// Returns the name of the killed node. A slow disk makes a leader hand over, even with long timeouts.
-    /// If this happens just before the kill, a follower dies, and this function starts it again.
+    /// Kills the leader and returns its name. A slow disk triggers a leadership transfer even with
+    /// long timeouts. If that happens just before the kill, a follower dies instead, so this
+    /// function restarts it and retries.
     fn kill_leader(&self) -> String {
         eventually("a kill hits the leader", || {
             let leader = self.leader()?;
             let failovers = format!("sum(paxos_failovers_total{{node!='{leader}'}})");
             let before = self.number(&failovers)?;
             assert_eq!(self.site.kill_node(&leader), 1);
-            self.wait_for("another node leads", |w| w.leader().is_some_and(|it| it != leader));
+            self.wait_for("another node is the leader", |w| {
+                w.leader().is_some_and(|it| it != leader)
+            });
             if self.number(&failovers).is_some_and(|after| after > before) {
                 return Some(leader);
             }
@@ -322,8 +328,8 @@ impl Watched<'_> {
         let path = format!("/api/v1/query?query={}", encoded(expression));
         let (code, body) = exchange(&address, &path);
         if code == 503 {
-            // Prometheus has stopped the query at its time limit. Return no result, so that the
-            // test repeats the query.
+            // Prometheus aborted the query at its time limit. Return no result, so that the test
+            // retries.
             return Vec::new();
         }
         assert_eq!(code, 200, "{expression}: {body}");
@@ -338,14 +344,14 @@ impl Drop for Watched<'_> {
     }
 }
 
-/// Requests a page. Returns its status code and its body.
+/// Sends a GET request. Returns the status code and the body.
 pub(super) fn exchange(address: &str, path: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     write!(stream, "GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n").unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").expect("an answer has a head");
+    let (head, body) = answer.split_once("\r\n\r\n").expect("a response has headers");
     let code = head.split(' ').nth(1).and_then(|code| code.parse().ok()).expect("a status code");
     (code, body.to_owned())
 }
@@ -379,7 +385,8 @@ fn port_in_use_is_reported_with_its_process() {
     assert!(!dir.path().join(".monitor/prometheus.log").exists(), "nothing was started");
 }
 
-/// The text of an alert contains the labels `peer` and `kind`. Each alert sets `severity` and `alertname`.
+/// An alert's text includes the labels `peer` and `kind`, and each alert sets `severity` and
+/// `alertname`. A hostile node must not control any of them.
 #[test]
 #[ignore = "needs root"]
 fn hostile_node_chooses_no_text_and_no_label_of_an_alert() {

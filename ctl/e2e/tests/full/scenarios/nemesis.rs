@@ -1,25 +1,25 @@
-//! Tests real nodes on separate hosts (network namespaces, each with an sshd), with all kinds of
-//! clients, types and scripts, and all kinds of faults in random order. At the end, the history of
-//! the clients must be linearizable, and all nodes must have the same state. Blocked clients and
-//! subscribers must pass the check of `proof::delivery`. Every fault and every command must prove
-//! that it had an effect. Otherwise the result is *unknown*, and the test fails (PITFALLS 53).
+//! The nemesis test: real nodes on separate hosts (network namespaces, each with an sshd) serve all
+//! kinds of clients, data types and scripts, while all kinds of faults are injected in random
+//! order. At the end, the clients' history must be linearizable, and all nodes must have the same
+//! state. Blocked clients and subscribers must pass the check in `proof::delivery`. Every fault and
+//! every command must show evidence that it had an effect. Otherwise the result is *unknown*, and
+//! the test fails (PITFALLS 53).
 //!
-//! Some clients are behind a gateway. They must notice no fault that comes alone, hits a recovered
-//! cluster, and leaves a majority. The first faults of each run are of this kind.
+//! Some clients connect through a gateway. They must not notice a single fault that hits a
+//! recovered cluster and leaves a majority. The first faults of each run are of this kind.
 //!
-//! `cargo xtask nemesis --seed 7 --seconds 600` repeats a schedule, or runs for longer.
-//! The seed decides which fault hits which node, and when.
-//! The reaction of the nodes also depends on the machine. If a run fails, its history is saved in
-//! the folder `NEMESIS_DIR`.
+//! `cargo xtask nemesis --seed 7 --seconds 600` repeats a schedule, or runs for longer. The seed
+//! determines which fault hits which node, and when. How the nodes react also depends on the
+//! machine. If a run fails, its history is saved in the directory `NEMESIS_DIR`.
 //!
-//! `cargo xtask nemesis --broken ReportedValuesAreAdopted` runs nodes that break one rule of the protocol,
-//! here `ReportedValuesAreAdopted`. It succeeds if the test detects the broken rule.
-//! `NEMESIS_NODE` names another program for the nodes.
+//! `cargo xtask nemesis --broken ReportedValuesAreAdopted` runs nodes that break one rule of the
+//! protocol, here `ReportedValuesAreAdopted`. It succeeds if the test detects the broken rule.
+//! `NEMESIS_NODE` selects a different node binary.
 //!
-//! Some faults are tested only in the simulators, because this test cannot cause them: power loss,
-//! and clocks that run at different rates. If this test kills all nodes, the kernel
-//! still writes their files to disk; after a power loss it would not. The nodes shift their wall
-//! clock themselves (`admin chaos`), because a namespace has no wall clock of its own.
+//! Two faults are tested only in the simulators, because this test cannot cause them: power loss,
+//! and clocks that run at different rates. When this test kills all nodes, the kernel still writes
+//! their files to disk, which it would not do after a power loss. The nodes shift their own wall
+//! clocks (`admin chaos`), because a namespace has no wall clock of its own.
 
 mod behind_gateway;
 mod chaos;
@@ -59,16 +59,16 @@ use test_support::wait::blocking::within;
 
 const VOTERS: u32 = 5;
 const HOSTS: usize = 7;
-/// The test injects faults for this time, in seconds. It always completes the last fault.
+/// How long the test injects faults, in seconds. It always completes the last fault.
 const SECONDS: u64 = 75;
 /// After each fault, writes must succeed again within this time.
 const RECOVERY: Duration = Duration::from_secs(180);
 const WRITES_AFTER: u64 = 20;
 /// After the last fault, each waiter and subscriber must get its elements and messages within this time.
 const DELIVERY_PATIENCE: Duration = Duration::from_secs(60);
-/// Each kind of operation must succeed at least this often. Fewer operations prove nothing.
+/// Each kind of operation must succeed at least this many times for the run to be meaningful.
 const OK_MIN: usize = 40;
-/// Each effect of waiters and subscribers must happen at least this often.
+/// Each outcome that is tracked for waiters and subscribers must occur at least this many times.
 const EFFECTS_MIN: u64 = 10;
 const KINDS: [&str; 8] =
     ["GET", "SET", "SET IFEQ", "SET IFEQ, another value", "DEL", "INCR", "APPEND", "EXEC"];
@@ -80,7 +80,7 @@ const LIMITS: Limits =
 fn history_is_linearizable_under_all_faults() {
     let Some(site) = Site::new("nemesis", HOSTS) else { return };
     if Command::new("nft").arg("--version").output().is_err() {
-        return skipped("there is no nft: packets cannot be dropped");
+        return skipped("nft is not installed, so packets cannot be dropped");
     }
     let _guardian = Guardian::of(&site);
     let seed = number_from_env("NEMESIS_SEED").unwrap_or_else(|| {
@@ -117,8 +117,8 @@ fn history_is_linearizable_under_all_faults() {
     let succeeded = judge::succeeded(&history);
     let is_unknown = |one: &&Operation| one.outcome == Outcome::Unknown;
     show(&format!(
-        "succeeded: {succeeded:?}; unknown {}; reads at any node {}; states equal at \
-         {compared} slots; {led} ballots with a leader; {} nodes in all",
+        "succeeded: {succeeded:?}; unknown {}; reads at any node {}; states equal at {compared} \
+         slots; {led} ballots with a leader; {} nodes in total",
         history.operations.iter().filter(is_unknown).count(),
         shared.followed(),
         fleet.all.len()
@@ -152,9 +152,9 @@ fn history_is_linearizable_under_all_faults() {
     meddling_is_found(&fleet, &shared, &target, history);
 }
 
-/// Injects faults in random order for at least the time `lasts`, until every kind of fault had an
-/// effect. Returns these faults, and the times within which the leader changed. Panics if a fault had
-/// no effect, or if the cluster does not recover from it.
+/// Injects faults in random order for at least `lasts`, and until every kind of fault has had an
+/// effect. Returns those faults, and the time ranges in which the leader changed. Panics if a fault
+/// has no effect, or if the cluster does not recover from it.
 fn torment(
     fleet: &mut Fleet,
     clients: &Clients,
@@ -167,7 +167,8 @@ fn torment(
     let mut leader_changes_ns = Vec::new();
     let mut deck = Deck::new(&Fault::ALL);
     let mut first_faults = behind_gateway::FIRST_FAULTS.into_iter();
-    // The start of the faults that clients may notice. They count until the cluster has recovered.
+    // When the current run of faults that clients may notice started. It lasts until the cluster
+    // has recovered.
     let mut worse_since_ns = None;
     while acted.len() < Fault::ALL.len() || began.elapsed() < lasts {
         let first = first_faults.next();
@@ -194,7 +195,8 @@ fn torment(
         }
         let seen: Vec<String> = evidence.iter().map(ToString::to_string).collect();
         show(&format!(
-            "{:6.1} s {faults:?}: {}; {meanwhile} writes meanwhile, again after {:?}; {} moves{}",
+            "{:6.1} s {faults:?}: {}; {meanwhile} writes during the fault, resumed after {:?}; {} \
+             reroutes{}",
             from_ns as f64 / 1e9,
             seen.join("; "),
             healed.elapsed(),
@@ -207,7 +209,8 @@ fn torment(
         );
         let do_all_run = fleet.running.iter().all(|id| fleet.process(*id).is_some());
         assert!(do_all_run, "a node is missing after {faults:?}\n{}", fleet.describe());
-        // The first faults are short and come alone, so they are repeated.
+        // The first faults are short and never combined, so they do not count and are injected
+        // again later.
         if first.is_none() {
             acted.extend(faults);
         }
@@ -249,8 +252,8 @@ fn actors_had_an_effect(record: &Record, leader_changes_ns: &[Range<u64>]) {
         let subscribers: usize =
             leader_changes_ns.iter().map(|it| record.subscribers_across(it)).sum();
         show(&format!(
-            "{route:?}: {waiters} waiters and {subscribers} subscribers were served after one of {} \
-             changes of leader",
+            "{route:?}: {waiters} waiters and {subscribers} subscribers were served after one of \
+             {} leader changes",
             leader_changes_ns.len()
         ));
         assert!(waiters > 0 && subscribers > 0, "unknown: too few clients outlived a leader");
@@ -272,15 +275,15 @@ fn writes_come(fleet: &Fleet, clients: &Clients, when: &str) {
     assert!(come.is_some(), "no writes within {RECOVERY:?} {when}\n{}", fleet.describe());
 }
 
-/// Returns `Some` if all members run, follow the same leader and have applied nearly all chosen
-/// slots.
+/// Returns `Some` if all members are running, follow the same leader and have applied nearly all
+/// chosen slots.
 fn replicated(fleet: &Fleet) -> Option<()> {
     let statuses = fleet.statuses();
     let leader = fleet.leader()?;
     let members: BTreeSet<u32> = leader.configuration.members.iter().map(|m| m.id).collect();
     let chosen = statuses.values().map(|status| status.chosen_slot).max()?;
-    // Clients are still writing, and the statuses of the nodes were not read at the same moment. So
-    // allow a lag of some slots.
+    // Clients are still writing, and the statuses were not read at the same instant, so allow some
+    // lag.
     let close = |status: &api::status::NodeStatus| {
         status.leader == Some(leader.id) && status.applied_slot + 200 >= chosen
     };
@@ -292,7 +295,7 @@ fn replicated(fleet: &Fleet) -> Option<()> {
 /// Writes a few keys first, because nodes publish hashes only at some slots.
 fn equal_states(fleet: &Fleet) -> usize {
     let mut client = Client::new(fleet.target(), 0);
-    fleet.eventually("a slot whose state hash all publish", || {
+    fleet.eventually("a slot whose state hash all nodes publish", || {
         for _ in 0..20 {
             fleet.runtime.block_on(client.call(&[b"SET", b"more", b"x"]));
         }
@@ -304,8 +307,8 @@ fn equal_states(fleet: &Fleet) -> usize {
     })
 }
 
-/// Checks that the checker rejects falsified versions of the history. A checker that accepts them
-/// would not find errors of the cluster either.
+/// Checks that the checker rejects falsified versions of the history. A checker that accepted them
+/// would also miss real bugs.
 fn lies_are_found(history: &History) {
     for lie in &LIES {
         match lie.verdict(history, LIMITS) {
@@ -320,13 +323,13 @@ fn lies_are_found(history: &History) {
 fn meddling_is_found(fleet: &Fleet, shared: &Shared, target: &Target, history: History) {
     let object = judge::one_that_is_there(&history);
     let key = object.operations[0].key.clone();
-    // Use a long timeout. No more faults are injected, so each answer will arrive.
+    // Use a long timeout. No more faults are injected, so every reply will arrive.
     let patient = Target { patience: fleet::SOON, ..target.clone() };
     let mut meddler = Client::new(patient, 0);
     let mut object = object;
     fleet.runtime.block_on(async {
-        let mut deleted = CommandResult::Refused("not asked yet".to_owned());
-        // A node that does not lead may refuse the command. Repeat it until the client has found
+        let mut deleted = CommandResult::Refused("not sent yet".to_owned());
+        // A node that is not the leader may reject the command. Retry until the client has found
         // the leader.
         for _ in 0..HOSTS {
             if matches!(deleted, CommandResult::Refused(_)) {
@@ -339,7 +342,7 @@ fn meddling_is_found(fleet: &Fleet, shared: &Shared, target: &Target, history: H
     let verdict = linearizable(&object, Limits { ok_min: 1, ..LIMITS });
     assert!(
         matches!(verdict, Verdict::Violated(_)),
-        "the checker accepts that {key:?} has disappeared: {verdict}"
+        "the checker accepted the disappearance of {key:?}: {verdict}"
     );
 }
 

@@ -1,7 +1,7 @@
-//! Tests one cluster on unusual hosts: login profiles that print text and read from stdin, other
-//! login shells, disks that are mounted at the data folder, folders that cannot be used, two names
-//! for one machine, and new addresses for all hosts, also of IPv6. One test covers all of this,
-//! because each start of a cluster takes long.
+//! Tests one cluster on unusual hosts: login profiles that print text and read stdin, other login
+//! shells, disks mounted at the data directory, unusable directories, two names for one machine,
+//! and new addresses for all hosts, including IPv6. One test covers all of this, because starting a
+//! cluster is slow.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,8 +11,8 @@ use crate::lab_site::{HEALTHY, Said, Site};
 use crate::skipped;
 use test_support::wait::blocking::eventually;
 
-/// A login profile that disturbs commands in every way that we know. Its last command continues in
-/// the background and keeps the output open.
+/// A login profile that interferes with commands in every way we know of. It also leaves a
+/// background process that keeps the output open.
 const PROFILE: &str = "echo welcome; echo to stderr >&2; read answer; cd /; umask 077\n\
     alias sh=false; export LC_ALL=tr_TR.UTF-8 PATH=/nonexistent CDPATH=/usr; set -u\n\
     trap 'echo bye' EXIT; /bin/sleep 3 & printf 'no line break'\n";
@@ -43,8 +43,8 @@ fn cluster_works_on_unusual_hosts() {
         .says("n2: it's 0022")
         .says("n3: it's 0022");
 
-    // Some folders cannot be used, and the inventory has two names for one machine. `check` must
-    // report all of this, and `up` must be refused before its first step.
+    // Some directories are unusable, and the inventory has two names for one machine. `check` must
+    // report all of this, and `up` must fail before its first step.
     on("n2", "mount -o remount,bind,noexec /opt");
     on("n3", "mkdir -p /var/lib/paxos; mount -t tmpfs -o size=512m,mode=755 disk /var/lib/paxos");
     on("n3", "mkdir -m 700 /var/lib/paxos/lost+found; mount -o remount,ro /var/lib/paxos");
@@ -52,10 +52,10 @@ fn cluster_works_on_unusual_hosts() {
     let twice = renamed(&site, "twice.toml", &[("n1", "n2", 31)]);
     let said = site.ctl(&twice, &["check"]).expect(4);
     let said = said.says("/opt is mounted with the option `noexec`").says("with the option `ro`");
-    said.says("lead to the same machine");
+    said.says("refer to the same machine");
     site.ctl(inventory, &["up"]).expect(4).says("error[REMOTE] n2").says("`noexec`");
     on("n2", "mount -o remount,bind,exec /opt");
-    site.ctl(&twice, &["up"]).expect(7).says("lead to the same machine");
+    site.ctl(&twice, &["up"]).expect(7).says("refer to the same machine");
     site.ctl(inventory, &["up"]).expect(4).says("error[REMOTE] n3").says("`ro`");
     on("n3", "mount -o remount,rw /var/lib/paxos");
     let in_memory = "data_dir /var/lib/paxos is in memory";
@@ -72,12 +72,12 @@ fn cluster_works_on_unusual_hosts() {
     site.ctl(inventory, &["call", "SET", "k", "kept"]).expect(0);
     site.ctl(inventory, &["logs", "--lines", "3"]).expect(0).says("n1");
 
-    // So far, the clients of this cluster need no password. A user does not change this.
+    // So far, this cluster's clients need no password. Adding a user does not change that.
     let said = site.ctl(inventory, &["user", "add", "app"]).expect(0);
     let password = said.says("this cluster is open").stdout.trim().to_owned();
     site.ctl(inventory, &["status"]).expect(0).says("clients=open");
 
-    // All hosts get new addresses while the cluster is down, and clients must now log in.
+    // All hosts get new addresses while the cluster is down, and clients must now authenticate.
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
     let new = [("n1", "n1", 41), ("n2", "n2", 41), ("n3", "n3", 41)];
     for (host, _, offset) in new {
@@ -99,7 +99,7 @@ fn cluster_works_on_unusual_hosts() {
 
     hosts_move_to_ipv6(&site, &moved_inventory, &password);
 
-    // A folder where a disk is mounted cannot be removed, so only its content is removed.
+    // A mount point cannot be removed, so only its contents are.
     site.ctl(&moved_inventory, &["destroy", "--yes-destroy", &name]).expect(0);
     assert_eq!(on("n3", "ls -A /var/lib/paxos"), "lost+found\n");
 }
@@ -122,12 +122,13 @@ fn hosts_move_to_ipv6(site: &Site, inventory: &Path, password: &str) {
         site.lab.output(host, &format!("ip address add {address}/64 dev eth0 nodad")).unwrap();
         ipv6 = ipv6.replace(&name, &format!("{name}\nadvertise = \"{address}\""));
     }
-    // While the former addresses work, a node moves with one restart, in both directions.
+    // While the old addresses still work, a node changes its address with one restart, in either
+    // direction.
     for text in [&ipv6, &ipv4] {
         fs::write(inventory, text).unwrap();
         site.ctl(inventory, &["up", "-n", "n1", "--yes"]).expect(0).says("The quorum is kept");
     }
-    // Then the nodes no longer reach each other by IPv4.
+    // Now block IPv4 between the nodes.
     for host in hosts {
         let rule = "type filter hook output priority 0; tcp dport 7380 reject with tcp reset;";
         site.lab

@@ -1,4 +1,4 @@
-//! What operators do after older copies of data folders were put back.
+//! Tests how operators recover after data directories were restored from stale copies.
 
 use std::path::PathBuf;
 
@@ -60,14 +60,14 @@ impl Cluster {
         self.site.write_keys("n2", "a", 100);
         self.put_copy_back("n1");
         self.site.start_node("n1");
-        self.site.until_said(&self.inventory, 5, &["n1 does not count, because"]);
+        self.site.until_said(&self.inventory, 5, &["n1 does not count toward the quorum, because"]);
         self.ctl("start -n n3").expect(0);
 
         let said = self.ctl("status").expect(12).says("can lose 0 more");
         assert_eq!(said.suggested(), ["member rebuild n1"]);
         assert_eq!(said.stdout.matches("member rebuild").count(), 1);
         self.ctl("stop -n n3 --yes").expect(7);
-        self.ctl("logs -n n1").says("a restart does not help");
+        self.ctl("logs -n n1").says("not restarting, because that would not help");
         for command in ["start", "up"] {
             assert_ne!(self.ctl(command).says("n1 is fenced").code, 0);
         }
@@ -88,13 +88,17 @@ impl Cluster {
         self.put_copy_back("n1");
         self.put_copy_back("n3");
         self.ctl("start").says("is fenced");
-        self.site.until_said(&self.inventory, 5, &["too few voters can start", "recover` starts"]);
+        self.site.until_said(
+            &self.inventory,
+            5,
+            &["too few voters can start", "recover` to start"],
+        );
         self.ctl("stop --all --yes").expect(0);
-        self.ctl("recover --yes --accept-data-loss NAME").expect(0).says("may be an older copy");
+        self.ctl("recover --yes --accept-data-loss NAME").expect(0).says("may be stale");
         self.expect_keys(200);
     }
 
-    /// The only witness n2 is away while n1 and n3 choose other values for its slots.
+    /// The only witness, n2, is down while n1 and n3 choose different values for its slots.
     fn operator_chooses_one_of_two_histories(&self) {
         self.ctl("stop -n n3 --yes").expect(0);
         self.copy_folder("n1");
@@ -107,7 +111,7 @@ impl Cluster {
         self.site.until_said(
             &self.inventory,
             5,
-            &["n1 has run on an older copy", "recover --from NODE"],
+            &["n1 ran on a stale disk", "recover --from NODE"],
         );
 
         self.ctl("stop --all --yes").expect(0);
@@ -116,7 +120,7 @@ impl Cluster {
         self.ctl("recover --yes --from n3 --out other.paxos").expect(2).says("(350 keys)");
         // n2 may have accepted a later slot from n3 before it stopped. Its log then has a gap.
         let recover = "recover --yes --from n2 --accept-data-loss NAME --accept-damage";
-        self.ctl(recover).expect(0).says("leaves out n1, n3");
+        self.ctl(recover).expect(0).says("excludes n1, n3");
         assert_eq!(self.ctl("call KEYS c*").stdout.lines().count(), 100);
         assert_eq!(self.ctl("call EXISTS d0").stdout.trim(), "0");
     }

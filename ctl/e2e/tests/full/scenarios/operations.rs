@@ -1,5 +1,5 @@
-//! Tests how `paxosctl` handles problems: failed steps, a killed tool, locks, lost disks, and
-//! commands for the wrong cluster. A number in the name of a test is the row in
+//! Tests how `paxosctl` handles problems: failed steps, being killed, locks, lost disks, and
+//! commands sent to the wrong cluster. A number in a test name refers to a row in
 //! `ctl/e2e/pitfalls.md`.
 
 use std::fs;
@@ -23,20 +23,20 @@ use test_support::wait::blocking::eventually;
 fn pitfall_89_failed_step_is_reported_with_its_host() {
     let Some(site) = Site::new("failed", 3) else { return };
     let inventory = &site.open_inventory();
-    // Create a file at the path of n2's deploy folder, so that the folder cannot be created.
+    // Create a file at the path of n2's deploy directory, so that the directory cannot be created.
     site.lab.output("n2", "mkdir -p /opt && touch /opt/paxos").unwrap();
     let said = site.ctl(inventory, &["up"]).expect(4);
     assert!(said.stderr.contains("error[REMOTE] n2:"), "{}", said.stderr);
     site.lab.output("n2", "rm /opt/paxos").unwrap();
 
-    // Another program uses the node's port, so the node exits with a message. The command must show
+    // Another process uses the node's port, so the node exits with a message. The command must show
     // this message.
     if site.lab.run("n3", "command -v python3").unwrap().status.success() {
         let holder = "setsid python3 -c 'import socket, time; s = socket.socket(); \
                       s.bind((\"\", 7380)); s.listen(); time.sleep(3600)' \
                       >/dev/null 2>&1 </dev/null &";
         site.lab.output("n3", holder).unwrap();
-        eventually("a port that is taken", || {
+        eventually("the port is in use", || {
             let said = site.ctl(inventory, &["check", "-n", "n3"]);
             said.stdout.contains("7380 is used by").then_some(())
         });
@@ -46,7 +46,7 @@ fn pitfall_89_failed_step_is_reported_with_its_host() {
         said.says("the completed steps stay in effect").says("the same command");
         site.lab.output("n3", "kill $(pidof python3)").unwrap();
     } else {
-        crate::skipped("a taken port, as there is no python3 to take it");
+        crate::skipped("a port in use, because python3 is not installed");
     }
     site.ctl(inventory, &["up"]).expect(0);
     site.ctl(inventory, &HEALTHY).expect(0);
@@ -73,13 +73,13 @@ fn pitfall_92_lock_names_its_holder_and_expires() {
     site.ctl(inventory, &["debug", "lock", "release", "--yes"]).expect(0);
     site.ctl(inventory, &["debug", "audit"]).expect(0).says("lock release (of ann@desk");
 
-    // The file of a command that has ended does not block other operators.
+    // A lock file left by a command that has exited does not block other operators.
     drop(site.hold_lock("n3"));
     site.ctl(inventory, &["up"]).expect(0);
 }
 
-/// The laptop of an operator falls asleep during a command. The hosts must free the lock by themselves,
-/// and the command must change nothing after it wakes up.
+/// The operator's laptop goes to sleep during a command. The hosts must release the lock
+/// automatically, and the command must change nothing after it wakes up.
 #[test]
 #[ignore = "needs root"]
 fn pitfall_92_lock_of_a_silent_operator_expires() {
@@ -96,8 +96,8 @@ fn pitfall_92_lock_of_a_silent_operator_expires() {
     site.ctl(inventory, &["up"]).expect(0).says("No changes");
 }
 
-/// Two runs start at the same time, but must not overlap. One does the work. The other is refused
-/// or finds nothing to do.
+/// Two runs start at the same time, but must not overlap. One does the work. The other fails or
+/// finds nothing to do.
 #[test]
 #[ignore = "needs root"]
 fn pitfall_95_two_runs_never_overlap() {
@@ -118,7 +118,8 @@ fn pitfall_95_two_runs_never_overlap() {
     }
 }
 
-/// After Ctrl-C, `paxosctl` finishes the current step, releases the lock and says how to continue.
+/// After Ctrl-C, `paxosctl` finishes the current step, releases the lock and explains how to
+/// continue.
 #[test]
 #[ignore = "needs root"]
 fn ctrl_c_finishes_the_current_step_and_releases_the_lock() {
@@ -161,14 +162,14 @@ fn pitfall_94_secrets_appear_in_no_output() {
         said += &answer.stdout;
         said += &answer.stderr;
     }
-    assert!(said.contains("OK"), "the command went through: {said}");
+    assert!(said.contains("OK"), "the command succeeded: {said}");
     assert!(!said.contains(&password), "the output contains the password");
     let files = "cat /opt/paxos/*.ndjson /opt/paxos/*.toml; \
                  find /var/lib/paxos/trace -type f -exec cat {} +; cat /proc/[0-9]*/cmdline";
     let found = site.lab.run("n1", files).unwrap();
     let found = String::from_utf8_lossy(&found.stdout);
     assert!(found.contains("paxos-node"), "the search must find something");
-    assert!(!found.contains(&password), "the host has the password");
+    assert!(!found.contains(&password), "the password was found on the host");
 }
 
 /// Two clusters share a host. Wiping one must not affect the other.
@@ -195,17 +196,17 @@ fn pitfall_52_only_our_own_processes_and_data_are_touched() {
     assert_eq!(site.lab.processes("n1", "paxos-node").unwrap().len(), 1);
     assert_eq!(site.ctl(second, &["call", "GET", "k"]).expect(0).stdout, "kept\n");
     let left = site.lab.run("n1", "ls -A /var/lib/paxos 2>/dev/null").unwrap();
-    assert!(left.stdout.is_empty(), "the first one's data is gone");
+    assert!(left.stdout.is_empty(), "the first cluster's data is gone");
 
-    // The state of the first cluster is now a copy of the other one's. The other node must not be
-    // stopped.
+    // Overwrite the first cluster's state file with the second's. Stopping the first cluster must
+    // not stop the second cluster's node.
     site.lab.output("n1", "cp /opt/paxos-second/state.json /opt/paxos").unwrap();
     site.ctl(first, &["stop", "--all", "--yes"]).expect(0);
     assert_eq!(site.lab.processes("n1", "paxos-node").unwrap().len(), 1);
 }
 
-/// An operator may send a command to the wrong cluster by mistake. Commands that would cost the
-/// quorum or data must be refused with the reason.
+/// An operator may send a command to the wrong cluster by mistake. A command that would lose the
+/// quorum or data must be rejected with an explanation.
 #[test]
 #[ignore = "needs root"]
 fn pitfall_97_command_that_costs_quorum_or_data_is_refused() {
@@ -221,35 +222,36 @@ fn pitfall_97_command_that_costs_quorum_or_data_is_refused() {
     site.ctl(inventory, &["destroy", "--yes-destroy", "other"]).expect(2);
     site.ctl(inventory, &["destroy", "-n", "n1", "--yes-destroy", &name]).expect(7);
     site.ctl(inventory, &["stop", "-n", "n9", "--yes"]).expect(2).says("n9");
-    // A label may select all hosts without the knowledge of the operator.
+    // A label may select all hosts without the operator realizing it.
     let labelled = site.lab.dir().join("labelled.toml");
     let text = fs::read_to_string(inventory).unwrap();
     fs::write(&labelled, text.replace("[[host]]", "[[host]]\nlabels.rack = \"r1\"")).unwrap();
     let said = site.ctl(&labelled, &["stop", "-l", "rack=r1", "--yes"]).expect(7);
     said.says("leaves 0 caught-up voters of 3").says("--accept-quorum-loss");
 
-    // One of three nodes may be stopped. Stopping a second one is refused, because two nodes must
-    // run.
+    // One of three nodes may be stopped. Stopping a second one is rejected, because the quorum
+    // needs two.
     site.ctl(inventory, &["stop", "-n", "n1", "--yes"]).expect(0);
     let said = site.ctl(inventory, &["stop", "-n", "n2", "--yes"]).expect(7);
     said.says("n1 is down; stopping n2 leaves 1 caught-up voter of 3, but a quorum needs 2");
-    // The plan is made again under the operator lock. So the check must be a part of the plan, and
-    // not only come before the question to the operator.
+    // The plan is recomputed under the operator lock, so the quorum check must be part of planning,
+    // and not just run before the confirmation prompt.
     site.ctl(inventory, &["stop", "-n", "n2", "--dry-run"]).expect(7);
-    // A setting has changed, so `up` has to restart n2. This is refused, because n1 is down. If all
-    // nodes crash again and again, only `stop --all` helps, so the hint must name it.
+    // A setting changed, so `up` has to restart n2, which is rejected because n1 is down. If all
+    // nodes are in a crash loop, only `stop --all` helps, so the hint must mention it.
     fs::write(site.path("patient.toml"), fs::read_to_string(PATIENT).unwrap() + "hold_ms = 4000\n")
         .unwrap();
     site.ctl(inventory, &["up", "-n", "n2"]).expect(7).says(" stop --all` first");
 
-    // n1 has lost its data, and with it its promises. `up` must refuse to format the disk again.
+    // n1 has lost its data, and with it its promises. `up` must refuse to reformat the disk.
     site.lab.output("n1", "rm -rf /var/lib/paxos").unwrap();
     let said = site.ctl(inventory, &["up"]).expect(7);
     said.says("error[GUARD] n1").says("member rebuild n1");
     assert_eq!(site.ctl(inventory, &["call", "GET", "k"]).expect(0).stdout, "v\n");
 }
 
-/// n2 hears the leader, but cannot connect to any node. It does not lag, because no client writes.
+/// n2 receives messages from the leader, but cannot connect to any node. It does not lag, because
+/// no client is writing.
 #[test]
 #[ignore = "needs root"]
 fn voter_that_cannot_send_does_not_count_towards_the_quorum() {
@@ -261,7 +263,8 @@ fn voter_that_cannot_send_does_not_count_towards_the_quorum() {
     site.lab.output("n2", &format!("nft 'table ip mute {{ chain out {{ {rule} }}; }}'")).unwrap();
     eventually("a degraded cluster", || {
         let said = site.ctl(inventory, &["status"]).stdout;
-        (said.contains("degraded") && said.contains("n2 runs, but reaches no other")).then_some(())
+        (said.contains("degraded") && said.contains("n2 is running, but cannot reach any other"))
+            .then_some(())
     });
     let said = site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(7);
     said.says("n2 has no contact with the leader; stopping n3 leaves 1 caught-up voter of 3");
@@ -279,7 +282,7 @@ fn unreadable_host_blocks_only_commands_that_select_it() {
     let inventory = &site.open_inventory();
     site.ctl(inventory, &["up"]).expect(0);
     site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(0);
-    // `paxosctl` cannot read the facts of n2, because one of its files is a folder.
+    // `paxosctl` cannot read the facts of n2, because one of its files is a directory.
     let spoil = "cd /opt/paxos && rm members.toml && mkdir members.toml";
     site.lab.output("n2", spoil).unwrap();
     site.ctl(inventory, &["start", "-n", "n3"]).expect(0).says("Plan: start 1 node");
@@ -302,8 +305,8 @@ fn unreadable_host_blocks_only_commands_that_select_it() {
     said.says("n3  start the node").says("done, except on n2");
 }
 
-/// PITFALLS 96: `up` must compare the running program with the release, not only the files. If a
-/// new release does not run, the node must return to its old release.
+/// PITFALLS 96: `up` must compare the running process with the release, not just the files. If a
+/// new release fails to start, the node must roll back to its previous release.
 #[test]
 #[ignore = "needs root"]
 fn a_new_release_replaces_the_running_one_node_by_node() {
@@ -316,31 +319,31 @@ fn a_new_release_replaces_the_running_one_node_by_node() {
     site.ctl(inventory, &HEALTHY).expect(0);
     site.ctl(inventory, &["up", "--dry-run"])
         .expect(0)
-        .says("3 nodes to restart, 1 leader transfer. The quorum is kept");
+        .says("3 nodes to restart, 1 leadership transfer. The quorum is kept");
     site.ctl(inventory, &["up"]).expect(0);
     site.ctl(inventory, &["up"]).expect(0).says("No changes");
     assert_eq!(site.ctl(inventory, &["call", "GET", "k"]).expect(0).stdout, "v\n");
     interrupted_rollback_is_the_next_step(site, inventory);
     plan_promises_no_restart_that_the_guard_refuses(site, inventory);
 
-    // PITFALLS 67: a command in the log may crash all nodes, again after each restart. Although no
-    // node runs then, `up` must be able to install a fixed release on the existing data.
+    // PITFALLS 67: a command in the log may crash all nodes, and do so again on every restart. Even
+    // with no node running, `up` must be able to install a fixed release on the existing data.
     for host in site.lab.host_names() {
         site.kill_node(&host);
     }
-    release.build("a build that can carry it out");
+    release.build("a build that fixes the crash");
     site.ctl(inventory, &["up"]).expect(0);
     site.ctl(inventory, &HEALTHY).expect(0);
     assert_eq!(site.ctl(inventory, &["call", "GET", "k"]).expect(0).stdout, "v\n");
 
-    // Install a program that answers `--version` but does not run. The first node must return to
-    // its old release, the other nodes must not be changed, and the cluster must serve clients all
-    // the time.
+    // Install a binary that handles `--version` but fails to start. The first node must roll back
+    // to its previous release, the other nodes must not be changed, and the cluster must keep
+    // serving clients.
     if release.build_one_that_does_not_run().is_none() {
         return;
     }
     let said = site.ctl(inventory, &["up"]).expect(9);
-    assert!(said.stderr.contains("went back to"), "{}", said.stderr);
+    assert!(said.stderr.contains("rolled back to"), "{}", said.stderr);
     assert_eq!(said.stderr.matches("command again").count(), 1, "{}", said.stderr);
     assert!(
         said.stderr.contains("I will not run"),
@@ -355,7 +358,7 @@ fn interrupted_rollback_is_the_next_step(site: &Site, inventory: &Path) {
     let said =
         site.ctrl_c_at(inventory, &["rollback", "--yes", "--settle=10m"], " started ").expect(9);
     assert_eq!(said.suggested(), ["rollback"], "{said:?}");
-    let said = site.ctl(inventory, &HEALTHY).expect(0).says("`rollback` has begun, but has not");
+    let said = site.ctl(inventory, &HEALTHY).expect(0).says("`rollback` started but has not");
     // On a busy machine, hints about slow disks may follow.
     assert_eq!(said.suggested()[0], "rollback", "{said:?}");
     site.ctl(inventory, &["rollback", "--yes"]).expect(0);
@@ -365,32 +368,33 @@ fn interrupted_rollback_is_the_next_step(site: &Site, inventory: &Path) {
 fn plan_promises_no_restart_that_the_guard_refuses(site: &Site, inventory: &Path) {
     site.kill_node("n2");
     let said = site.ctl(inventory, &["restart", "-n", "n1", "--yes"]).expect(7);
-    let said = said.says("This is not possible now: n2 is down; stopping n1 leaves 1");
-    said.says("did not stop nodes, to keep the quorum").never_says("The quorum is kept");
+    let said = said.says("This is not currently possible: n2 is down; stopping n1 leaves 1");
+    said.says("cannot stop nodes without losing the quorum").never_says("The quorum is kept");
     // This plan starts n2 before it restarts the others.
     site.ctl(inventory, &["restart", "--dry-run"]).expect(0).says("The quorum is kept");
 }
 
-/// If a host is dead, `status` must still answer quickly, and say that one node did not answer.
+/// If a host is dead, `status` must still finish quickly, and report that one node is not
+/// responding.
 #[test]
 #[ignore = "needs root"]
 fn status_answers_with_a_dead_host() {
     let Some(site) = Site::new("dead", 3) else { return };
     let inventory = &site.open_inventory();
     site.ctl(inventory, &["up"]).expect(0);
-    // `up` has left an ssh process in the background, which holds the connection to n3. This
-    // process must not keep the output of `status` open after `status` has ended.
+    // `up` left an ssh process in the background that holds the connection to n3. That process must
+    // not keep the output of `status` open after `status` exits.
     site.cut("n3");
     let (mut ours, theirs) = UnixStream::pair().unwrap();
     let [stdout, stderr] = [theirs.try_clone().unwrap(), theirs].map(OwnedFd::from);
     site.command(inventory, &["status"]).stdout(stdout).stderr(stderr).status().unwrap();
     ours.set_nonblocking(true).unwrap();
     let mut said = String::new();
-    ours.read_to_string(&mut said).expect("it ends with the command");
+    ours.read_to_string(&mut said).expect("the output is closed when the command exits");
     // `status` prints one of two messages about n3. It prints the second one if the leader heard
     // from n3 a moment ago: n3 is then known to be alive, although this machine cannot reach it.
     let is_partial = |said: &str| {
-        ["1 node did not answer", "1 node not readable from here"].iter().any(|t| said.contains(t))
+        ["1 node not responding", "1 node not readable from here"].iter().any(|t| said.contains(t))
     };
     assert!(is_partial(&said), "{said}");
     site.heal("n3");
@@ -402,7 +406,9 @@ fn status_answers_with_a_dead_host() {
     assert!([12, 5].contains(&said.code), "{said:?}");
     assert!(is_partial(&said.stdout), "{}", said.stdout);
     assert!(took < Duration::from_secs(60), "`status` took {took:?}");
-    eventually("the others serve", || (site.ctl(inventory, &["status"]).code == 12).then_some(()));
+    eventually("the other nodes serve requests", || {
+        (site.ctl(inventory, &["status"]).code == 12).then_some(())
+    });
     site.ctl(inventory, &["up"]).expect(3).says("error[SSH] n3");
     // After n3 is switched on, its host may start the node before `up` does. `up` must succeed in
     // both cases.
@@ -432,13 +438,13 @@ fn outdated_saved_plan_is_refused() {
     site.ctl(inventory, &["up"]).expect(3).says("--skip-unreachable");
     let said = site.ctl(inventory, &["up", "--skip-unreachable"]).expect(9);
     said.says("error[PARTLY]").says("error[SSH] n3");
-    eventually("two of three serve", || {
+    eventually("two of three nodes serve requests", || {
         (site.ctl(inventory, &["status"]).code == 12).then_some(())
     });
 }
 
 /// A value in an inventory could make ssh run a command on this machine. Such an inventory must be
-/// refused before any connection is made.
+/// rejected before any connection is made.
 #[test]
 #[ignore = "needs root"]
 fn an_inventory_cannot_run_code() {

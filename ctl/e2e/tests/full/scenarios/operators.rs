@@ -1,5 +1,5 @@
-//! Two operators work with one cluster on lab hosts, and open its status page. The decisions have
-//! their own tests in `deploy/tests/operators.rs`.
+//! Tests two operators who share a cluster on lab hosts and open its status page. The decision
+//! logic is tested in `deploy/tests/operators.rs`.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -31,7 +31,7 @@ fn operators_reach_the_page_and_do_not_undo_each_other() {
 }
 
 impl Team {
-    /// As after the install of README, clients need a password, and `scrape_from` is empty.
+    /// As after the installation in the README, clients need a password and `scrape_from` is empty.
     fn new() -> Option<Team> {
         let site = Site::new("team", 3)?;
         let text = fs::read_to_string(site.open_inventory()).unwrap();
@@ -92,7 +92,7 @@ impl Team {
         assert!(get_cluster(&page).unwrap().starts_with("HTTP/1.1 200"));
     }
 
-    /// `older` lacks the line `scrape_from` that Ann has added.
+    /// `older` is missing the `scrape_from` line that Ann added.
     fn outdated_inventory_changes_nothing(&self, older: &Path) {
         let bob = |args: &[&str]| self.ctl("bob", older, args);
         let page = || get_cluster(&format!("{}:7381", self.site.address("n1"))).unwrap();
@@ -111,13 +111,13 @@ impl Team {
     }
 }
 
-/// Returns the line on stderr that begins with `start`.
+/// Returns the line on stderr that starts with `start`.
 fn printed<'a>(said: &'a Said, start: &str) -> &'a str {
     let line = said.stderr.lines().map(str::trim).find(|line| line.starts_with(start));
     line.unwrap_or_else(|| panic!("no `{start}` in:\n{}", said.stderr))
 }
 
-/// Requests the data of the status page. Returns the answer with its head.
+/// Requests the status page's data. Returns the response, including its headers.
 fn get_cluster(address: &str) -> std::io::Result<String> {
     let mut stream = TcpStream::connect(address)?;
     write!(stream, "GET /cluster HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;
@@ -125,12 +125,12 @@ fn get_cluster(address: &str) -> std::io::Result<String> {
     stream.read_to_string(&mut answer).map(|_| answer)
 }
 
-/// Runs the ssh command that `up` has printed, and reads the page at the printed address.
+/// Runs the ssh command that `up` printed, and reads the page at the printed address.
 fn read_through_tunnel(said: &Said) {
     let address = printed(said, "status page: ").split('/').nth(2).unwrap();
     let script = format!("exec {}", printed(said, "ssh "));
     let mut ssh = Command::new("sh").args(["-c", &script]).stdin(Stdio::null()).spawn().unwrap();
-    let answer = eventually("an answer through the tunnel", || {
+    let answer = eventually("a response through the tunnel", || {
         assert!(ssh.try_wait().unwrap().is_none(), "{script}");
         get_cluster(address).ok()
     });

@@ -1,5 +1,6 @@
-//! Packs the programs under test with `make dist`, installs each package in an empty environment,
-//! and runs it there. `cargo xtask test-dist` runs these tests with the optimised programs of both processors.
+//! Packages the binaries under test with `make dist`, installs each package in an empty
+//! environment, and runs it there. `cargo xtask test-dist` runs these tests with optimized binaries
+//! for both architectures.
 
 mod emulation;
 
@@ -14,8 +15,8 @@ use crate::skipped;
 use e2e::binaries::{node_that_can_break_rules, static_programs};
 use emulation::Emulation;
 
-/// Copies the programs under test to `folder/programs/ARCH`. Returns the other processor, if there
-/// are programs for it.
+/// Copies the binaries under test to `programs/ARCH` in `folder`. Returns the other architecture,
+/// if there are binaries for it.
 fn copy_programs(folder: &Path) -> Option<String> {
     let to = format!("{}/programs", folder.display());
     let own = static_programs().display().to_string();
@@ -46,8 +47,8 @@ fn sh(command: &str) -> String {
     out
 }
 
-/// Runs a cluster for a moment. `run` is a command line that ends with `paxosctl run`. Exit code 11
-/// is allowed: on a busy machine, the cluster may execute too few writes for a verdict.
+/// Runs a cluster briefly. `run` is a command line that ends with `paxosctl run`. Exit code 11 is
+/// allowed: on a busy machine, the cluster may execute too few writes for a verdict.
 #[track_caller]
 fn check(run: &str) {
     let port = free_base_port();
@@ -85,7 +86,7 @@ fn each_package_works_in_an_empty_environment() {
         "Rust standard library",
         "Tokio Contributors",
     ] {
-        assert!(notices.contains(words), "the notices lack {words}");
+        assert!(notices.contains(words), "the notices are missing {words}");
     }
     let has_notices = |file: &str| sh(&format!("cd {at} && cmp dist/NOTICES.txt {file}"));
 
@@ -99,8 +100,8 @@ fn each_package_works_in_an_empty_environment() {
     if !may_mount.is_ok_and(|status| status.success()) {
         return skipped("`unshare --mount` is not permitted");
     }
-    // Returns the beginning of a command line that runs a program with `root` as its root folder.
-    // So the program finds only the files of the package. The mounts disappear when it ends.
+    // Returns a command prefix that runs a binary chrooted to `root`, so that it finds only the
+    // package's files. The mounts disappear when it exits.
     let inside = |root: &str| {
         sh(&format!("mkdir -p {root}/proc {root}/dev"));
         format!(
@@ -161,7 +162,7 @@ fn shipped_crate_without_a_notice_is_an_error() {
     Said::of(notices.output().unwrap()).expect(0).says("Copyright Ann");
 }
 
-/// With `cargo xtask test-dist`, the host that joins has the other processor.
+/// With `cargo xtask test-dist`, the host that joins has the other architecture.
 #[test]
 #[ignore = "needs root"]
 fn release_has_one_name_on_all_hosts_through_join_update_and_rollback() {
@@ -201,9 +202,9 @@ fn release_has_one_name_on_all_hosts_through_join_update_and_rollback() {
     fs::write(&inventory, three_hosts).unwrap();
     if other.is_some() {
         let said = site.ctl(&inventory, &["member", "add", "n3", "--yes"]);
-        said.says("built without the programs for it").says("make dist");
+        said.says("built without binaries for it").says("make dist");
     }
-    ctl(&["member", "add", "n3", "--yes"]).says("is a voter now");
+    ctl(&["member", "add", "n3", "--yes"]).says("is now a voter");
     hosts_run([&first, &first, &first]);
     ctl(&["up"]).says("No changes");
 

@@ -1,5 +1,6 @@
-//! Hosts with a public `address`, and a private `advertise` that the operator cannot reach. n1 has both
-//! addresses. n2 gets its public packets through NAT. The `address` of n3 is an alias of ssh.
+//! Tests hosts with a public `address`, and a private `advertise` address that the operator cannot
+//! reach. n1 has both addresses. n2 receives its public traffic through NAT. The `address` of n3 is
+//! an ssh alias.
 
 use std::fs;
 use std::path::PathBuf;
@@ -28,7 +29,8 @@ fn commands_reach_nodes_at_their_public_addresses() {
     cloud.ctl(&(HEALTHY.join(" ") + " --no-ssh")).expect(0);
     let said = cloud.ctl("check").never_says("cannot be reached");
     said.says(
-        "n1, n2, n3 (reach): the client port 6379 answers this machine at `address`, but not",
+        "n1, n2, n3 (reach): the client port 6379 is reachable from this machine at `address`, but \
+         not",
     );
 
     // Only the leader serves clients. The others redirect them to its private address.
@@ -49,7 +51,7 @@ fn commands_reach_nodes_at_their_public_addresses() {
     cloud.own_prometheus_reads_all_nodes();
 }
 
-/// Returns an address in the network of the lab, so that no packet leaves this machine.
+/// Returns an address in the lab network, so that no packet leaves this machine.
 fn in_lab(site: &Site, last: u8) -> String {
     let [a, b, c, _] = site.lab.address_of("n1").unwrap().octets();
     format!("{a}.{b}.{c}.{last}")

@@ -1,5 +1,6 @@
-//! Tests that an account of a host gets no root rights through `paxosctl`, even if the operator logs
-//! in to this host as root. An attacker who has taken over the account can replace all its files.
+//! Tests that an account on a host cannot gain root privileges through `paxosctl`, even if the
+//! operator logs in to that host as root. An attacker who has compromised the account can replace
+//! all of its files.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,7 +21,7 @@ fn inventory_of(site: &Site, user: &str) -> PathBuf {
     path
 }
 
-/// Runs the commands that use files of the node. They may fail.
+/// Runs the commands that use the node's files. They may fail.
 fn run_all(site: &Site, inventory: &Path) {
     let commands = [
         "status -o wide",
@@ -46,7 +47,7 @@ const VICTIM: &str = "echo of root only > /opt/victim; chmod 600 /opt/victim";
 #[track_caller]
 fn victim_is_unchanged(site: &Site) {
     let found = site.lab.output("n1", "cat /opt/victim; stat -c '%U %a' /opt/victim").unwrap();
-    assert_eq!(found, "of root only\nroot 600\n", "root has followed a link");
+    assert_eq!(found, "of root only\nroot 600\n", "root followed a symlink");
 }
 
 #[test]
@@ -59,12 +60,16 @@ fn account_of_a_node_gets_no_root_rights_from_an_operator_who_logs_in_as_root() 
     site.ctl(inventory, &["logs", "-f", "--timeout", "30s"]).expect(0).says("nothing is installed");
     site.ctl(inventory, &["up"]).expect(0);
     site.ctl(inventory, &HEALTHY).expect(0);
-    assert_eq!(on("stat -c %U /proc/$(pidof paxos-node)"), "paxos\n", "the node runs as root");
+    assert_eq!(
+        on("stat -c %U /proc/$(pidof paxos-node)"),
+        "paxos\n",
+        "the node must not run as root"
+    );
     as_account(&site, "paxos", "test -z \"$(find /opt/paxos -writable)\"");
     site.ctl(inventory, &["exec", "id -un; pwd"]).says("n1: root\nn1: /root\n");
     site.ctl(inventory, &["exec", "--as-node", "id -un; pwd"]).says("n1: paxos\nn1: /opt/paxos\n");
 
-    // An administrator has restored the data from an archive, without its owner.
+    // An administrator restored the data from an archive without preserving its owner.
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
     on("chown -R root /var/lib/paxos");
     let fix = "chown -hR paxos: /var/lib/paxos";
@@ -74,7 +79,8 @@ fn account_of_a_node_gets_no_root_rights_from_an_operator_who_logs_in_as_root() 
     on(fix);
     site.ctl(inventory, &["start"]).expect(0);
 
-    // The account replaces the files that `paxosctl` reads or writes by links to a file of root.
+    // The account replaces the files that `paxosctl` reads or writes with symlinks to a file that
+    // root owns.
     let links = "cd /var/lib/paxos
         for file in trace/* trace/node.out.1 members.toml backup-unfinished; do ln -sf /opt/victim $file; done";
     as_account(&site, "paxos", links);
@@ -84,7 +90,8 @@ fn account_of_a_node_gets_no_root_rights_from_an_operator_who_logs_in_as_root() 
     victim_is_unchanged(&site);
 }
 
-/// A plain login owns all files of its node. Then another operator logs in to the host as root.
+/// An unprivileged login owns all of its node's files. Then another operator logs in to the host as
+/// root.
 #[test]
 #[ignore = "needs root"]
 fn root_runs_no_program_of_a_plain_login() {
@@ -93,7 +100,7 @@ fn root_runs_no_program_of_a_plain_login() {
     site.lab.output("n1", VICTIM).unwrap();
     site.ctl(of_ops, &["bootstrap"]).expect(0);
     site.ctl(of_ops, &["up"]).expect(0);
-    // Each planted program records the user id under which it runs.
+    // Each planted script records the user id under which it runs.
     let plant = r"cd /opt/paxos
         for program in paxos-host releases/*/paxos-node; do
             printf '#!/bin/sh\nid -u >> /tmp/runs_as\n' > new; chmod 755 new; mv -f new $program
@@ -118,14 +125,14 @@ fn second_bootstrap_follows_no_link_of_the_account() {
     let on = |script: &str| site.lab.output("n1", script).unwrap();
     let key = site.lab.identity_file().with_extension("pub");
     let bootstrap = || site.ctl(inventory, &["bootstrap", "--key", key.to_str().unwrap()]);
-    // Another account has put a backup into the new data folder. The node would load it.
+    // Another account planted a backup in the new data directory. The node would load it.
     on("mkdir -pm 1777 /var/lib/paxos; cd /var/lib/paxos; touch backup-x; chown 4242 backup-x");
     bootstrap().expect(4);
     on("rm /var/lib/paxos/backup-x");
-    // With an access control list, the permissions of the group can stand for any account.
+    // With an access control list, the group permission bits can apply to any account.
     on("chmod g+w /var/lib");
     bootstrap().expect(4).says("chmod go-w /var/lib");
-    assert_eq!(on("ls -A /opt"), "", "a refusal changes nothing");
+    assert_eq!(on("ls -A /opt"), "", "a rejected command changes nothing");
     on("chmod g-w /var/lib");
     bootstrap().expect(0);
     assert_eq!(on("cat /home/paxos/.ssh/authorized_keys"), fs::read_to_string(&key).unwrap());
@@ -134,10 +141,10 @@ fn second_bootstrap_follows_no_link_of_the_account() {
     // A `bootstrap` for the wrong account must leave the node alone.
     let files = "find /opt/paxos -printf '%p %u %m\\n'; cat /mnt/cron/paxos";
     let before = on(files);
-    site.ctl(&inventory_of(&site, "ops"), &["bootstrap"]).expect(4).says("another account");
+    site.ctl(&inventory_of(&site, "ops"), &["bootstrap"]).expect(4).says("an account other than");
     assert_eq!(on(files), before);
 
-    // The account replaces its files by links to files of root.
+    // The account replaces its files with symlinks to files that root owns.
     on("echo old > /root/keys; mkdir /root/folder; chmod 755 /root /root/folder");
     as_account(
         &site,
@@ -160,7 +167,8 @@ fn systemd_follows_no_link_of_the_account() {
     site.ctl(inventory, &["up"]).expect(0);
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
 
-    // systemd opens the files of these keys as root, so they must not be in the folder of the node.
+    // systemd opens the files named by these keys as root, so they must not be in the node's
+    // directory.
     let units = on("cat /etc/systemd/system/paxos-*");
     let keys = ["Path", "Condition", "Standard", "EnvironmentFile", "PIDFile"];
     for line in units.lines().filter(|line| keys.iter().any(|key| line.starts_with(key))) {
@@ -172,7 +180,7 @@ fn systemd_follows_no_link_of_the_account() {
     assert_eq!(on("systemctl is-active 'paxos-*.service'"), "active\n");
     victim_is_unchanged(&site);
 
-    // The folder of the node stays, but the unit does not.
+    // The node's directory remains, but the unit does not.
     site.ctl(inventory, &["destroy", "--yes-destroy", site.lab.name()]).expect(0);
     site.ctl(inventory, &["up"]).expect(0).says("with systemd");
 }

@@ -1,9 +1,10 @@
-//! Breaks off each command that changes hosts, at each of its steps: `paxosctl` is killed, or its ssh
-//! connections are cut. After each break, no node may stay down, `status` must name the right next
-//! step, and acknowledged writes must be there. The same command must then finish the work.
+//! Interrupts each command that changes hosts, at each of its steps, by killing `paxosctl` or
+//! cutting its ssh connections. After each interruption, no node may stay down, `status` must
+//! suggest the right next step, and no acknowledged write may be lost. Rerunning the command must
+//! then finish the work.
 //!
-//! The two kinds of breaks alternate. The full suite breaks every other step. The tests in
-//! [`long_runs`] break all steps, and use more kinds of hosts.
+//! The two kinds of interruption alternate. The full suite interrupts every other step. The tests
+//! in [`long_runs`] interrupt every step, and use more kinds of hosts.
 
 mod bad_releases;
 mod bad_watchers;
@@ -20,7 +21,7 @@ use mixed_hosts::{HostKind, MIXES, MixedHosts};
 use test_support::wait::blocking::eventually;
 
 const FIRST_HOSTS: [&str; 3] = ["n1", "n2", "n3"];
-/// The verbs of `paxosctl` that change hosts.
+/// The `paxosctl` subcommands that change hosts.
 const CHANGING: [&str; 8] =
     ["up", "start", "restart", "rollback", "member", "restore", "recover", "stop"];
 
@@ -82,14 +83,15 @@ fn install_update_and_restart(kinds: &[HostKind], breaks: Breaks) {
     net.restart();
 }
 
-/// After each break, the cluster must have three running voters. The new node must be unable to start
-/// until it is a member, because it would not learn of removals. Its disk must be formatted only once.
+/// After each interruption, the cluster must have three running voters. The new node must be unable
+/// to start until it is a member, because it would not learn of removals. Its disk must be
+/// formatted only once.
 fn replace_a_member(kinds: &[HostKind], breaks: Breaks) {
     let Some(net) = Net::new("swap", kinds, breaks) else { return };
     let hosts = &net.hosts;
     hosts.ctl(&["up"]).expect(0);
     hosts.add_to_inventory("n4");
-    // The new host has the list of members of a former node.
+    // The new host still has the member list of a previous node.
     hosts.on(
         "n4",
         "mkdir -p /opt/paxos; cd /opt/paxos; touch members.toml; chown --reference=. members.toml",
@@ -99,7 +101,7 @@ fn replace_a_member(kinds: &[HostKind], breaks: Breaks) {
     let mut identities = BTreeSet::new();
     net.break_each_step(&replace, 8, || {
         net.writes_go_on();
-        eventually("all voters run", || {
+        eventually("all voters are running", || {
             let voters = net.members(&["voter"]);
             assert!(voters == FIRST_HOSTS || voters == replaced, "{voters:?}");
             voters.iter().all(|host| hosts.site().running_release(host).is_some()).then_some(())
@@ -114,7 +116,7 @@ fn replace_a_member(kinds: &[HostKind], breaks: Breaks) {
         net.status_names("member replace", |_| net.members(&["voter"]) == replaced);
     });
     assert_eq!(identities.len(), 1, "the disk was formatted once");
-    // n1 has left the inventory, so the hosts need a new copy of it.
+    // n1 was removed from the inventory, so the hosts need a new copy of it.
     hosts.ctl(&replace).expect(0).says("the voters do not change");
     hosts.ctl(&replace).expect(0).says("No changes");
     assert_eq!(net.members(&["voter"]), replaced);
@@ -133,14 +135,14 @@ fn restore_and_recover(kinds: &[HostKind], breaks: Breaks) {
     hosts.ctl(&["stop", "--all", "--yes"]).expect(0);
     net.start_new_cluster(&["restore", "saved.paxos", "--set-aside", "--yes"]);
 
-    // Only the disk of n3 remains. It has all writes, because n3 leads.
+    // Only the disk of n3 remains. It has all writes, because n3 is the leader.
     hosts.ctl(&["member", "lead", "n3"]).expect(0);
     net.writes_go_on();
     hosts.ctl(&["stop", "-n", "n1,n2", "--yes", "--accept-quorum-loss"]).expect(0);
     for host in ["n1", "n2"] {
         hosts.on(host, "find /var/lib/paxos /opt/paxos -mindepth 1 -delete");
     }
-    eventually("n3 no longer leads", || {
+    eventually("n3 is no longer the leader", || {
         (hosts.ctl(&["recover", "--dry-run"]).code == 0).then_some(())
     });
     let name = hosts.site().lab.name();
@@ -156,7 +158,7 @@ fn restore_and_recover(kinds: &[HostKind], breaks: Breaks) {
 struct Net {
     hosts: MixedHosts,
     breaks: Breaks,
-    /// The number of acknowledged writes. Each one has added a number to the set `written`.
+    /// The number of acknowledged writes. Each one added a number to the set `written`.
     writes: Cell<usize>,
 }
 
@@ -165,8 +167,8 @@ impl Net {
         Some(Net { hosts: MixedHosts::new(purpose, kinds)?, breaks, writes: Cell::new(0) })
     }
 
-    /// Breaks the command off at each step, and calls `check` after each break. Returns the output of
-    /// the last run, which nothing has disturbed. The command must have at least `steps_min` steps.
+    /// Interrupts the command at each step, and calls `check` after each interruption. Returns the
+    /// output of the last, uninterrupted run. The command must have at least `steps_min` steps.
     fn break_off(&self, args: &[&str], steps_min: usize, mut check: impl FnMut()) -> Said {
         let (site, inventory) = (self.hosts.site(), &self.hosts.releases.inventory);
         let mut count = 0;
@@ -176,7 +178,7 @@ impl Net {
             check();
         });
         let count_min = self.breaks.iter().cycle().take(steps_min).flatten().count();
-        assert!(count >= count_min, "{args:?} had only {count} breaks: {said:?}");
+        assert!(count >= count_min, "{args:?} was interrupted only {count} times: {said:?}");
         said
     }
 
@@ -184,25 +186,26 @@ impl Net {
         self.break_off(args, steps_min, check).expect(0);
     }
 
-    /// Writes once more, and checks that all acknowledged writes are there.
+    /// Writes once more, and checks that all acknowledged writes are present.
     fn writes_go_on(&self) {
         let next = (self.writes.get() + 1).to_string();
         eventually("a write is acknowledged", || {
             (self.hosts.ctl(&["call", "SADD", "written", &next]).code == 0).then_some(())
         });
         self.writes.set(self.writes.get() + 1);
-        let count = eventually("a read is answered", || {
+        let count = eventually("a read succeeds", || {
             Some(self.hosts.ctl(&["call", "SCARD", "written"])).filter(|said| said.code == 0)
         });
         assert_eq!(count.stdout.trim(), next);
     }
 
-    /// Waits until the first changing command in the hints of `status` begins with `command`, or until
-    /// `needs_no_step` returns true. The wait gives the hosts time to finish their last request.
+    /// Waits until the first command that `status` suggests for changing hosts starts with
+    /// `command`, or until `needs_no_step` returns true. The wait gives the hosts time to finish
+    /// their last request.
     #[track_caller]
     fn status_names(&self, command: &str, needs_no_step: impl Fn(&Said) -> bool) {
         let mut last = String::new();
-        eventually(&format!("`status` names `{command}`"), || {
+        eventually(&format!("`status` suggests `{command}`"), || {
             let said = self.hosts.ctl(&["status"]);
             if next_step(&said).is_some_and(|step| step.starts_with(command))
                 || needs_no_step(&said)
@@ -211,7 +214,7 @@ impl Net {
             }
             let hints = said.suggested().join(", ");
             if hints != last {
-                show(&format!("`status` does not name `{command}` yet:\n{}", said.stdout));
+                show(&format!("`status` does not suggest `{command}` yet:\n{}", said.stdout));
                 last = hints;
             }
             None
@@ -241,7 +244,7 @@ impl Net {
         self.writes_go_on();
     }
 
-    /// Also checks that the interrupted runs have left no temporary files.
+    /// Also checks that the interrupted runs left no temporary files.
     fn up_has_nothing_to_do(&self) {
         self.hosts.ctl(&["up"]).expect(0).says("No changes");
         for host in FIRST_HOSTS {
@@ -259,9 +262,10 @@ impl Net {
                 next_step(said).is_none() && releases().len() == 1
             });
         });
-        // A run may have finished its work before the break. Then no former release is left.
-        assert!(said.code == 0 || said.stderr.contains("no former release"), "{said:?}");
-        // Only a confirmed release runs again after a crash.
+        // A run may have finished before it was interrupted. In that case, no previous release is
+        // left.
+        assert!(said.code == 0 || said.stderr.contains("no previous release"), "{said:?}");
+        // Only a confirmed release is restarted after a crash.
         for host in FIRST_HOSTS {
             self.hosts.site().crash_node(host);
         }
@@ -277,8 +281,8 @@ impl Net {
         });
     }
 
-    /// Breaks off `restore` or `recover`. While no host has changed its data, `status` need not know
-    /// of the command. Afterwards, it must name `restore` until the new cluster runs.
+    /// Interrupts `restore` or `recover`. Until a host's data has changed, `status` need not
+    /// mention the command. After that, it must suggest `restore` until the new cluster is running.
     fn start_new_cluster(&self, command: &[&str]) {
         let identities = || FIRST_HOSTS.map(|host| self.identity(host));
         let before = identities();
@@ -287,7 +291,8 @@ impl Net {
                 said.code == 0 || identities() == before
             });
         });
-        // If all nodes were started before the break, another run must not replace their data.
+        // If all nodes were started before the interruption, another run must not replace their
+        // data.
         assert!([0, 7].contains(&said.code), "{said:?}");
         self.hosts.until_healthy();
         self.writes_go_on();
@@ -297,8 +302,8 @@ impl Net {
     }
 }
 
-/// Returns the first command in the hints that would change hosts. A busy machine can cause the advice
-/// to choose another leader, which does not count.
+/// Returns the first suggested command that would change hosts. Ignores the advice to choose
+/// another leader, which a busy machine can trigger.
 fn next_step(said: &Said) -> Option<String> {
     let changes = |command: &String| {
         CHANGING.contains(&command.split(' ').next().unwrap())

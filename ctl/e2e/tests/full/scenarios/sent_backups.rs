@@ -1,5 +1,5 @@
-//! Tests the backups that hosts send, with a real restic, Prometheus and Alertmanager. The table
-//! `[backup]` and the lines that bring the data back are taken from the operations guide.
+//! Tests the scheduled backups that hosts send, with a real restic, Prometheus and Alertmanager.
+//! The `[backup]` table and the restore commands are taken from the operations guide.
 
 mod long_runs;
 
@@ -27,7 +27,7 @@ const VARIABLES: &str = ".config/paxos/backup.env";
 #[ignore = "needs root"]
 fn hosts_send_backups_that_bring_the_data_back() {
     let Some(site) = Site::new("sent", 3) else { return };
-    // Hosts without systemd share this folder with the real machine.
+    // Hosts without systemd share this directory with the real machine.
     let repository = tempfile::tempdir_in("/dev/shm").unwrap();
     let path = repository.path().display();
     let Some(operator) = Operator::new(&site, &format!("RESTIC_REPOSITORY={path}")) else { return };
@@ -38,7 +38,7 @@ fn hosts_send_backups_that_bring_the_data_back() {
     operator.switches_backups_off();
 }
 
-/// An operator with a running cluster. The home folder is the folder of the site.
+/// An operator with a running cluster. The site's directory serves as the home directory.
 struct Operator<'a> {
     site: &'a Site,
     inventory: PathBuf,
@@ -99,7 +99,7 @@ impl<'a> Operator<'a> {
         let (table, nodes) = (block_of_guide("[backup]"), self.nodes());
         self.write_table(&table.replace("\"restic\"", "\"rustic\""));
         self.sh("! paxosctl check").expect(0).says("cannot run rustic");
-        self.sh("paxosctl status").says("no host sends backups");
+        self.sh("paxosctl status").says("no host is sending backups");
 
         self.write_table(&table.replace("\"1h\"", "\"6s\""));
         self.sh("! paxosctl up").expect(0).says("Is there a repository").says("Only n1");
@@ -109,15 +109,15 @@ impl<'a> Operator<'a> {
         self.sh(&format!("set -a; . ~/{VARIABLES}; {create_repository}")).expect(0);
         self.sh("paxosctl up").expect(0).says("-n1.paxos");
         self.sh("HOME=$HOME/colleague paxosctl up").expect(0).says("No changes");
-        assert_eq!(self.nodes(), nodes, "a node has restarted");
+        assert_eq!(self.nodes(), nodes, "a node was restarted");
         let secrets = self.site.lab.output("n2", "stat -c '%U:%G %a' /opt/paxos/backup-env*");
         assert_eq!(secrets.unwrap().trim(), "root:paxos 640");
     }
 
     fn loses_one_host(&self) {
         self.site.lab.switch_off("n1").unwrap();
-        until("the cluster serves", || self.sh("paxosctl call SET city Gouda").code == 0);
-        // The first of these backups may have begun before the write.
+        until("the cluster serves requests", || self.sh("paxosctl call SET city Gouda").code == 0);
+        // The first of these backups may have started before the write.
         for ending in ["-n2.paxos", "-n3.paxos", "-n2.paxos"] {
             until("the next voter sends a backup", || {
                 let (_, page) = exchange(&format!("{}:7381", self.site.address("n2")), "/status");
@@ -184,7 +184,7 @@ impl<'a> Operator<'a> {
         self.write_script("sleep 999 & echo $RESTIC_PASSWORD of $(id -un), $(cat /proc/self/oom_score_adj); exit 7");
         let reason = "exit status: 7: $RESTIC_PASSWORD of paxos, 1000";
         self.sh("! paxosctl up").expect(0).says(reason);
-        until("the children of the command end", || {
+        until("the command's children exit", || {
             self.site.lab.processes("n1", "sleep").unwrap().iter().all(|pid| {
                 !fs::read_to_string(format!("/proc/{pid}/cmdline"))
                     .is_ok_and(|line| line.contains("999"))
@@ -197,7 +197,9 @@ impl<'a> Operator<'a> {
             self.backups().to_string().contains(reason)
         });
         let page = format!("{}:7381", self.site.address("n2"));
-        until("the page shows the reason", || exchange(&page, "/cluster").1.contains(reason));
+        until("the status page shows the reason", || {
+            exchange(&page, "/cluster").1.contains(reason)
+        });
         until("the alert arrives", || {
             let (_, alerts) = exchange(&address, "/am/api/v2/alerts");
             alerts.contains("the last backup of n1 has failed: command_failed")
@@ -206,13 +208,13 @@ impl<'a> Operator<'a> {
 
     fn switches_backups_off(&self) {
         let has_job = |host| !self.site.lab.processes(host, "paxos-backup").unwrap().is_empty();
-        until("each host has a job", || HOSTS.into_iter().all(has_job));
+        until("each host runs a backup job", || HOSTS.into_iter().all(has_job));
         self.site.kill_node("n3");
-        until("the job ends with its watcher", || !has_job("n3"));
+        until("the backup job exits with its agent", || !has_job("n3"));
         self.write_table("");
-        self.sh("paxosctl up --yes").expect(2).says("switches the backups off");
+        self.sh("paxosctl up --yes").expect(2).says("disables backups");
         self.sh("paxosctl up --allow no-backups").expect(0);
-        until("all jobs end", || !HOSTS.into_iter().any(has_job));
+        until("all backup jobs exit", || !HOSTS.into_iter().any(has_job));
         assert_eq!(self.backups(), Value::Null);
         assert!(!self.site.disk("n1").join("opt/paxos/backup-environment.json").exists());
     }
@@ -224,7 +226,7 @@ impl Drop for Operator<'_> {
     }
 }
 
-/// Returns the block of code in the operations guide that contains `mark`.
+/// Returns the code block in the operations guide that contains `mark`.
 fn block_of_guide(mark: &str) -> String {
     let guide = fs::read_to_string(checkout().join("deploy/operations/backups.md")).unwrap();
     let block = guide.split("```").skip(1).step_by(2).find(|block| block.contains(mark));

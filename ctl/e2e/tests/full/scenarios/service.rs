@@ -12,8 +12,8 @@ use test_support::wait::blocking::eventually;
 
 const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
 
-/// Switches off all hosts together, and switches them on again. Returns the time until the cluster
-/// serves clients, and the time until all nodes have caught up.
+/// Power-cycles all hosts at once. Returns the time until the cluster serves clients, and the time
+/// until all nodes have caught up.
 fn power_failure(site: &Site, inventory: &Path) -> (Duration, Duration) {
     site.ctl(inventory, &["call", "SET", "k", "before"]).expect(0);
     std::thread::scope(|scope| {
@@ -54,11 +54,11 @@ fn node_returns_after_sigterm(site: &Site) {
         let watcher = status.lines().find_map(|line| line.strip_prefix("PPid:")).unwrap();
         let pid = if whom == "paxos-node" { before } else { watcher.trim().parse().unwrap() };
         kill_process(Pid::from_raw(pid).unwrap(), Signal::TERM).unwrap();
-        eventually("it runs again", || node(site, "n1").filter(|new| *new != before));
+        eventually("the node is restarted", || node(site, "n1").filter(|new| *new != before));
     }
 }
 
-/// All hosts lose their data folders, and then their deploy folders too.
+/// All hosts lose their data directories, and then their deploy directories too.
 fn lost_cluster_needs_a_restore(site: &Site, inventory: &Path) {
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
     for (folder, restore, exit_of_up) in
@@ -142,39 +142,38 @@ fn systemd_starts_the_nodes_at_boot_and_after_crashes() {
         let host = HOSTS[crash % 3];
         let pid = eventually("the node runs", || node(&site, host));
         assert_eq!(site.lab.kill_processes(host, "paxos-node").unwrap(), 1);
-        eventually("it runs again", || node(&site, host).filter(|new| *new != pid));
+        eventually("the node is restarted", || node(&site, host).filter(|new| *new != pid));
     }
     site.ctl(inventory, &HEALTHY).expect(0);
     crate::show(&format!(
-        "systemd: ten crashes were repaired after {:.1} s",
+        "systemd: recovered from ten crashes in {:.1} s",
         began.elapsed().as_secs_f64()
     ));
 
-    // Delete files of the service while the nodes run. `up` must write them again, without a
-    // restart.
+    // Delete service files while the nodes are running. `up` must recreate them without a restart.
     let pids = || HOSTS.map(|host| node(&site, host));
     let before = pids();
     site.lab.output("n1", &format!("rm /etc/systemd/system/{unit}")).unwrap();
     site.lab.output("n2", "rm /opt/paxos/paxos-host").unwrap();
     site.lab.output("n3", "echo '[' > /opt/paxos/access.toml").unwrap();
     for verb in ["status", "check"] {
-        let said = site.ctl(inventory, &[verb]).says("(unit or crontab) on n1 was changed");
-        said.says("watcher on n2 was changed").says("access.toml on n3 was changed");
+        let said = site.ctl(inventory, &[verb]).says("(unit or crontab) on n1 was modified");
+        said.says("agent on n2 was modified").says("access.toml on n3 was modified");
     }
     site.ctl(inventory, &["up"]).expect(0);
     site.ctl(inventory, &["up"]).expect(0).says("No changes");
     assert_eq!(pids(), before);
     site.lab.kill_processes("n1", "paxos-node").unwrap();
-    eventually("it runs again", || node(&site, "n1").filter(|new| Some(*new) != before[0]));
+    eventually("the node is restarted", || node(&site, "n1").filter(|new| Some(*new) != before[0]));
 
-    // Delete the program and the settings of n2 while its node runs, but keep its data. `up` must
-    // install the node again.
+    // Delete n2's binary and settings while its node is running, but keep its data. `up` must
+    // reinstall the node.
     site.lab.output("n2", "rm -rf /opt/paxos").unwrap();
     site.ctl(inventory, &["up"]).expect(0).says("n2  stop the node").says("n2  start the node");
     site.ctl(inventory, &["up"]).expect(0).says("No changes");
     site.ctl(inventory, &HEALTHY).expect(0);
 
-    // A node that an operator has stopped must stay stopped, even after a reboot of its host.
+    // A node that an operator stopped must stay stopped, even after its host reboots.
     site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(0);
     site.lab.switch_off("n3").unwrap();
     site.lab.switch_on("n3").unwrap();
@@ -191,8 +190,8 @@ fn systemd_starts_the_nodes_at_boot_and_after_crashes() {
     let left = site.lab.output("n1", "ls /etc/systemd/system /opt/paxos").unwrap();
     assert!(!left.contains("paxos-"), "{left}");
 
-    // Use the account `ops`, which has no root rights. systemd runs the services of this account
-    // only after root has allowed it once, with `enable-linger`.
+    // Use the unprivileged account `ops`. systemd runs this account's services only after root has
+    // allowed it with `enable-linger`.
     let text = text.replace("user = \"root\"", "user = \"ops\"").replacen(
         "[[host]]",
         "[defaults]\nsupervisor = \"systemd\"\ndeploy_dir = \"/home/ops/paxos\"\ndata_dir = \"/home/ops/data\"\n\n[[host]]",
@@ -201,12 +200,12 @@ fn systemd_starts_the_nodes_at_boot_and_after_crashes() {
     fs::write(inventory, text).unwrap();
     site.ctl(inventory, &["up"])
         .expect(2)
-        .says("ops may not start services")
+        .says("ops is not allowed to start services")
         .says("enable-linger ops");
     for host in HOSTS {
         site.lab.output(host, "loginctl enable-linger ops").unwrap();
     }
-    eventually("the systemd of the account runs", || {
+    eventually("the account's systemd is running", || {
         (site.ctl(inventory, &["up", "--dry-run"]).code == 0).then_some(())
     });
     site.ctl(inventory, &["up"]).expect(0);
@@ -233,23 +232,23 @@ fn cron_starts_the_nodes_where_there_is_no_systemd() {
     node_returns_after_sigterm(&site);
     let pid = node(&site, "n1").unwrap();
     assert_eq!(site.lab.kill_processes("n1", "paxos-node").unwrap(), 1);
-    eventually("it runs again", || node(&site, "n1").filter(|new| *new != pid));
+    eventually("the node is restarted", || node(&site, "n1").filter(|new| *new != pid));
 
     site.ctl(inventory, &HEALTHY).expect(0);
     site.lab.output("n2", "truncate -s 40 /opt/paxos/state.json").unwrap();
     for verb in ["status", "check"] {
-        site.ctl(inventory, &[verb]).says("state.json on n2 was changed");
+        site.ctl(inventory, &[verb]).says("state.json on n2 was modified");
     }
-    site.ctl(inventory, &["status", "--no-ssh"]).says("the files of n2 are damaged");
+    site.ctl(inventory, &["status", "--no-ssh"]).says("the files of n2 are corrupt");
     site.ctl(inventory, &["up", "--yes"]).expect(0);
-    site.ctl(inventory, &["status", "--no-ssh"]).never_says("are damaged");
+    site.ctl(inventory, &["status", "--no-ssh"]).never_says("are corrupt");
 
-    // This host has no systemd, so it cannot enforce a memory limit. The plan must be refused.
+    // This host has no systemd, so it cannot enforce a memory limit. The plan must be rejected.
     let limited = &site.lab.dir().join("limited.toml");
     let text = fs::read_to_string(inventory).unwrap();
     let limits = "[defaults.limits]\nmemory_max = \"700M\"\n\n[[host]]";
     fs::write(limited, text.replacen("[[host]]", limits, 1)).unwrap();
-    site.ctl(limited, &["up", "--dry-run"]).expect(2).says("memory_max needs a systemd");
+    site.ctl(limited, &["up", "--dry-run"]).expect(2).says("memory_max requires a systemd");
 
     lost_cluster_needs_a_restore(&site, inventory);
     let name = site.lab.name();

@@ -1,4 +1,5 @@
-//! Gateways and a monitor from the inventory. Prometheus and Alertmanager are real, and Grafana is a stand-in.
+//! Tests gateways and a monitor installed from the inventory. Prometheus and Alertmanager are real;
+//! Grafana is a stub.
 
 mod alerts;
 pub(super) mod inbox;
@@ -26,7 +27,7 @@ fn whole_system_runs_from_one_inventory_with_systemd() {
     whole_system_runs(&System::of(site));
 }
 
-/// Without it, says that the test is skipped.
+/// Returns whether Alertmanager is installed. If not, reports the test as skipped.
 pub(super) fn has_alertmanager() -> bool {
     let is_installed = Command::new("prometheus-alertmanager").arg("--version").output().is_ok();
     if !is_installed {
@@ -35,7 +36,7 @@ pub(super) fn has_alertmanager() -> bool {
     is_installed
 }
 
-/// The gateway `near` shares its machine with the node n1, and `far` has n4 for itself.
+/// The gateway `near` shares its machine with the node n1, and `far` has n4 to itself.
 fn whole_system_runs(system: &System) {
     if !has_alertmanager() {
         return;
@@ -51,8 +52,8 @@ fn whole_system_runs(system: &System) {
     system
         .ctl("check -n monitor,far")
         .expect(0)
-        .says("the host lacks grafana")
-        .says("alerts reach nobody");
+        .says("grafana is not installed on the host")
+        .says("alerts are not sent anywhere");
     install_grafana(system, "n5");
 
     system.ctl("up --yes").expect(0);
@@ -61,8 +62,8 @@ fn whole_system_runs(system: &System) {
         .expect(0)
         .says("No changes. ")
         .says("No changes for near, far, monitor.");
-    system.await_status(&["reads all 5 targets", "runs prometheus, grafana, alertmanager"]);
-    system.ctl("status").never_says("lacks").never_says("another release");
+    system.await_status(&["scrapes all 5 targets", "runs prometheus, grafana, alertmanager"]);
+    system.ctl("status").never_says("is missing").never_says("a different release");
     let grafana = system.open_tunnel("grafana");
     assert_eq!(exchange(&grafana.address, &grafana.path).0, 200);
     let health = exchange(&grafana.address, "/api/datasources/uid/paxos-prometheus/health");
@@ -73,15 +74,15 @@ fn whole_system_runs(system: &System) {
 
     system.with_queue(["n1", "n4"], || {
         let release = system.releases.build("second");
-        system.ctl("up --yes").expect(0).says("without closing a connection");
+        system.ctl("up --yes").expect(0).says("without closing connections");
         assert_eq!(site.running_release("n5"), Some(release));
         system.write_inventory(&[1, 2, 3, 5], &services);
-        system.ctl("member replace n3 n5 --yes").expect(0).says("send the list of targets");
+        system.ctl("member replace n3 n5 --yes").expect(0).says("send the scrape targets");
     });
-    system.await_status(&["reads all 5 targets", "has not loaded its plugin"]);
-    system.ctl("status").never_says("lacks");
+    system.await_status(&["scrapes all 5 targets", "did not load its Prometheus plugin"]);
+    system.ctl("status").never_says("is missing");
 
-    until("the retired process has ended", || site.running_release("n4").is_some());
+    until("the draining process has exited", || site.running_release("n4").is_some());
     site.crash_node("n4");
     system.connect("n4");
     assert!(system.socket_answers("n4"));
@@ -93,7 +94,7 @@ fn whole_system_runs(system: &System) {
     for host in ["n4", "n5", "n1", "n2"] {
         site.lab.switch_on(host).unwrap();
     }
-    system.await_status(&["monitor: ready", "reads all 5 targets"]);
+    system.await_status(&["monitor: ready", "scrapes all 5 targets"]);
     system.connect("n1");
     system.connect("n4");
     assert!(system.socket_answers("n4"));
@@ -104,8 +105,8 @@ fn whole_system_runs(system: &System) {
     }
 }
 
-/// The data source of the stand-in for Grafana fails while this file is missing. The package of
-/// Grafana 13.2.0 moves the plugin to this place.
+/// The Grafana stub's data source fails while this file is missing. The Grafana 13.2.0 package
+/// moves the plugin to this path.
 const GRAFANA_PLUGIN: &str = "/var/lib/grafana/plugins-bundled/prometheus/plugin.json";
 
 fn install_grafana(system: &System, host: &str) {
@@ -139,7 +140,7 @@ fn services_have_few_rights(system: &System) {
 fn failures_reach_alertmanager(system: &System) {
     system.site().lab.switch_off("n4").unwrap();
     system.ctl("status").expect(0).says("unreachable");
-    // A watcher would start a killed node again before the alert fires.
+    // The agent would restart a killed node before the alert fires, so switch off the host.
     system.site().lab.switch_off("n2").unwrap();
     let tunnel = system.open_tunnel("alertmanager");
     for (name, label, value) in
@@ -165,7 +166,7 @@ fn gateway_has_the_trials_and_the_commands_of_a_node() {
     system.write_inventory(&[1], &format!("{gateway}data_dir = '/var/lib/shop'\n"));
     system.sh("n2", "install -d -o paxos-gateway /var/lib/shop && touch /var/lib/shop/orders");
     system.ctl("up").expect(9).says("done, except on gw");
-    // No watcher may wait for the port of another program.
+    // An agent must not be left waiting for a port that another process holds.
     system.write_inventory(&[1], &gateway.replace("7382", "22"));
     system.ctl("up -n gw").expect(7).says("port 22 is used");
     assert_eq!(system.sh("n2", "ls /opt"), "");
@@ -182,8 +183,10 @@ fn gateway_has_the_trials_and_the_commands_of_a_node() {
     let mut client = system.connect("n2");
     client.set::<_, _, ()>("k", "v").unwrap();
     system.ctl("up -l kind=gateway --yes").expect(0);
-    until("the status has the retired process", || system.ctl("status").stdout.contains("retired"));
-    let said = system.ctl("restart --yes").expect(0).says("not restarted, because it has clients");
+    until("the status shows the draining process", || {
+        system.ctl("status").stdout.contains("draining")
+    });
+    let said = system.ctl("restart --yes").expect(0).says("not restarted because it has clients");
     said.says("still to do: ").says("-n gw --allow disconnect");
     system.ctl("restart -n gw --yes").expect(0);
     assert!(client.exists::<_, bool>("k").is_err());
@@ -194,11 +197,11 @@ fn gateway_has_the_trials_and_the_commands_of_a_node() {
     system.ctl("stop -n gw").expect(2).says("--yes");
     system.ctl("stop -n gw --yes").expect(0);
     system.ctl("up --yes").expect(9).says("--allow undo-rollback");
-    system.ctl("up --yes --allow undo-rollback").expect(0).says("an operator has stopped it");
+    system.ctl("up --yes --allow undo-rollback").expect(0).says("an operator stopped it");
     system.ctl("status").expect(12).says("start -n gw");
     system.ctl("start").expect(0);
     restart_waits_for_the_lock(&system);
-    system.ctl("logs -n gw").expect(0).says("serving HTTP pages");
+    system.ctl("logs -n gw").expect(0).says("serving HTTP endpoints");
     let said = system.ctl("logs -n gw --since 9h --lines 1").expect(0).never_says("log_gap");
     said.says("gw has no lines from before").says("gw has more lines since that time");
 
@@ -240,7 +243,8 @@ fn gateway_follows_a_restore_on_other_machines_and_a_new_ca() {
     assert_eq!(system.sh("n3", "grep -rIl 'PRIVATE KEY' /opt /var/lib || true"), "");
     system.ctl("backup old.paxos").expect(0);
 
-    // A copy of the inventory does not take the gateway from the cluster that it serves.
+    // A modified copy of the inventory must not take the gateway away from the cluster that it
+    // serves.
     system.write_inventory(&[2], &gateway);
     system.ctl("stop -n gw --yes").expect(7).says("--allow other-cluster");
     system.site().kill_node("n3");
@@ -255,23 +259,23 @@ fn gateway_follows_a_restore_on_other_machines_and_a_new_ca() {
     system.ctl("up -n gw --yes").expect(0).says("redis.sock");
     assert!(system.socket_answers("n3"));
     system.write_inventory(&[2], &gateway);
-    system.ctl("up -n gw --yes").expect(0).says("without closing a connection");
+    system.ctl("up -n gw --yes").expect(0).says("without closing connections");
     until("the socket is closed", || !system.socket_answers("n3"));
 
     system.head = system.head.replace("first.", "second.");
     system.write_inventory(&[2], &gateway);
     system.ctl("up --new-ca").expect(0);
     system.ctl("up -n n2 --allow lockout").expect(0);
-    until("the hint comes", || {
-        system.ctl("status").stdout.contains("gw lacks the current members or CA")
+    until("the hint appears", || {
+        system.ctl("status").stdout.contains("gw is missing the current members or CA")
     });
     system.ctl("up --no-restart").expect(0);
-    system.ctl("status").never_says("lacks");
+    system.ctl("status").never_says("is missing");
     system.site().crash_node("n2");
     system.connect("n3");
     assert_eq!(at_retired.get::<_, String>("k").unwrap(), "kept");
     drop(at_retired);
-    until("the retired process has ended", || system.site().running_release("n3").is_some());
+    until("the draining process has exited", || system.site().running_release("n3").is_some());
     system.site().crash_node("n3");
     system.connect("n3");
 }

@@ -1,5 +1,6 @@
-//! The link of a follower is down for moments. Its clients must get no error, and must not wait for the
-//! retransmissions of TCP. The test prints how long they wait after the link is back.
+//! Tests brief outages of a follower's network link. Its clients must get no errors, and must not
+//! have to wait for TCP retransmissions. The test prints how long they wait after the link comes
+//! back.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,7 +11,8 @@ use redis_client::resp::Reply;
 use crate::lab_site::{HEALTHY, Site, TABLE};
 use e2e::local_cluster::{SOON, show_times, within};
 
-/// For how many milliseconds the link is down, and how often in a row. It is up for 300 ms in between.
+/// How many milliseconds the link is down, and how many times in a row. It is up for 300 ms in
+/// between.
 const OUTAGES: [(u64, u32); 8] =
     [(700, 1), (700, 1), (700, 1), (1_500, 1), (2_500, 1), (300, 6), (300, 7), (300, 8)];
 
@@ -45,15 +47,15 @@ async fn clients_of_a_follower_get_no_error_while_its_link_flaps() {
         waits.extend(back_at.iter().filter_map(first_after));
     }
     let log_file = site.lab.output("n1", "cat /var/lib/paxos/trace/*").unwrap();
-    assert!(log_file.contains("a new connection is quicker"), "no connection was replaced");
-    let (median, _) = show_times("from the return of the link to the next reply", waits);
+    assert!(log_file.contains("reconnecting is faster"), "no connection was replaced");
+    let (median, _) = show_times("from link recovery to the next reply", waits);
     within("median wait", median, Duration::from_millis(300));
 }
 
-/// Drops the packets between a host and its peers. Returns each time at which the link was back.
+/// Drops the packets between a host and its peers. Returns the times at which the link came back.
 fn flap(site: &Site, host: &str, down_ms: u64, repeats: u32) -> Vec<Instant> {
     let rules = "tcp sport 7380 drop; tcp dport 7380 drop;";
-    // Packets are dropped where they arrive. Otherwise the sending kernel would know of the loss.
+    // Drop packets at the receiver. Otherwise the sender's kernel would know about the loss.
     let table = format!(
         "table {TABLE} {{ chain input {{ type filter hook input priority -200; {rules} }}; }}"
     );

@@ -1,4 +1,5 @@
-//! The kernel kills all nodes in one request, and again at each start. An operator follows the hints.
+//! Tests `paxosctl skip`: one request gets every node OOM-killed, and does so again on each
+//! restart. An operator follows the hints.
 
 use std::fs;
 use std::io::Write;
@@ -11,12 +12,12 @@ use bench::groups::Group;
 const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
 const MEMORY_BYTES: u64 = 64 << 20;
 
-/// Moves the watcher and the node into the group. The node has computed its limits before, so it accepts
-/// more data than it can hold.
+/// Moves the agent and the node into the cgroup. The node has already computed its limits, so it
+/// accepts more data than it can hold.
 fn take_memory_away(site: &Site, host: &str, group: &Group) {
     for program in ["paxos-host", "paxos-node"] {
         for pid in site.lab.processes(host, program).unwrap() {
-            // A `paxos-host` of the last command may end at this moment.
+            // A `paxos-host` process from the last command may be exiting right now.
             let _ = fs::write(group.processes(), pid.to_string());
         }
     }
@@ -35,18 +36,18 @@ fn request_that_exhausts_the_memory_is_named_and_left_out() {
     let ctl = |args: &[&str]| site.ctl(&inventory, args);
     ctl(&["up"]).expect(0);
     ctl(&["call", "SET", "first", "1"]).expect(0);
-    ctl(&["skip", "--yes"]).expect(7).says("no request to leave out");
+    ctl(&["skip", "--yes"]).expect(7).says("no request to skip");
 
     for (host, group) in HOSTS.iter().zip(&groups) {
         take_memory_away(&site, host, group);
     }
-    // After its first call, the script goes into the log without a trial.
+    // After its first call, the script goes into the log without a dry run.
     let eval =
         "EVAL \"for i = 1, tonumber(ARGV[1]) do redis.call('SETRANGE', i, 4000000, 'x') end\" 0";
     let requests = format!("SET before 1\r\n{eval} 0\r\n{eval} 32\r\n");
     let mut client = TcpStream::connect((site.address("n2"), 6379)).unwrap();
     client.write_all(requests.as_bytes()).unwrap();
-    let cause = "killed by the kernel for lack of memory during EVAL in slot";
+    let cause = "killed by the kernel's OOM killer during EVAL in slot";
     site.until_said(&inventory, 5, &["CRASHING", cause, "from a client of node 2"]);
     let status = ctl(&["status"]);
     println!("{}", status.stdout);
@@ -54,7 +55,7 @@ fn request_that_exhausts_the_memory_is_named_and_left_out() {
     ctl(&["skip", "--dry-run"]).expect(0).says(cause).says("nothing was changed");
     ctl(&["skip"]).expect(2).says("--yes");
 
-    // This run stops n1 and n2 before their disks show that the inventory lacks a member.
+    // This run stops n1 and n2 before their disks show that a member is missing from the inventory.
     let (text, partial) = (fs::read_to_string(&inventory).unwrap(), site.lab.dir().join("2.toml"));
     fs::write(&partial, text.rsplit_once("[[host]]").unwrap().0).unwrap();
     let blames = |host: &&str| {
@@ -63,12 +64,13 @@ fn request_that_exhausts_the_memory_is_named_and_left_out() {
     test_support::wait::blocking::until("a repeated crash of n1 or n2", || {
         HOSTS[..2].iter().any(blames)
     });
-    site.ctl(&partial, &["skip", "--yes"]).expect(9).says("unknown whether n3 has executed");
+    site.ctl(&partial, &["skip", "--yes"]).expect(9).says("unknown whether n3 executed");
     assert!(ctl(&["status"]).suggested().iter().all(|command| !command.starts_with("start")));
     assert_eq!(ctl(&["backup"]).expect(5).suggested(), ["skip"]);
     assert_eq!(ctl(&["recover"]).expect(7).suggested(), ["skip"]);
 
-    // One node cannot write its list, so the run ends when only the others leave out the request.
+    // One node cannot write its skip list, so the run fails with only the other nodes set to skip
+    // the request.
     site.lab.output("n3", "mkdir /var/lib/paxos/skipped.part").unwrap();
     ctl(&["skip", "--yes"]).expect(9).says("cannot write");
     assert_eq!(ctl(&["start"]).expect(7).suggested(), ["skip"]);

@@ -1,4 +1,4 @@
-//! Tests the ssh login to hosts: their keys, jump hosts and proxy commands.
+//! Tests ssh logins to hosts: host keys, jump hosts and proxy commands.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -12,8 +12,8 @@ use crate::lab_site::{HEALTHY, Said, Site, read_until};
 use e2e::binaries::paxosctl_binary;
 use test_support::wait::blocking::eventually;
 
-/// Returns a command that runs its arguments with `config` in the place of the system's configuration
-/// of ssh.
+/// Returns a command that runs its arguments with `config` in place of the system's ssh
+/// configuration.
 fn under_ssh_config(config: &Path) -> Command {
     let script = r#"mount --bind "$0" /etc/ssh/ssh_config && exec "$@""#;
     let mut command = Command::new("unshare");
@@ -26,7 +26,7 @@ fn with_ssh_config(config: &Path, inventory: &Path, args: &[&str]) -> Said {
     Said::of(command.arg(paxosctl_binary()).arg("-i").arg(inventory).args(args).output().unwrap())
 }
 
-/// Runs `command` while /etc/passwd names `home` as the home folder of root.
+/// Runs `command` with an /etc/passwd in which root's home directory is `home`.
 pub(crate) fn with_home(home: &Path, command: &Command) -> Said {
     let accounts = home.with_extension("passwd");
     fs::write(&accounts, format!("root:x:0:0::{}:/bin/sh\n", home.display())).unwrap();
@@ -39,7 +39,7 @@ pub(crate) fn with_home(home: &Path, command: &Command) -> Said {
     Said::of(moved.output().unwrap())
 }
 
-/// Every command refuses a host whose key has changed.
+/// Every command rejects a host whose key has changed.
 #[test]
 #[ignore = "needs root"]
 fn pitfall_93_changed_host_key_is_refused_by_every_command() {
@@ -74,21 +74,26 @@ fn pitfall_93_changed_host_key_is_refused_by_every_command() {
     ];
     for verb in verbs {
         let said = site.ctl(inventory, verb).expect(3);
-        assert!(format!("{}{}", said.stdout, said.stderr).contains("another key"), "{verb:?}");
+        assert!(
+            format!("{}{}", said.stdout, said.stderr).contains("key differs from the recorded one"),
+            "{verb:?}"
+        );
     }
-    site.ctl(inventory, &["status", "-o", "wide"]).says("another key").says("unreachable");
+    site.ctl(inventory, &["status", "-o", "wide"])
+        .says("key differs from the recorded one")
+        .says("unreachable");
     site.ctl(inventory, &["check", "--trust", "--yes"]).expect(3).says("CHANGED").says("--replace");
     site.ctl(inventory, &["check", "--trust", "--yes", "--replace"]).expect(0);
     let saved = fs::read(&known_hosts).unwrap();
     assert!(saved.starts_with(comment) && !saved.contains(&0xfc), "{}", saved.escape_ascii());
 
-    // A newer release of ssh has recorded a key of a type that this release does not know.
+    // A newer version of ssh recorded a key of a type that this version does not know.
     fs::write(&known_hosts, [comment, subject.as_bytes(), b" ssh-future AAAA\n"].concat()).unwrap();
     site.ctl(inventory, &["check", "--trust", "--yes"]).expect(3).says("CHANGED");
     site.ctl(inventory, &["check", "--trust", "--yes", "--replace"]).expect(0);
     assert_eq!(fs::read(&known_hosts).unwrap(), saved);
 
-    // An attacker presents a key of another type than the recorded one.
+    // An attacker presents a key of a different type than the recorded one.
     let host_key = site.lab.dir().join("hosts/n1/etc/ssh_host_ed25519_key");
     fs::remove_file(&host_key).unwrap();
     let mut make = Command::new("ssh-keygen");
@@ -98,7 +103,7 @@ fn pitfall_93_changed_host_key_is_refused_by_every_command() {
     site.lab.switch_on("n1").unwrap();
     site.ctl(inventory, &["check", "--trust", "--yes"]).expect(3).says("CHANGED").says("--replace");
 
-    // The old key is only in a file that the configuration of ssh names.
+    // The old key is only in a file that the ssh configuration refers to.
     let (home, named) = (site.path("home"), site.path("named file"));
     let own_file = home.join(".ssh/known_hosts");
     fs::create_dir_all(home.join(".ssh")).unwrap();
@@ -114,7 +119,7 @@ fn pitfall_93_changed_host_key_is_refused_by_every_command() {
     let text = fs::read_to_string(inventory).unwrap();
     let text = text.replace("[defaults.ssh]", "[defaults.ssh]\nhost_keys = \"accept-new\"");
     fs::write(&accepting, text).unwrap();
-    at_home(&accepting, &["exec", "true"]).expect(3).says("another key");
+    at_home(&accepting, &["exec", "true"]).expect(3).says("key differs from the recorded one");
     trust(&["check", "--trust", "--yes"]).expect(3).says("CHANGED");
     assert!(!known_hosts.exists());
     trust(&["check", "--trust", "--yes", "--replace"]).expect(0);
@@ -130,13 +135,14 @@ fn pitfall_93_changed_host_key_is_refused_by_every_command() {
     assert_eq!(fs::read(&own_file).unwrap(), comment, "ssh would accept the old key");
     site.ctl(inventory, &["check"]).expect(0);
 
-    // The configuration of ssh pins another key than the usual file has.
+    // The ssh configuration pins a different key than the one in the default file.
     fs::rename(&known_hosts, &own_file).unwrap();
     fs::write(&named, &saved).unwrap();
-    at_home(inventory, &["exec", "true"]).expect(3).says("another key");
+    at_home(inventory, &["exec", "true"]).expect(3).says("key differs from the recorded one");
     fs::rename(&own_file, &known_hosts).unwrap();
 
-    // A new key beside the recorded one is no change, although ssh prefers the type of the new key.
+    // A new key alongside the recorded one does not count as a change, even though ssh prefers the
+    // new key's type.
     let second_key = host_key.with_file_name("second_key");
     let mut make = Command::new("ssh-keygen");
     make.args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(&second_key);
@@ -148,11 +154,11 @@ fn pitfall_93_changed_host_key_is_refused_by_every_command() {
     site.lab.switch_on("n1").unwrap();
     site.ctl(inventory, &["check", "--trust", "--yes"])
         .expect(0)
-        .says("trusted already")
+        .says("already trusted")
         .says("ecdsa");
 
-    // Only the operator has the key of this type, after a key that the host lacks. The inventory gets only
-    // the right one.
+    // Only the operator's own file has the key of this type, listed after a key that the host does
+    // not have. Only the correct key is copied to the inventory's file.
     let right = fs::read(&known_hosts).unwrap();
     fs::write(home.join(".ssh/config"), "").unwrap();
     fs::write(&own_file, [subject.as_bytes(), b" ssh-future AAAA\n", &right].concat()).unwrap();
@@ -169,7 +175,7 @@ fn pitfall_93_changed_host_key_is_refused_by_every_command() {
     fs::copy(host_key.with_extension("pub"), &revoked).unwrap();
     with_config(&["exec", "true"]).expect(3);
 
-    // `paxosctl` cannot read the keys that a command gives to ssh.
+    // `paxosctl` cannot read the keys that ssh gets from a command.
     fs::write(home.join(".ssh/config"), "KnownHostsCommand /bin/true").unwrap();
     fs::rename(&known_hosts, &named).unwrap();
     with_config(&["check", "--trust", "--yes"]).expect(2).says("KnownHostsCommand");
@@ -223,19 +229,21 @@ fn jump_host_chooses_no_key_of_another_host(site: &Site, inventory: &Path) {
     // The key of the jump host has changed.
     let changed = format!("{jump} {host_key}\n");
     fs::write(&keys, &changed).unwrap();
-    site.ctl(&accepting, &["exec", "true"]).expect(3).says("another key");
+    site.ctl(&accepting, &["exec", "true"]).expect(3).says("key differs from the recorded one");
     assert_eq!(fs::read_to_string(&keys).unwrap(), changed);
 
     // The key of the host has changed, and the file of the jump host trusts the new one for all names.
     fs::write(&keys, format!("{host} {jump_key}\n")).unwrap();
     fs::write(&of_jump, format!("* {jump_key}\n* {host_key}\n")).unwrap();
     fs::write(&config, format!("Host {jump}\nUserKnownHostsFile {of_jump:?}")).unwrap();
-    with_ssh_config(&config, &accepting, &["exec", "true"]).expect(3).says("another key");
+    with_ssh_config(&config, &accepting, &["exec", "true"])
+        .expect(3)
+        .says("key differs from the recorded one");
     with_ssh_config(&config, &accepting, &["check", "--trust", "--yes"]).expect(3).says("CHANGED");
 }
 
-/// The user's own configuration shares connections, and forwards a socket. `check --trust` logs in to
-/// hosts whose keys nobody has confirmed.
+/// The user's own ssh configuration shares connections and forwards a socket. Neither may apply
+/// when `check --trust` logs in to hosts whose keys are not verified yet.
 fn unchecked_hosts_get_nothing(site: &Site, inventory: &Path) {
     let (config, shared) = (site.path("ssh_config"), site.path("shared"));
     let (jump, host) = (site.address("n1"), site.address("n2"));
@@ -246,7 +254,7 @@ fn unchecked_hosts_get_nothing(site: &Site, inventory: &Path) {
     );
     fs::write(&config, text).unwrap();
     with_ssh_config(&config, inventory, &["check", "--trust", "--dry-run"]).expect(0).says(&jump);
-    assert!(!shared.exists(), "plain ssh would use the connection to the unchecked jump host");
+    assert!(!shared.exists(), "plain ssh would use the connection to the unverified jump host");
     site.lab.output("n2", "test ! -e /tmp/forwarded").unwrap();
 }
 
@@ -268,7 +276,7 @@ fn killed_command_leaves_no_ssh(site: &Site, inventory: &Path) {
     assert_eq!(count_ssh(), 2, "the host and the jump host each have a process");
     logs.kill().unwrap();
     logs.wait().unwrap();
-    eventually("both processes end", || (count_ssh() == 0).then_some(()));
+    eventually("both processes exit", || (count_ssh() == 0).then_some(()));
 }
 
 /// A terminal sends SIGINT to the whole process group, which includes the ssh process for the jump host.

@@ -1,9 +1,9 @@
-//! Tests `paxosctl status`. The test brings real hosts into states that operators meet, and checks
-//! the output and the exit code. It also checks that the suggested next step is correct, and that
-//! no hint endangers the data of a member.
+//! Tests `paxosctl status`. The test puts real hosts into states that operators encounter, and
+//! checks the output and the exit code. It also checks that the suggested next step is correct, and
+//! that no hint endangers a member's data.
 //!
-//! The inventory of these tests allows no other machine to read the HTTP pages of the nodes, as by
-//! default. So `status` must read these pages through ssh.
+//! As by default, the inventory in these tests does not allow other machines to read the nodes'
+//! HTTP endpoints, so `status` must read them through ssh.
 
 mod troubles;
 
@@ -75,7 +75,7 @@ impl Cluster {
         self.site.lab.output(host, script).unwrap()
     }
 
-    /// Lets sshd read its configuration again, and waits until it listens with a new socket.
+    /// Makes sshd reload its configuration, and waits until it is listening on a new socket.
     fn reload_sshd(&self, host: &str) {
         let socket =
             || self.on(host, "awk '$2 ~ /:0016$/ && $4 == \"0A\" {print $10}' /proc/net/tcp");
@@ -95,7 +95,7 @@ impl Cluster {
     }
 }
 
-const FOLLOWER_COPY: &str = "data folder is an older copy";
+const FOLLOWER_COPY: &str = "data directory is stale";
 
 #[test]
 #[ignore = "needs root"]
@@ -179,19 +179,19 @@ fn what_cannot_be_read_is_not_called_dead(cluster: &Cluster) {
 fn a_dead_host_and_a_dead_node_need_different_help(cluster: &Cluster) {
     cluster.site.cut("n2");
     let began = Instant::now();
-    let said = eventually("n2 is away", || {
+    let said = eventually("n2 is unreachable", || {
         let said = cluster.status_with(&cluster.inventory, &[]);
-        said.stdout.contains("answers neither HTTP nor ssh").then_some(said)
+        said.stdout.contains("responds to neither HTTP nor ssh").then_some(said)
     });
     within("`status` with a dead host", began.elapsed(), Duration::from_secs(20));
-    let said = said.expect(12).says("unreachable").says("check its power and its network");
+    let said = said.expect(12).says("unreachable").says("check its power and network");
     let said = said.says(" member replace n");
     assert!(!said.stdout.contains(" up`"), "{}", said.stdout);
     cluster.site.heal("n2");
     cluster.ctl(&HEALTHY).expect(0);
 
     cluster.kill("n2");
-    cluster.until(12, &["DOWN", "n2 is down", " start -n n2` starts it again"]);
+    cluster.until(12, &["DOWN", "n2 is down", " start -n n2` starts it"]);
     cluster.ctl(&["start", "-n", "n2"]).expect(0);
     cluster.ctl(&HEALTHY).expect(0);
 }
@@ -203,7 +203,7 @@ fn read_only_disk_needs_more_than_a_start(cluster: &Cluster) {
         cluster.site.lab.output("n3", "mount -o remount,ro /var/lib/paxos").ok()
     });
     cluster.until(12, &["DOWN", "/var/lib/paxos is read-only"]);
-    let said = cluster.ctl(&["status"]).never_says("starts it again");
+    let said = cluster.ctl(&["status"]).never_says("starts it");
     assert_eq!(said.stdout.matches(remedy).count(), 1, "{said:?}");
     cluster.on("n3", remedy);
     cluster.until(12, &[" start -n n3`"]);
@@ -219,12 +219,12 @@ fn disks_are_judged_by_the_last_minute(cluster: &Cluster) {
     let leader = cluster.leader();
     let slow = "/opt/paxos/paxos-host node admin chaos disk 150 600";
     cluster.on(&leader, slow);
-    eventually("the slow disk of the leader is named", || {
+    eventually("the leader's slow disk is reported", || {
         cluster.ctl(&["call", "SET", "k", "v"]);
         let said = cluster.ctl(&["status"]).stdout;
-        let is_named = said.contains(&format!("the disk of the leader {leader} is slower"))
+        let is_named = said.contains(&format!("the leader {leader} has a slower disk"))
             && said.contains(" member lead ")
-            && said.contains(&format!("the disk of {leader} is slow: a sync takes"));
+            && said.contains(&format!("the disk of {leader} is slow: fsync takes"));
         is_named.then_some(())
     });
     cluster.on(&leader, &slow.replace("disk 150 600", "heal"));
@@ -246,9 +246,9 @@ fn plans_beside_another_operators_restart_do_no_harm(cluster: &Cluster) {
     cluster.on("n2", "rm /tmp/restarts; sleep 0.5");
     cluster.site.kill_node("n2");
 
-    // Simulate the moment between two steps of another operator's command, when the identity file
-    // of the node is missing. If no command is running, the plan then advises the operator to move
-    // the data away. It must not do so now.
+    // Simulate the moment between two steps of another operator's command, when the node's identity
+    // file is missing. With no command running, the plan would advise moving the data away. It must
+    // not do so now.
     cluster.on("n2", "cd /var/lib/paxos; mv identity away");
     let said =
         cluster.ctl(&["up", "--dry-run"]).expect(7).says("ann@desk has been changing the hosts");
@@ -260,7 +260,7 @@ fn plans_beside_another_operators_restart_do_no_harm(cluster: &Cluster) {
     assert!(voice.any(|line| line.contains("waiting for the operator lock: ann@desk")));
     cluster.on("n2", "cd /var/lib/paxos; mv away identity");
     drop(lock);
-    assert!(voice.any(|line| line.contains("the operator lock is free; making the plan")));
+    assert!(voice.any(|line| line.contains("the operator lock is free; planning")));
     voice.for_each(drop);
     assert!(up.wait().unwrap().success());
     cluster.ctl(&HEALTHY).expect(0);
@@ -276,7 +276,7 @@ fn an_older_copy_of_a_disk_is_named(cluster: &Cluster) {
     cluster.kill("n2");
     cluster.on("n2", "cd /var/lib; mv paxos newer; mv older paxos");
     cluster.start("n2");
-    cluster.until(12, &["DOWN", "n2 does not count", FOLLOWER_COPY, "put that folder back"]);
+    cluster.until(12, &["DOWN", "n2 does not count", FOLLOWER_COPY, "put that directory back"]);
     cluster.site.kill_node("n2");
     cluster.on("n2", "cd /var/lib; mv paxos older; mv newer paxos");
     cluster.start("n2");

@@ -1,7 +1,7 @@
-//! Tests a follower that needs a snapshot of the whole store, over a link with 2 MB/s. The snapshot
-//! must arrive even if the link is interrupted, and the other nodes must continue meanwhile. If
-//! clients write more than the link can carry, the leader throttles them, and the operator must see
-//! which follower is the reason.
+//! Tests a follower that needs a snapshot of the whole store over a 2 MB/s link. The snapshot must
+//! arrive even if the link is interrupted, and the other nodes must keep serving meanwhile. If
+//! clients write more than the link can carry, the leader throttles them, and the operator must be
+//! able to see which follower is the cause.
 
 use std::fs;
 use std::path::Path;
@@ -40,7 +40,7 @@ async fn snapshot_arrives_over_a_slow_link_while_writes_continue() {
     site.ctl(&inventory, &["up", "--yes"]).expect(0);
     let leader = eventually("a leader", || leader(&site.status(&inventory)));
     let far = *HOSTS.iter().find(|host| **host != leader).expect("three hosts");
-    // The far node cannot serve clients while it lacks the data.
+    // The far node cannot serve clients until it has the data.
     let near = HOSTS.iter().filter(|host| **host != far);
     let target = Target::open(near.map(|host| format!("{}:6379", site.address(host))).collect());
 
@@ -55,7 +55,7 @@ async fn snapshot_arrives_over_a_slow_link_while_writes_continue() {
 
     let queue = format!("tbf rate {}bit burst 64kb latency 200ms", LINE_BYTES_PER_S * 8);
     if !change_queues(&site, far, "replace", &queue) {
-        return skipped("tc cannot throttle a cable (Debian: iproute2; kernel module: sch_tbf)");
+        return skipped("tc cannot throttle a link (Debian: iproute2; kernel module: sch_tbf)");
     }
     site.start_node(far);
     let (began, writes) = (Instant::now(), load.stats().total().writes_ok);
@@ -65,10 +65,12 @@ async fn snapshot_arrives_over_a_slow_link_while_writes_continue() {
 
     let (cut_at, cut_writes) = (Instant::now(), load.stats().total().writes_ok);
     site.cut(far);
-    until("writes of the others in a cut", async || load.stats().total().writes_ok > cut_writes)
-        .await;
+    until("the other nodes accept writes during the partition", async || {
+        load.stats().total().writes_ok > cut_writes
+    })
+    .await;
     // Wait until the snapshot file on the follower's host no longer grows. The host may still write
-    // data that has arrived before the interruption.
+    // data that arrived before the interruption.
     let mut in_cut = before_cut;
     loop {
         tokio::time::sleep(CUT / 4).await;
@@ -79,9 +81,9 @@ async fn snapshot_arrives_over_a_slow_link_while_writes_continue() {
     }
     site.heal(far);
     let is_brief = cut_at.elapsed() < STREAM_LASTS;
-    // The follower keeps the part of the snapshot that it has received before the interruption. So
-    // the file must continue to grow from its present size, until the snapshot is complete.
-    until("the stream going on", async || {
+    // The follower keeps the part of the snapshot that it received before the interruption, so the
+    // file must keep growing from its current size until the snapshot is complete.
+    until("the transfer resumes", async || {
         let (now, is_there) = (incoming(), installed_bytes(&site, far) > 0);
         assert!(now >= in_cut || is_there || !is_brief, "{now} bytes are left of {in_cut}");
         now > in_cut + (2 << 20) || is_there
@@ -90,7 +92,7 @@ async fn snapshot_arrives_over_a_slow_link_while_writes_continue() {
     let meanwhile =
         (load.stats().total().writes_ok - writes) as f64 / began.elapsed().as_secs_f64();
 
-    // Write more than the link can carry, until `status` says that writers are throttled.
+    // Write more than the link can carry, until `status` reports that writers are throttled.
     let heavy = overwrite(&target);
     let (told, status) = slowed(&site, &inventory, far).await;
     heavy.abort();
@@ -98,8 +100,9 @@ async fn snapshot_arrives_over_a_slow_link_while_writes_continue() {
     let took = began.elapsed();
     until("the end of the throttling", async || told_of(&site.status(&inventory)).is_none()).await;
     show(&format!(
-        "a snapshot of {} MiB over {} MB/s with a cut of {CUT:?}: there after {:.0} s; {meanwhile:.0} \
-         writes/s meanwhile, {without:.0} without ({:.2}); then: {told}; the leader: {status}",
+        "a snapshot of {} MiB over {} MB/s with a partition of {CUT:?}: installed after {:.0} s; \
+         {meanwhile:.0} writes/s meanwhile, {without:.0} without ({:.2}); then: {told}; the \
+         leader: {status}",
         installed_bytes(&site, far) >> 20,
         LINE_BYTES_PER_S / 1_000_000,
         took.as_secs_f64(),
@@ -114,7 +117,7 @@ async fn snapshot_arrives_over_a_slow_link_while_writes_continue() {
 }
 
 /// Changes the queues at both ends of a host's network link. A queue limits the speed in one
-/// direction, and delays packets before it drops them, like a router in front of a slow line.
+/// direction, and delays packets before it drops them, like a router in front of a slow link.
 /// Returns false if this machine cannot do it.
 fn change_queues(site: &Site, host: &str, action: &str, queue: &str) -> bool {
     let [.., lab, _] = site.lab.address_of(host).unwrap().octets();
@@ -136,8 +139,7 @@ fn value(seed: u64) -> Vec<u8> {
     bytes
 }
 
-/// Writes every key once. Repeats failed commands, because writing the same value twice does no
-/// harm.
+/// Writes every key once. Retries failed commands, which is safe because the writes are idempotent.
 async fn fill(target: &Target) {
     let mut client = Client::new(target.clone(), 0);
     for first in (0..KEYS).step_by(PIPELINE) {
@@ -178,7 +180,7 @@ fn overwrite(target: &Target) -> JoinHandle<()> {
 }
 
 /// Waits until the leader throttles writers because `host` lags. Returns the messages from
-/// `paxosctl status` and from the leader's page.
+/// `paxosctl status` and from the leader's `/status` endpoint.
 async fn slowed(site: &Site, inventory: &Path, host: &str) -> (String, String) {
     let mut seen = None;
     until("a message about throttled writers", async || {
@@ -194,7 +196,7 @@ async fn slowed(site: &Site, inventory: &Path, host: &str) -> (String, String) {
     .await;
     let (told, words) = seen.expect("just seen");
     for words in [&told, &words] {
-        let begin = format!("writes are slowed to wait for {host}, which lacks ");
+        let begin = format!("writes are throttled to wait for {host}, which is ");
         assert!(words.starts_with(&begin) && words.contains(" slots"), "{words}");
     }
     (told, words)
@@ -202,7 +204,7 @@ async fn slowed(site: &Site, inventory: &Path, host: &str) -> (String, String) {
 
 fn told_of(status: &Value) -> Option<String> {
     let hints = status["hints"].as_array()?.iter().filter_map(Value::as_str);
-    hints.map(str::to_owned).find(|hint| hint.contains("writes are slowed"))
+    hints.map(str::to_owned).find(|hint| hint.contains("writes are throttled"))
 }
 
 fn leader(status: &Value) -> Option<String> {

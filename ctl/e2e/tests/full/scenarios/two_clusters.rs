@@ -1,4 +1,4 @@
-//! One account operates two clusters of the same name, from the same folder.
+//! Tests one account that operates two clusters with the same name from the same directory.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -35,7 +35,7 @@ impl<'a> Cluster<'a> {
         Said::of(command.current_dir(self.site.path("work")).output().unwrap())
     }
 
-    /// Writes a bundle, a saved plan, and two backups of which one stays. Returns this backup.
+    /// Writes a bundle, a saved plan, and two backups, of which one is kept. Returns that backup.
     fn write_files(&self) -> String {
         self.ctl("debug bundle").expect(0);
         self.ctl(&format!("up --dry-run --out {}.plan", self.inventory.display())).expect(0);
@@ -47,7 +47,7 @@ impl<'a> Cluster<'a> {
     }
 }
 
-/// Returns the contents of all files below a folder.
+/// Returns the contents of all files under a directory.
 fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut all = BTreeMap::new();
     for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
@@ -84,7 +84,7 @@ fn clusters_of_one_name_change_nothing_of_each_other() {
     staging.ctl("stop --all --yes").expect(0);
     site.lab.output("n3", "rm -r /var/lib/paxos /opt/paxos").unwrap();
     staging.ctl("recover --yes --accept-data-loss demo --allow missing-data").expect(0);
-    // The recovered cluster has a new identity, so the backup from before the disaster stays.
+    // The recovered cluster has a new identity, so the backup from before the disaster is kept.
     assert_eq!(staging.ctl("backup bk --keep 1 -o json").expect(0).json()["deleted"], 0);
     staging.ctl("destroy --yes-destroy demo").expect(0);
 
@@ -95,15 +95,15 @@ fn clusters_of_one_name_change_nothing_of_each_other() {
     production.ctl("up").expect(0).says("No changes");
     production.ctl("call GET city").expect(0).says("Gouda");
     let newest = production.ctl("backup bk --keep 1 -o json").expect(0).json();
-    assert_eq!(files(&site.path("work/bk")).len(), 3, "both backups of staging are left");
+    assert_eq!(files(&site.path("work/bk")).len(), 3, "both staging backups are kept");
     production.ctl("stop --all --yes").expect(0);
     staging.ctl(&format!("restore {} --dry-run", newest["file"].as_str().unwrap())).expect(0);
 }
 
-/// Blank hosts must notice the running cluster, whether or not they may read its status page.
+/// Blank hosts must detect the running cluster, whether or not they may read its status page.
 fn restore_is_refused(production: &Cluster<'_>, blank: &Cluster<'_>, backup: &str) {
     let restore = || blank.ctl(&format!("restore {backup} --yes")).expect(7).says("`--drill`");
-    restore().says("still seems to run");
+    restore().says("still appears to be running");
     let text = fs::read_to_string(&production.inventory).unwrap();
     let text = text.replace("[security]", "[security]\nscrape_from = [\"10.0.0.0/8\"]");
     fs::write(&production.inventory, text).unwrap();

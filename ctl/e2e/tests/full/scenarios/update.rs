@@ -1,4 +1,5 @@
-//! Updates across store versions, in idle clusters. `nemesis/upgrade.rs` updates under load.
+//! Tests upgrades across store versions in idle clusters. `nemesis/upgrade.rs` tests upgrades under
+//! load.
 
 use std::fs;
 use std::path::Path;
@@ -8,7 +9,7 @@ use crate::lab_site::{Releases, Said, Site};
 use crate::make_target::free_base_port;
 use e2e::binaries::{node_binary, paxosctl_binary, write_later_release};
 
-const UNFINISHED: &str = "the update is not finished";
+const UNFINISHED: &str = "the upgrade is not finished";
 
 #[test]
 #[ignore = "needs root"]
@@ -35,37 +36,38 @@ fn update_can_be_rolled_back_until_it_is_finished() {
     write_later_release(&binary, 3);
     ctl("up --yes").expect(7).says("cannot skip a store version");
 
-    // This member replays the whole log, with the first version of the cluster instead of its own.
+    // This member replays the whole log, using the cluster's first store version instead of its
+    // own.
     list_hosts(2);
     let second = write_later_release(&binary, 2);
     ctl("member add n2 --yes").expect(0);
-    ctl("up --finish --yes").expect(7).says("its release lacks");
+    ctl("up --finish --yes").expect(7).says("its release does not support");
     ctl("up --yes").expect(0).says(UNFINISHED);
     ctl("rollback -n n1 --yes").expect(0);
     ctl("up --yes --allow undo-rollback").expect(0);
     ctl("status").says(UNFINISHED);
 
-    // The next release can finish this update, and must do so.
+    // The next release can finish this upgrade, and must do so.
     write_later_release(&binary, 3);
-    ctl("up --yes").expect(7).says("first finish the last update");
+    ctl("up --yes").expect(7).says("first finish the last upgrade");
     let plan = ctl("up --finish --dry-run --detailed-exitcode -o json").expect(10).json();
     assert_eq!(plan["steps"][0]["to"], second, "{plan}");
-    ctl("up --finish").expect(2).says("can never return");
+    ctl("up --finish").expect(2).says("cannot be rolled back to its previous release");
     assert_eq!(in_effect("n2"), first);
     let is_raised = |line: &str| line.contains("is in effect");
     assert!(site.kill_at(&inventory, &["up", "--finish", "--yes"], is_raised).is_none());
     ctl("up --finish").expect(0);
     ctl("up --finish").expect(0).says("No changes");
     ctl("status").never_says(UNFINISHED);
-    ctl("rollback -n n1 --yes").expect(7).says("no way back");
+    ctl("rollback -n n1 --yes").expect(7).says("a finished upgrade cannot be rolled back");
 
-    // The release of this member no longer has the first version of the cluster.
+    // This member's release no longer supports the cluster's first store version.
     list_hosts(3);
     ctl("member add n3 --yes").expect(0);
     assert_eq!(in_effect("n3"), second);
 
     ctl("stop --all --yes").expect(0);
-    ctl("rollback -n n1 --yes").expect(7).says("no way back");
+    ctl("rollback -n n1 --yes").expect(7).says("a finished upgrade cannot be rolled back");
     // The second newest snapshots do not need the first version either.
     for host in ["n1", "n2"] {
         let newest = "$(ls /var/lib/paxos/snapshots/snapshot-* | tail -n 1)";
@@ -115,13 +117,13 @@ fn kept_run_follows_each_release_but_skips_none() {
         let output = Command::new("sh").args(["-c", &script]).current_dir(&folder).output();
         Said::of(output.unwrap()).expect(0).says("journal/").stdout
     };
-    run(node_binary()).expect(0).never_says("updated the data");
+    run(node_binary()).expect(0).never_says("upgraded the data");
     let later = folder.path().join("paxos-node");
     // In the first round, the node has only a journal. In the second round, it has snapshots.
     for count in [1, 2] {
         let before = data();
         write_later_release(&later, count + 1);
-        assert_ne!(run(&later).says("this release applies no version below").code, 0);
+        assert_ne!(run(&later).says("this release supports no version below").code, 0);
         assert_eq!(data(), before);
         let version = write_later_release(&later, count);
         run(&later).expect(0).says(&format!("previous run to store version {version}"));

@@ -1,4 +1,5 @@
-//! Changes users on lab hosts while a host is down. `deploy/tests/users.rs` has the other faults.
+//! Changes users on lab hosts while a host is down. `deploy/tests/users.rs` covers the other
+//! faults.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -8,8 +9,8 @@ use crate::lab_site::{HEALTHY, Site};
 use e2e::local_cluster::SOON;
 use test_support::wait::blocking::eventually;
 
-/// Logs in and sends a command. Returns the first line of its reply, or `None` if the node accepts
-/// no connection or closes it.
+/// Authenticates and sends a command. Returns the first line of its reply, or `None` if the node
+/// refuses or closes the connection.
 fn ask(site: &Site, host: &str, login: &str, command: &str) -> Option<String> {
     let mut stream = TcpStream::connect((site.address(host), 6379)).ok()?;
     stream.set_read_timeout(Some(SOON)).unwrap();

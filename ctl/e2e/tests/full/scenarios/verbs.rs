@@ -1,5 +1,5 @@
-//! Tests the commands that start, restart and update nodes, on real lab hosts. One lab serves all
-//! cases, because a new cluster for each of them would take too long.
+//! Tests the commands that start, restart and upgrade nodes, on real lab hosts. The cases share one
+//! lab, because a new cluster for each would take too long.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -117,15 +117,15 @@ impl Cluster {
         self.ctl(&["rollback"]).expect(2).says("use `--yes`");
         let said = self.ctl(&["rollback", "--yes"]).expect(0).says("3 nodes to restart");
         assert_eq!(self.releases(), old);
-        self.ctl(&["rollback"]).expect(7).says("no former release");
-        // The inventory still names the new release, so the next `up` would install it again. To
-        // prevent this, the operator needs the old program, but must not get it from a host.
+        self.ctl(&["rollback"]).expect(7).says("no previous release");
+        // The inventory still selects the new release, so the next `up` would reinstall it. To
+        // prevent this, the operator needs the old binary, but must not fetch it from a host.
         self.ctl(&["up", "--dry-run"]).expect(0).says("(--allow undo-rollback)");
         self.edit("scrape_from = [", "scrape_from = [\"192.0.2.0/24\", ");
-        self.ctl(&["up", "--yes"]).expect(2).says("has rolled back").says("up --no-restart");
+        self.ctl(&["up", "--yes"]).expect(2).says("rolled back at").says("up --no-restart");
         self.ctl(&["up", "--no-restart"]).expect(0).says("192.0.2.0/24");
         assert_eq!(self.releases(), old);
-        said.says("your own file of this release").never_says("ssh ");
+        said.says("your own copy of that release").never_says("ssh ");
         self.releases.build("");
         self.ctl(&["up"]).expect(0).says("0 nodes to restart").never_says("192.0.2.0/24");
     }
@@ -139,7 +139,7 @@ impl Cluster {
         self.ctl(&["up"]).expect(2);
         let before = self.pids();
         self.ctl(&["start"]).expect(0).says("Plan: start 1 node");
-        self.ctl(&["start"]).expect(0).says("All these nodes run already");
+        self.ctl(&["start"]).expect(0).says("All of these nodes are already running");
         assert_eq!((before.len(), self.pids().len()), (2, 3));
         let running = self.pids();
         self.ctl(&["restart"]).expect(2).says("without a terminal").says("use `--yes`");
@@ -166,15 +166,15 @@ impl Cluster {
     }
 
     fn a_member_gets_another_port_and_another_folder(&self, web: &str) {
-        // sshd already uses port 22, so the node cannot start with it. The node must run with its
-        // former port again, and `up` must correct the port in the list of members.
+        // sshd already uses port 22, so the node cannot start on it. The node must roll back to its
+        // previous port, and `up` must correct the port in the member list.
         self.edit("name = \"n1\"", "name = \"n1\"\nclient_port = 22");
-        self.ctl(&["up", "--allow=lockout"]).expect(9).says("went back to release");
+        self.ctl(&["up", "--allow=lockout"]).expect(9).says("rolled back to release");
         let address = self.releases.site.address("n1");
         self.ctl(&["status", "-o", "wide"]).says(&format!("{address}:6379"));
 
-        // Simulate an interrupted `up`: the list of members already has new ports for n1, but n1
-        // still runs with its former ports.
+        // Simulate an interrupted `up`: the member list already has new ports for n1, but n1 is
+        // still running on its previous ports.
         self.ctl(&["member", "lead", "n2"]).expect(0);
         let (new, http) = (format!("{address}:7480 {address}:7479"), format!("{address}:7381"));
         let change = format!("./paxos-host node admin member move 1 {new} {http}");
@@ -186,7 +186,9 @@ impl Cluster {
             (now.len() == before.len() && now != before).then_some(())
         });
         self.edit("client_port = 22", "client_port = 7479\npeer_port = 7480");
-        self.ctl(&["up", "--allow=lockout"]).expect(0).says("write the former ports into the log");
+        self.ctl(&["up", "--allow=lockout"])
+            .expect(0)
+            .says("restore the previous ports in the log");
         self.ctl(&["member", "lead", "n1"]).expect(0);
         let (mut client, _) = self.login("n2", "web", web);
         // The reply has five lines. The last one is the port of the leader.
@@ -197,18 +199,17 @@ impl Cluster {
         assert!(said.ends_with("\n7479\r\n"), "{said}");
         TcpStream::connect((self.releases.site.address("n1"), 7479)).unwrap();
 
-        // `up` does not move data. Its hint must contain the commands with which an operator can do
-        // it.
+        // `up` does not move data. Its hint must contain the commands that do.
         self.edit("name = \"n2\"", "name = \"n2\"\ndata_dir = \"/var/lib/paxos-data\"");
         let said = self.ctl(&["up"]).expect(7);
         assert!(said.stderr.contains("is still in /var/lib/paxos"), "{}", said.stderr);
         let (_, hint) = said.stderr.split_once("stop the node with ").unwrap();
         let steps: Vec<&str> = hint.lines().next().unwrap().split('`').skip(1).step_by(2).collect();
         assert_eq!(steps.len(), 3, "{}", said.stderr);
-        assert!(hint.contains("create it as root, and give it to the account"), "{hint}");
+        assert!(hint.contains("create it as root and make the node's account its owner"), "{hint}");
         self.releases.site.lab.output("n2", "install -d -o paxos /var/lib/paxos-data").unwrap();
         for step in steps {
-            // The command must contain `-i`, because the inventory is not in this folder.
+            // The command must contain `-i`, because the inventory is not in this directory.
             let program = paxosctl_binary();
             let line = step.replacen("paxosctl", &format!("{program} --yes"), 1);
             let line = line.replace("OLD/", "/var/lib/paxos/");

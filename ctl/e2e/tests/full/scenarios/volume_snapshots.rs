@@ -8,7 +8,7 @@ use test_support::wait::blocking::eventually;
 use crate::lab_site::{HEALTHY, SMALL_FILES, Site};
 use crate::make_target::checkout;
 
-/// The leader n3 is the only witness of all votes, and its snapshot is the newest one.
+/// The leader, n3, is the only witness of all votes, and its snapshot is the newest.
 const SNAPSHOT_ORDER: [&str; 3] = ["n1", "n2", "n3"];
 
 #[test]

@@ -1,5 +1,5 @@
-//! Tests of snapshots that write hundreds of megabytes: a sender that dies during the transfer, the
-//! memory of an install, and endless writing.
+//! Snapshot tests that write hundreds of megabytes: a sender that dies mid-transfer, memory use
+//! during an install, and sustained overwrites.
 
 use super::*;
 use crate::show;
@@ -88,9 +88,9 @@ async fn start_with_a_large_store() -> (TestCluster, Client) {
     (cluster, client)
 }
 
-/// Resets the peak memory of a process. Returns its current memory.
+/// Resets the peak memory counter of a process, and returns its current resident memory.
 fn forget_peak(pid: u32) -> u64 {
-    fs::write(format!("/proc/{pid}/clear_refs"), "5").expect("the peak is forgotten");
+    fs::write(format!("/proc/{pid}/clear_refs"), "5").expect("reset the peak memory counter");
     resident_bytes(pid)
 }
 
@@ -100,7 +100,7 @@ fn check_peak(pid: u32, before: u64) {
     let data = (LARGE_STORE_KEYS * VALUE_BYTES) as u64;
     let more = memory_bytes(pid, "VmHWM:").saturating_sub(before);
     let percent = more * 100 / data;
-    show(&format!("{} MiB of data, {percent} % of that more in memory at most", data >> 20));
+    show(&format!("{} MiB of data; peak memory grew by {percent}% of that", data >> 20));
     assert!(percent < 60, "{more} bytes more at the peak, for data of {data}");
 }
 
@@ -116,7 +116,7 @@ async fn install_does_not_need_memory_for_two_stores() {
     cluster.node(victim).kill();
     trim_entries_that_are_missing(&cluster, victim, &mut client, LARGE_STORE_KEYS).await;
     cluster.node(victim).start().unwrap();
-    until("its start", async || cluster.node(victim).status().await.is_some()).await;
+    until("the node has started", async || cluster.node(victim).status().await.is_some()).await;
     let pid = cluster.node(victim).pid().unwrap();
     let before = forget_peak(pid);
     assert!(
@@ -154,8 +154,8 @@ async fn install_into_a_fragmented_store_needs_little_memory() {
     check_peak(pid, before);
 }
 
-/// Overwrites the same keys again and again. After many snapshots, a node must not use more memory
-/// and disk space than after the first few.
+/// Overwrites the same keys repeatedly. After many snapshots, a node must not use more memory and
+/// disk space than after the first few.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long run"]
 async fn endless_overwrites_leave_memory_and_disk_flat() {
@@ -196,8 +196,8 @@ async fn endless_overwrites_leave_memory_and_disk_flat() {
         numbers.push(held);
     }
     show(&format!(
-        "{written_mib} MiB over {} KiB of keys, {} snapshots on each node; least and most of memory, \
-         journal, snapshots in KiB, in each stretch: {:?}",
+        "{written_mib} MiB over {} KiB of keys, {} snapshots on each node; minimum and maximum of \
+         memory, journal, snapshots in KiB, per phase: {:?}",
         (KEYS * VALUE_BYTES) >> 10,
         STRETCHES * SNAPSHOTS_A_STRETCH,
         numbers.iter().map(|held| held.map(|h| (h.least >> 10, h.most >> 10))).collect::<Vec<_>>()
@@ -218,7 +218,7 @@ async fn endless_overwrites_leave_memory_and_disk_flat() {
     // The disk use varies, because the nodes keep the log after their second newest snapshot. So
     // repeat this check until it succeeds. The allocator may keep some freed memory, so allow a
     // quarter more.
-    until("nodes that hold no more than in the beginning", async || {
+    until("usage is no higher than after the warm-up", async || {
         overwrite(&mut client, KEYS, 1, b'z').await;
         let held = cluster.nodes.iter().map(held_by);
         held.flat_map(|held| held.into_iter().zip(once))

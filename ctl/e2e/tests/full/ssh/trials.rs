@@ -1,4 +1,4 @@
-//! Restarts and updates of a simulated node, through a real sshd.
+//! Tests restarts and upgrades of a simulated node through a real sshd.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -20,7 +20,7 @@ use e2e::sshd::Sshd;
 
 const HEALTHY: &str = r#"{"id":1,"leader":1,"can_accept":true}"#;
 
-/// Two hosts. n1 runs the `new` deployment, and has run the `old` one before. n2 has no node.
+/// Two hosts. n1 runs the `new` deployment and previously ran the `old` one. n2 has no node.
 struct Cluster {
     inventory: hosts::Inventory,
     fleet: Fleet,
@@ -37,7 +37,7 @@ impl Cluster {
         let (n1, path) = (&fleet.members[0], |name: &str| sshd.folder.path().join(name));
         n1.session.ask("lock", TakeLock(Default::default())).await.unwrap();
 
-        // The program `cc` exists on this machine, because Cargo has linked this test with it.
+        // `cc` must exist on this machine, because Cargo used it to link this test.
         let source = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/host/tests/host/node.c");
         let built = Command::new("cc").arg(source).arg("-o").arg(path("node")).status();
         assert!(built.unwrap().success());
@@ -57,7 +57,7 @@ impl Cluster {
         };
         let (old, new) = (deploy("old").await, deploy("new").await);
 
-        // The request `SetUp` could write to a crontab of this machine, so install the watcher here.
+        // The `SetUp` request could modify a crontab on this machine, so install the agent by hand.
         fs::copy(host_binary(), path("n1/paxos-host")).unwrap();
         let installation = json!({ "setup": setup, "unit": "", "program": program });
         let stored = path("n1").join(layout::watcher(&new.watcher));
@@ -105,7 +105,8 @@ impl Cluster {
     }
 }
 
-/// After this signal, the simulated node has a final exit code. So its watcher ends too.
+/// This signal makes the simulated node exit with a code that forbids a restart, so its agent exits
+/// too.
 impl Drop for Cluster {
     fn drop(&mut self) {
         let starts = fs::read_to_string(self.sshd.folder.path().join("n1-data/starts"));
@@ -115,8 +116,8 @@ impl Drop for Cluster {
     }
 }
 
-/// While n1 restarts with its former settings on trial, n2 exits. Only the state of n1 decides
-/// whether n1 keeps these settings.
+/// n2 exits while n1 is restarting with its previous settings as an unconfirmed deployment. Only
+/// n1's state decides whether the deployment is confirmed.
 #[tokio::test]
 async fn trial_depends_only_on_the_restarted_node() {
     let Some(cluster) = Cluster::start().await else { return };
@@ -124,7 +125,7 @@ async fn trial_depends_only_on_the_restarted_node() {
     let plan = cluster.rollback(&BTreeMap::from([(1, n1.clone()), (2, n1)]));
     for (status, says, kept) in [
         (r#"{"id":1,"can_accept":true}"#, "does not work with its new release", &cluster.new),
-        (HEALTHY, "keeps the former release", &cluster.old),
+        (HEALTHY, "keeps the previous release", &cluster.old),
     ] {
         cluster.set_status(status);
         let seconds = if status == HEALTHY { 60 } else { 1 };
@@ -135,8 +136,9 @@ async fn trial_depends_only_on_the_restarted_node() {
     }
 }
 
-/// An interrupted `up` has left n1 on trial. The host ends this trial right before the rollback. So
-/// n1 runs the right deployment already, and the rollback must not take it further back.
+/// An interrupted `up` left n1 with an unconfirmed deployment, which the host rolls back on its own
+/// just before the operator's rollback. n1 is then already running the right deployment, and must
+/// not be rolled back any further.
 #[tokio::test]
 async fn rollback_of_a_trial_that_has_just_ended_undoes_no_second_change() {
     let Some(cluster) = Cluster::start().await else { return };
@@ -154,14 +156,16 @@ async fn rollback_of_a_trial_that_has_just_ended_undoes_no_second_change() {
     assert_eq!(cluster.facts().await.current.as_ref(), Some(&cluster.new));
 }
 
-/// n1 leads. It accepts each change of an address, but never shows it.
+/// n1 is the leader. It accepts every address change, but its configuration never reflects it.
 #[tokio::test]
 async fn hostile_answers_about_members_are_refused() {
     let Some(cluster) = Cluster::start().await else { return };
     cluster.set_status(r#"{"id":1,"role":"leader"}"#);
     let mut plan = plan::start(&cluster.inventory, &[], &BTreeMap::new()).unwrap();
-    // Another host has named these addresses.
-    for (address, says) in [("--config=/x:1", "would be an option"), ("a:1", "does not show it")] {
+    // These addresses were reported by another host.
+    for (address, says) in
+        [("--config=/x:1", "would be interpreted as an option"), ("a:1", "does not reflect it")]
+    {
         let at = |address: &str| {
             let [peer, client, http] = [address; 3].map(str::to_owned);
             plan::addresses::Addresses { peer, client, http }
@@ -170,7 +174,7 @@ async fn hostile_answers_about_members_are_refused() {
         plan.hosts = vec![HostPlan { id: 1, steps: vec![step], ..HostPlan::default() }];
         let change = cluster.execute(&plan, Duration::ZERO);
         let ended = tokio::time::timeout(Duration::from_secs(60), change).await;
-        let error = ended.expect("the change never ends").unwrap_err();
+        let error = ended.expect("the change never finished").unwrap_err();
         assert!(error.to_string().contains(says), "{error}");
     }
 }

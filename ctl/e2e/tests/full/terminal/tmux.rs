@@ -1,4 +1,4 @@
-//! A real terminal for tests: a tmux server of its own, with one shell.
+//! A real terminal for tests: a private tmux server with one shell.
 
 use std::path::Path;
 use std::process::Command;
@@ -8,10 +8,11 @@ use crate::skipped;
 use test_support::wait::blocking::within;
 
 pub(crate) const ROWS: usize = 24;
-/// A picture takes about a second, or ten with the start of nine nodes on a busy machine.
+/// A screen usually appears within a second, or within ten when nine nodes are starting on a busy
+/// machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Dropping this value closes the terminal, which ends its programs.
+/// Dropping this value closes the terminal, which kills its processes.
 pub(crate) struct Tmux {
     folder: tempfile::TempDir,
 }
@@ -55,7 +56,7 @@ impl Tmux {
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    /// Types a command. When it has ended, the shell prints `exit code N`.
+    /// Types a command. When it exits, the shell prints `exit code N`.
     pub(crate) fn enter(&self, command: &str) {
         self.run(&["send-keys", &format!("trap : INT; {command}; echo exit code $?"), "Enter"]);
     }
@@ -73,7 +74,7 @@ impl Tmux {
         self.run(&["resize-window", "-x", &columns.to_string(), "-y", &ROWS.to_string()]);
     }
 
-    /// Tells the programs that the terminal has this width, but does not resize it.
+    /// Reports this width to the terminal's processes without actually resizing it.
     pub(crate) fn report_width(&self, columns: usize) {
         let device = self.run(&["display-message", "-p", "#{pane_tty}"]);
         let stty = ["-F", device.trim(), "cols", &columns.to_string()];
@@ -85,7 +86,7 @@ impl Tmux {
         self.run(&["capture-pane", "-p", "-J"])
     }
 
-    /// Returns the lines that have scrolled away, and then the visible lines.
+    /// Returns the scrollback followed by the visible lines.
     pub(crate) fn history(&self) -> String {
         self.run(&["capture-pane", "-p", "-J", "-S", "-"])
     }
@@ -99,11 +100,11 @@ impl Tmux {
         }
     }
 
-    /// Waits until the command has ended with `code`, and returns the screen.
+    /// Waits until the command exits with `code`, and returns the screen.
     #[track_caller]
     pub(crate) fn until_exit(&self, code: i32) -> String {
         let has_ended = |screen: &str| screen.lines().any(|line| line.starts_with("exit code "));
-        let screen = self.until("the end of the command", has_ended);
+        let screen = self.until("the command exits", has_ended);
         assert!(screen.contains(&format!("\nexit code {code}\n")), "{screen}");
         screen
     }

@@ -1,4 +1,4 @@
-//! Unmodified Redis clients, `call` and `import` use nodes that require TLS.
+//! Tests unmodified Redis clients, `call` and `import` against nodes that require TLS.
 
 use std::fs;
 use std::net::{TcpListener, TcpStream};
@@ -61,7 +61,7 @@ async fn call_and_import_verify_the_certificates() {
     ctl(&site, "tls.ca = \"ca.pem\"", &["call", "PING"]).expect(2).says("tls needs two files");
     let other = "tls = { ca = \"other.pem\", ca_key = \"other.key\", allow_plain = true }";
     ctl(&site, other, &["up", "--new-ca"]).expect(0).says("created a CA");
-    ctl(&site, other, &["up", "--new-ca"]).expect(7).says("other.pem exists");
+    ctl(&site, other, &["up", "--new-ca"]).expect(7).says("other.pem already exists");
     ctl(&site, other, &["call", "PING"]).expect(5).says("not signed by a trusted CA");
 
     if !has_redis_cli() || Command::new("redis-server").arg("--version").output().is_err() {
@@ -77,7 +77,7 @@ async fn call_and_import_verify_the_certificates() {
     let mut server = Command::new("redis-server");
     server.current_dir(folder).args(options.split(' '));
     let _server = Program::start("redis-server", server);
-    eventually("Redis answers", || TcpStream::connect(("127.0.0.1", port)).ok());
+    eventually("Redis accepts connections", || TcpStream::connect(("127.0.0.1", port)).ok());
     let url = format!("rediss://127.0.0.1:{port}");
     let mut cli = Command::new("redis-cli");
     cli.arg("--cacert").arg(&site.ca).args(["-u", &url, "SET", "city", "Gouda"]);

@@ -1,4 +1,4 @@
-//! `paxosctl` turns TLS on and renews certificates on lab hosts.
+//! Tests that `paxosctl` enables TLS and renews certificates on lab hosts.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -60,7 +60,7 @@ impl Cluster {
     }
 
     async fn assert_undisturbed(&self, load: Load) {
-        // A verdict needs 100 operations, and the history has only a third of them.
+        // A verdict needs 100 operations, and only a third of the operations are recorded.
         wait_for_writes(&load, 400).await;
         let finished = load.stop().await;
         let errors = finished.stats.total().words;
@@ -79,14 +79,15 @@ async fn running_cluster_moves_to_tls_and_renews_certificates_without_a_restart(
     let (pids, plain) = (cluster.pids(), cluster.load(false).await);
 
     cluster.write(2, Some(&format!("{ISSUED}, allow_plain = true")));
-    cluster.ctl("up --dry-run --out plan.json").expect(0).says("`up` creates a CA");
+    cluster.ctl("up --dry-run --out plan.json").expect(0).says("`up` would create a CA");
     assert!(!cluster.file("ca.key").exists());
     cluster.ctl("up --plan plan.json").expect(0).says("created a CA");
     assert_eq!(cluster.file("ca.key").metadata().unwrap().permissions().mode() & 0o777, 0o600);
     let encrypted = cluster.load(true).await;
     cluster.assert_undisturbed(plain).await;
 
-    // Require TLS, with own certificates that expire in 20 days. First, both are made for n1.
+    // Require TLS, with user-supplied certificates that expire in 20 days. At first, both are
+    // issued for n1.
     let write_files = |host: &str, of: &str| {
         let pair = issue(cluster.site.lab.dir(), &cluster.site.address(of), 345);
         fs::write(cluster.file(&format!("{host}.pem")), pair.chain.to_pem()).unwrap();
@@ -98,9 +99,9 @@ async fn running_cluster_moves_to_tls_and_renews_certificates_without_a_restart(
     cluster.ctl("check -n n2").says("FAIL").says("is not valid for 10.");
     write_files("n2", "n2");
     cluster.ctl("up --allow lockout").expect(0).says("~ tls: allowed -> required");
-    // The status of a node can lag behind its reload.
+    // A node's status can lag behind a reload.
     let status_has = |text: &str| cluster.ctl("status").stdout.contains(text);
-    wait::until("both warnings", async || status_has("the same for n2")).await;
+    wait::until("both warnings", async || status_has("same for n2")).await;
     cluster.ctl("status").says("of n1 expires within 20 days");
 
     cluster.ctl("debug bundle bundle.tar").expect(0);
@@ -109,14 +110,14 @@ async fn running_cluster_moves_to_tls_and_renews_certificates_without_a_restart(
     let key = fs::read_to_string(cluster.file("n1.key")).unwrap();
     bundle.says("BEGIN CERTIFICATE").never_says(key.lines().nth(2).unwrap());
 
-    // The line `tls` is missing, as after `init --from`.
+    // The `tls` line is missing, as after `init --from`.
     cluster.write(2, None);
-    cluster.ctl("up --yes").expect(2).says("turns TLS off").says("`--allow lockout,less-security`");
+    cluster.ctl("up --yes").expect(2).says("disables TLS").says("`--allow lockout,less-security`");
     cluster.ctl("up --yes --allow lockout").expect(2).says("`--allow less-security`");
 
     cluster.write(2, Some(ISSUED));
     cluster.ctl("up").expect(0).says("~ certificate: expires");
-    wait::until("the end of the warnings", async || !status_has("certificate")).await;
+    wait::until("the warnings clear", async || !status_has("certificate")).await;
     cluster.ctl("status").never_says("certificate");
     cluster.assert_undisturbed(encrypted).await;
     assert_eq!(cluster.pids(), pids);
@@ -124,7 +125,7 @@ async fn running_cluster_moves_to_tls_and_renews_certificates_without_a_restart(
     cluster.ctl("up").expect(0).says("No changes");
 
     cluster.write(3, Some(ISSUED));
-    cluster.ctl("member add n3 --yes").expect(2).says("the key of the CA is not in");
+    cluster.ctl("member add n3 --yes").expect(2).says("ca.key does not exist");
     fs::rename(cluster.file("away"), cluster.file("ca.key")).unwrap();
     cluster.ctl("member add n3 --yes").expect(0);
     cluster.ctl("call -n n3 SET city Gouda").expect(0);

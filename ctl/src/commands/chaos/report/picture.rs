@@ -1,17 +1,17 @@
-//! The picture of the report: speed, latency, and the state of each node, over the same time. The
-//! SVG images stretch with the page. All text is HTML, so that it keeps its size on a phone.
+//! The report's chart: throughput, latency and the state of each node on a shared time axis. The
+//! SVG images stretch with the page. All text is HTML, so that it stays readable on a phone.
 
 use maud::{Markup, html};
 
 use super::{Harm, Report, Sample};
 
-/// Width and height of each image in its own units. The page stretches it.
+/// Width and height of each image in SVG units. The page scales it to fit.
 const WIDTH: f64 = 1000.0;
 const HEIGHT: f64 = 100.0;
-/// The lowest latency of the picture. Each power of ten above it has the same height.
+/// The bottom of the logarithmic latency axis.
 const LATENCY_MS_MIN: f64 = 0.1;
 const POWERS: f64 = 5.0;
-/// Maximum number of points of a line. Longer runs are summarized.
+/// Maximum number of points per line. Longer runs are downsampled.
 const POINTS_MAX: usize = 400;
 
 impl Report {
@@ -24,7 +24,7 @@ impl Report {
         html! {
             figure {
                 div.panel {
-                    h3 { "Answered requests per second" }
+                    h3 { "Completed requests per second" }
                     span.scale style="top:0" { (rounded(highest_rate)) }
                     div.numbers {
                         @for (index, strike) in self.strikes.iter().enumerate() {
@@ -42,7 +42,7 @@ impl Report {
                     p.key { span.writes { "writes" } span.reads { "reads" } }
                 }
                 div.panel {
-                    h3 { "The slowest 1 % of the answers took longer than" }
+                    h3 { "Latency (99th percentile)" }
                     @for (text, power) in [("1 s", 4.0), ("100 ms", 3.0), ("10 ms", 2.0), ("1 ms", 1.0)] {
                         span.scale style=(format!("top:{}%", 100.0 * (1.0 - power / POWERS))) { (text) }
                     }
@@ -53,7 +53,7 @@ impl Report {
                     }
                 }
                 div.lanes {
-                    h3 { "Who led, and what was done to whom" }
+                    h3 { "Leaders and faults by node" }
                     @for node in 0..self.nodes.len() { (self.lane(node)) }
                     div.axis {
                         @for second in self.ticks() {
@@ -69,13 +69,13 @@ impl Report {
         }
     }
 
-    /// Returns the start and the end of each period in which the node led, in seconds.
+    /// Returns the start and end of each period in which the node was the leader, in seconds.
     fn periods_as_leader(&self, node: usize) -> Vec<(f64, f64)> {
         let mut periods: Vec<(f64, f64)> = Vec::new();
         let mut previous_sample_s = 0.0;
         for sample in &self.samples {
             if sample.leader == Some(node) {
-                // Extend the last period if the node also led in the previous sample.
+                // Extend the last period if the node was also the leader in the previous sample.
                 match periods.last_mut().filter(|(_, to_s)| *to_s == previous_sample_s) {
                     Some((_, to_s)) => *to_s = sample.at_s,
                     None => periods.push((previous_sample_s, sample.at_s)),
@@ -86,7 +86,7 @@ impl Report {
         periods
     }
 
-    /// One node: when it led, and the faults that hit it.
+    /// Draws the lane of one node: when it was the leader, and the faults that affected it.
     fn lane(&self, node: usize) -> Markup {
         let led = self.periods_as_leader(node);
         let name = &self.nodes[node];
@@ -97,7 +97,7 @@ impl Report {
                     title { (name) }
                     @for (from_s, to_s) in led {
                         rect.leads x=(self.x(from_s)) width=(self.x(to_s - from_s)) height="100" {
-                            title { (name) " led" }
+                            title { (name) " was the leader" }
                         }
                     }
                     @for strike in self.strikes.iter().filter(|strike| strike.nodes.contains(&node)) {
@@ -111,7 +111,7 @@ impl Report {
         }
     }
 
-    /// A shade for each fault, over the whole height of an image.
+    /// Draws a full-height shaded band for each fault.
     fn shades(&self) -> Markup {
         html! {
             @for strike in &self.strikes {
@@ -134,7 +134,7 @@ impl Report {
         format!("M0 100{points}L{} 100Z", self.x(end))
     }
 
-    /// Returns an SVG path with gaps where no request was answered. `M` moves, and `L` draws a line.
+    /// Returns an SVG path with gaps where no request completed. `M` moves, and `L` draws a line.
     fn latency(&self, samples: &[Sample]) -> String {
         let mut path = String::new();
         let mut svg_command = 'M';
@@ -151,7 +151,7 @@ impl Report {
         path
     }
 
-    /// The seconds that the time axis names: at most seven, at round numbers.
+    /// Returns the tick positions of the time axis, in seconds: at most seven, at round numbers.
     fn ticks(&self) -> impl Iterator<Item = f64> {
         let steps = [1.0, 2.0, 5.0, 10.0, 20.0, 60.0, 120.0, 300.0, 600.0, 1800.0, 3600.0];
         let seconds = self.seconds;
@@ -170,7 +170,8 @@ impl Report {
     }
 }
 
-/// Joins neighbouring samples of a long run. The speed is their mean, the latency the highest.
+/// Downsamples a long run by merging adjacent samples, using their mean throughput and their
+/// highest latency.
 fn summarized(samples: &[Sample]) -> Vec<Sample> {
     let samples_per_point = samples.len().div_ceil(POINTS_MAX).max(1);
     let join = |samples: &[Sample]| {

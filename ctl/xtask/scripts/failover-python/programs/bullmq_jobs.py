@@ -1,4 +1,4 @@
-"""The producer or a worker of BullMQ: bullmq_jobs.py producer|worker."""
+"""A BullMQ producer or worker: bullmq_jobs.py producer|worker."""
 
 import asyncio
 import sys
@@ -7,7 +7,7 @@ import redis.asyncio
 from bullmq import Queue, Worker
 from redis.asyncio.retry import Retry
 
-from common import GATEWAY, REPEAT_AFTER_SECONDS, connect, produce, witness, witness_error
+from common import GATEWAY, RETRY_AFTER_SECONDS, connect, produce, witness, witness_error
 
 
 async def job(job, _token):
@@ -15,7 +15,7 @@ async def job(job, _token):
 
 
 async def work(connection):
-    timers = {"lockDuration": REPEAT_AFTER_SECONDS * 1000, "stalledInterval": 1000, "runRetryDelay": 100}
+    timers = {"lockDuration": RETRY_AFTER_SECONDS * 1000, "stalledInterval": 1000, "runRetryDelay": 100}
     worker = Worker("jobs", job, {"connection": connection, "autorun": False, **({} if GATEWAY else timers)})
     worker.on("error", lambda error, *_job: witness_error(error))
     await worker.run()

@@ -1,11 +1,11 @@
-"""The producer or a worker of Celery: celery_jobs.py producer|worker."""
+"""A Celery producer or worker: celery_jobs.py producer|worker."""
 
 import sys
 
 from celery import Celery
 from celery.signals import after_setup_logger
 
-from common import GATEWAY, HOST, PASSWORD, REPEAT_AFTER_SECONDS, SENTINELS, WitnessedErrors, produce, witness
+from common import GATEWAY, HOST, PASSWORD, RETRY_AFTER_SECONDS, SENTINELS, WitnessedErrors, produce, witness
 
 if GATEWAY or HOST:
     broker = f"redis://:{PASSWORD}@{GATEWAY or HOST}"
@@ -18,8 +18,8 @@ if not GATEWAY:
     app.conf.task_acks_late = True
     app.conf.broker_transport_options = {
         "master_name": "mymaster",
-        "visibility_timeout": REPEAT_AFTER_SECONDS,
-        # Look for unfinished jobs every second, and not every 100 s.
+        "visibility_timeout": RETRY_AFTER_SECONDS,
+        # Check for unfinished jobs every second instead of every 100 s.
         "unacked_restore_interval": 1,
         "unacked_restore_throttle": 1,
         "unacked_mutex_expire": 1,

@@ -1,7 +1,7 @@
-"""What the Python programs share: the addresses, the witness, and the loop of a producer.
+"""Code shared by the Python clients: the addresses, the witness file, and the producer loop.
 
-The programs do not know which store they use. They get GATEWAY, HOST or SENTINELS. With GATEWAY, they set
-only the address and the password. Otherwise their settings help them to survive errors, and they repeat
+The clients do not know which store they use. They get GATEWAY, HOST or SENTINELS. With GATEWAY, they set
+only the address and the password. Otherwise they are configured to survive errors and to retry
 unfinished jobs sooner.
 """
 
@@ -22,9 +22,9 @@ PASSWORD = os.environ.get("PASSWORD")
 
 # A producer sleeps this long after each job.
 INTERVAL_SECONDS = 0.1
-# Celery and BullMQ repeat a job that is not finished after this time. Their defaults of 1 h and 30 s
+# Celery and BullMQ retry a job that has not finished within this time. Their defaults of 1 h and 30 s
 # would make the run too long.
-REPEAT_AFTER_SECONDS = 10
+RETRY_AFTER_SECONDS = 10
 
 
 def witness(kind, detail):
@@ -54,19 +54,19 @@ class WitnessedBackoff(ConstantBackoff):
 
 
 def connect(package=redis, retry_class=Retry, **options):
-    """Returns a client of redis-py, from the package `redis` or `redis.asyncio`."""
+    """Returns a redis-py client from the `redis` or `redis.asyncio` package."""
     if GATEWAY:
         return package.Redis(host=GATEWAY, password=PASSWORD, **options)
     options |= {"password": PASSWORD, "socket_timeout": 30}
     if HOST:
         return package.Redis(host=HOST, retry=retry_class(WitnessedBackoff(0.1), 100), **options)
-    # No `retry`: redis-py would repeat the request at the dead server, and not ask for the new master.
+    # No `retry`: redis-py would retry the request on the dead server instead of looking up the new master.
     return package.Sentinel(SENTINELS, sentinel_kwargs={"socket_timeout": 1}, **options).master_for("mymaster")
 
 
 def produce(send, interval_seconds=INTERVAL_SECONDS):
-    """Calls `send` with a new number, until SIGTERM. After an error, this number is not sent again.
-    It pauses while the file of `witness.producers_paused` exists."""
+    """Calls `send` with a new number each time, until SIGTERM. A number that fails is not resent.
+    Pauses while the file created by `witness.producers_paused` exists."""
     signals = []
     signal.signal(signal.SIGTERM, lambda number, _frame: signals.append(number))
     while not signals:

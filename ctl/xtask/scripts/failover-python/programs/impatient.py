@@ -1,4 +1,4 @@
-"""Like writes.py, but repeats a write after one second without a reply, as redis-rb 6 does by default."""
+"""Like writes.py, but retries a write after one second without a reply, as redis-rb 6 does by default."""
 
 import redis
 from common import GATEWAY, PASSWORD, WitnessedBackoff, produce

@@ -1,6 +1,6 @@
-"""Takes turns with another process, under the lock of redis-py.
+"""Competes with another process for a redis-py lock.
 
-The holder reads the number of its turn from the store, and writes it back. So a turn is executed twice
+The holder reads a turn counter from the store, increments it and writes it back. A turn therefore runs twice
 if two processes hold the lock at once, or if the store loses the write.
 """
 
@@ -10,7 +10,7 @@ import redis
 
 from common import GATEWAY, INTERVAL_SECONDS, connect, witness, witness_error
 
-# With a gateway, no lock may be left without a holder. The long time makes such a lock show as stuck workers.
+# With a gateway, a lock must never be orphaned. The long expiry makes an orphaned lock show up as stuck workers.
 EXPIRY_SECONDS = 40 if GATEWAY else 2
 
 client = connect()

@@ -1,4 +1,4 @@
-"""Like writes.py, but with a new connection for each write, as in PHP. So it notices a port that is closed briefly."""
+"""Like writes.py, but reconnects for each write, as PHP does, so it notices if the port closes even briefly."""
 
 import redis
 from common import GATEWAY, PASSWORD, produce

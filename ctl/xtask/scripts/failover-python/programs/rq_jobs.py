@@ -1,4 +1,4 @@
-"""The producer or a worker of RQ: rq_jobs.py producer|worker."""
+"""An RQ producer or worker: rq_jobs.py producer|worker."""
 
 import logging
 import sys
@@ -13,5 +13,5 @@ if sys.argv[1] == "producer":
     produce(lambda number: queue.enqueue(witness, "executed", number, retry=retry))
 else:
     logging.basicConfig(handlers=[logging.StreamHandler(), WitnessedErrors()])
-    # The default worker forks for each job. On a small machine, this would delay all other programs.
+    # The default worker forks for each job. On a small machine, this would delay all other clients.
     SimpleWorker([queue], connection=queue.connection).work(logging_level="WARNING")

@@ -1,4 +1,4 @@
-# The producer of Sidekiq, and the file for `sidekiq -r`. common.py explains the variables.
+# A Sidekiq producer, also loaded by workers with `sidekiq -r`. common.py explains the environment variables.
 require "json"
 require "sidekiq"
 

@@ -1,4 +1,4 @@
-"""Adds numbers to a list. A number that is missing at the end was lost by the store, and by no library."""
+"""Appends numbers to a list. Any number missing at the end was lost by the store, not by a library."""
 
 from common import connect, produce
 

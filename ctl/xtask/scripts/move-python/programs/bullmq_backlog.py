@@ -1,4 +1,4 @@
-"""A program of BullMQ: bullmq_backlog.py URL (filler JOBS | producer INTERVAL_SECONDS | worker JOB_SECONDS)."""
+"""A BullMQ client: bullmq_backlog.py URL (filler JOBS | producer INTERVAL_SECONDS | worker JOB_SECONDS)."""
 
 import asyncio
 import signal
@@ -32,7 +32,7 @@ async def work(job_seconds):
     worker = Worker("jobs", job, {"connection": url, "concurrency": 1 if job_seconds else 32})
     worker.on("error", lambda error, *_job: witness_error(error))
     await stop.wait()
-    # `close` alone would not wait for a job that the worker is just fetching.
+    # `close` alone would not wait for a job that the worker is still fetching.
     await worker.pause()
     await worker.close()
 

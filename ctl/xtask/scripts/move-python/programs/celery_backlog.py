@@ -1,4 +1,4 @@
-"""A program of Celery: celery_backlog.py URL (filler JOBS | producer INTERVAL_SECONDS | worker JOB_SECONDS)."""
+"""A Celery client: celery_backlog.py URL (filler JOBS | producer INTERVAL_SECONDS | worker JOB_SECONDS)."""
 
 import sys
 import time

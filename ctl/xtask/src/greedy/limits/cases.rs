@@ -1,19 +1,19 @@
-//! The lines of the table: which script reaches which limit, and how a client sends it.
+//! The rows of the limits table: which script hits which limit, and how the client sends it.
 
 use redis_client::{Command, command};
 
-/// A script that ends at a limit, and the cluster that it needs.
+/// A script that is aborted at a limit, and the cluster it needs.
 pub struct Excess {
     name: &'static str,
-    /// The script first runs this many empty loops.
+    /// Iterations of an empty loop that the script runs first.
     loop_count: u64,
     body: &'static str,
-    /// A part of the error that the script must get.
+    /// A substring of the error that the script must fail with.
     pub refusal: &'static str,
     pub nodes: Nodes,
     forms: &'static [Form],
     ways: &'static [Way],
-    /// The length of the list that another client reads meanwhile.
+    /// Length of the list that another client reads in the meantime.
     item_count: usize,
 }
 
@@ -25,12 +25,12 @@ pub enum Nodes {
     Reduced { store_mib: u64 },
 }
 
-/// The limit for the data on nodes of 2 GiB.
+/// The data size limit on nodes with 2 GiB of memory.
 pub const STORE_MIB: u64 = 912;
 
 const STEPS: Excess = Excess {
     name: "steps",
-    // About a second. A request that reaches its limit at once delays nobody.
+    // About one second. A request that hits its limit immediately would not delay other clients.
     loop_count: 150_000_000,
     body: "while true do end",
     refusal: "it ran too long",
@@ -40,7 +40,7 @@ const STEPS: Excess = Excess {
     item_count: 1,
 };
 
-/// The key `long` has 1 MB.
+/// The key `long` holds 1 MB.
 pub const EXCESSES: [Excess; 6] = [
     STEPS,
     Excess {
@@ -110,7 +110,8 @@ impl Excess {
         let mut cases = Vec::new();
         for &form in self.forms {
             for &way in self.ways {
-                // A gateway sends transactions and `EVAL_RO` only on the client's own link.
+                // A gateway sends transactions and `EVAL_RO` only over the client's dedicated
+                // upstream connection.
                 if way != Way::SharedLink || matches!(form, Form::Eval | Form::Fcall) {
                     cases.push(Case { excess: self, form, way });
                 }
@@ -147,14 +148,14 @@ impl Case<'_> {
         words.split_whitespace().all(|wanted| name.split(' ').any(|word| word == wanted))
     }
 
-    /// The script ends at once if it gets no argument.
+    /// The script returns immediately if called without arguments.
     fn script(&self) -> String {
         let Excess { loop_count, body, .. } = self.excess;
         let name = self.name();
         format!("-- {name}\nif #ARGV == 0 then return end for i = 1, {loop_count} do end {body}")
     }
 
-    /// Returns the commands that prepare the store. The other client has database 1.
+    /// Returns the commands that prepare the store. The other client uses database 1.
     pub fn preparation(&self) -> Vec<Command> {
         let library = format!(
             "#!lua name=greedy\nredis.register_function('greedy', function(KEYS, ARGV) {} end)",

@@ -1,4 +1,5 @@
-//! The clients of one line of the table: the greedy one, its neighbours on a shared link, and another one.
+//! The clients for one row of the limits table: the greedy client, its neighbors on a shared
+//! upstream connection, and an unrelated client.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -15,12 +16,13 @@ use tokio::time::sleep;
 use super::cases::{Case, Way};
 
 const REPLY_WITHIN: Duration = Duration::from_secs(120);
-/// The other client repeats a command after this time, as redis-py does.
+/// The other client retries a command after this timeout, as redis-py does.
 const LIBRARY_TIMEOUT: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(2);
 /// A gateway updates its metrics within this time.
 const METRICS_DELAY: Duration = Duration::from_millis(300);
-/// The number of short calls before the long one. They let the gateway open a shared link.
+/// Number of short calls before the long one. They make the gateway open a shared upstream
+/// connection.
 const SHORT_CALLS: usize = 10;
 const SHARING_ATTEMPTS: usize = 5;
 
@@ -33,11 +35,11 @@ pub struct Servers {
 
 #[derive(Default)]
 pub struct Measured {
-    /// The time until the greedy client had its reply.
+    /// Time until the greedy client received its reply.
     pub request_time: Duration,
-    /// The longest time that a command of any other client took.
+    /// The highest latency of any other client's command.
     pub longest_wait: Duration,
-    /// The checks that have failed.
+    /// Descriptions of the failed checks.
     pub faults: Vec<String>,
 }
 
@@ -72,14 +74,16 @@ async fn connect(address: SocketAddr) -> Result<Connection> {
     Ok(Connection::open(&address.to_string(), REPLY_WITHIN).await?)
 }
 
-/// Runs the other client. It has its own database, so it shares no link with the greedy client.
+/// Runs the other client. It uses a different database, so it never shares an upstream connection
+/// with the greedy client.
 async fn read_and_count(address: SocketAddr, has_ended: &AtomicBool) -> Result<Measured> {
     let target = Target { patience: LIBRARY_TIMEOUT, ..Target::open(vec![address.to_string()]) };
     let mut client = Client::new(target, 0);
     client.select(1);
     let mut measured = Measured::default();
     for count in 1.. {
-        // The last `INCR` follows the greedy request, so it sees a late copy of an earlier one.
+        // The last `INCR` runs after the greedy request, so it detects a delayed duplicate of an
+        // earlier `INCR`.
         let is_last = has_ended.load(Relaxed);
         insist(&mut client, &[b"LRANGE", b"list", b"0", b"-1"], &mut measured).await?;
         let reply = insist(&mut client, &[b"INCR", b"count"], &mut measured).await?;
@@ -92,7 +96,7 @@ async fn read_and_count(address: SocketAddr, has_ended: &AtomicBool) -> Result<M
     Ok(measured)
 }
 
-/// Repeats a command until it gets a reply, and notes the wait.
+/// Retries a command until it gets a reply, and records the wait.
 async fn insist(client: &mut Client, words: &[&[u8]], measured: &mut Measured) -> Result<Reply> {
     let began = Instant::now();
     loop {
@@ -102,7 +106,7 @@ async fn insist(client: &mut Client, words: &[&[u8]], measured: &mut Measured) -
                 return Ok(reply);
             }
             _ if began.elapsed() < REPLY_WITHIN => sleep(PAUSE).await,
-            failure => return Err(format!("the other client is not served: {failure:?}").into()),
+            failure => return Err(format!("the other client got no reply: {failure:?}").into()),
         }
     }
 }
@@ -115,22 +119,22 @@ async fn exceed_alone(case: &Case<'_>, address: SocketAddr) -> Result<Measured> 
     let began = Instant::now();
     let replies = greedy.call_all(&case.request(&[b"long"])).await?;
     let mut measured = Measured { request_time: began.elapsed(), ..Measured::default() };
-    measured.check_refusal(replies.last().expect("a request has a command"), case);
+    measured.check_refusal(replies.last().expect("a request has at least one command"), case);
     Ok(measured)
 }
 
-/// A gateway does not always share a link, so this function makes several attempts.
+/// Makes several attempts, because the gateway does not always share an upstream connection.
 async fn exceed_on_shared_link(case: &Case<'_>, servers: &Servers) -> Result<Measured> {
     for _ in 0..SHARING_ATTEMPTS {
         if let Some(measured) = exceed_between_neighbours(case, servers).await? {
             return Ok(measured);
         }
     }
-    Err("the request has not used a shared link".into())
+    Err("the request did not use a shared upstream connection".into())
 }
 
-/// Sends the request with an `INCR` before it, and one behind it. Returns `None` if they have passed all
-/// checks, but have not shared a link.
+/// Sends the request between two other clients' `INCR`s. Returns `None` if all checks passed but
+/// the commands did not share an upstream connection.
 async fn exceed_between_neighbours(case: &Case<'_>, servers: &Servers) -> Result<Option<Measured>> {
     let address = servers.gateway;
     let mut clients = [connect(address).await?, connect(address).await?, connect(address).await?];
@@ -156,7 +160,7 @@ async fn exceed_between_neighbours(case: &Case<'_>, servers: &Servers) -> Result
     Ok((was_shared || !measured.faults.is_empty()).then_some(measured))
 }
 
-/// Pauses the gateway while the clients send, so that it reads their commands in one round.
+/// Pauses the gateway while the clients send, so that it reads their commands in one iteration.
 async fn send_together(
     [before, greedy, behind]: &mut [Connection; 3],
     request: Vec<Command>,
@@ -177,7 +181,7 @@ async fn send_together(
 async fn shared_count(servers: &Servers) -> Result<usize> {
     sleep(METRICS_DELAY).await;
     let count = local::metric(servers.gateway_http, SHARED_COMMANDS.name).await;
-    Ok(count.ok_or("cannot read the metrics of the gateway")? as usize)
+    Ok(count.ok_or("cannot read the gateway's metrics")? as usize)
 }
 
 impl Measured {
@@ -190,8 +194,8 @@ impl Measured {
     fn check_refusal(&mut self, reply: &Reply, case: &Case<'_>) {
         match reply {
             Reply::Error(text) if text.contains(case.excess.refusal) => {}
-            Reply::Error(text) => self.faults.push(format!("another error: {text}")),
-            _ => self.faults.push("no limit has ended the request".to_owned()),
+            Reply::Error(text) => self.faults.push(format!("unexpected error: {text}")),
+            _ => self.faults.push("the request did not hit a limit".to_owned()),
         }
     }
 }

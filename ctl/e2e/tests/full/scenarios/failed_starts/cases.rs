@@ -1,6 +1,6 @@
-//! The table of accidents after which a node does not start.
+//! The table of accidents that prevent a node from starting.
 //!
-//! Two reasons need a fault in the node itself, and have their own tests: divergence in
+//! Two causes require a bug in the node itself, and have their own tests: divergence in
 //! `scenarios/older_copies.rs`, and a replay mismatch in `node/tests/outvoted.rs`.
 
 use std::fs;
@@ -19,11 +19,12 @@ pub(super) struct Case {
     pub(super) prepare: fn(&Cluster, &[&str]),
     /// Runs for each victim after an operator has stopped it.
     pub(super) accident: Action,
-    /// Words with which all commands name the cause.
+    /// The text that all commands use to report the cause.
     pub(super) cause: &'static str,
-    /// Other words for `status`, if the peers report the problem themselves.
+    /// The text that `status` uses instead, if the peers report the problem themselves.
     pub(super) status_cause: Option<&'static str>,
-    /// True if n3 must see the writes: as the witness for a fence, or as their last copy.
+    /// True if n3 must receive the writes, either as the witness that fences a node or as their
+    /// last copy.
     pub(super) needs_n3: bool,
     pub(super) guard: Option<Guard>,
     pub(super) repair: Repair,
@@ -31,19 +32,19 @@ pub(super) struct Case {
 
 /// How `member rebuild` and `recover` protect the data.
 pub(super) enum Guard {
-    /// Both need `--allow` with this risk.
+    /// Both require `--allow` with this risk.
     Asks(&'static str),
     RecoverAsks(&'static str),
-    /// Both refuse, and name the cause.
+    /// Both fail and report the cause.
     Refuses,
 }
 
 pub(super) enum Repair {
-    /// The hint names no destructive command. The action is what it asks for in words.
+    /// The hint suggests no destructive command. The action is the manual step that it describes.
     Lossless(Action),
-    /// The hint names a destructive command only as the alternative to this action.
+    /// The hint suggests a destructive command only as an alternative to this action.
     MoveBack(Action),
-    /// The data is lost, so the hint names `member rebuild`, or `recover` for a majority.
+    /// The data is lost, so the hint suggests `member rebuild`, or `recover` for a majority.
     Replace,
 }
 
@@ -78,7 +79,7 @@ pub(super) const CASES: &[Case] = &[
         ..UNMOUNTED
     },
     Case {
-        name: "volume not mounted on a host that release 0.3 has set up",
+        name: "volume not mounted on a host that release 0.3 set up",
         accident: |cluster, host| {
             cluster.reboot(host);
             let path = cluster.site.disk(host).join("opt/paxos/state.json");
@@ -224,7 +225,7 @@ pub(super) const CASES: &[Case] = &[
             let script = "printf '\\nversion 2\\n' > skipped && chown paxos: skipped";
             cluster.on(host, &format!("cd /var/lib/paxos && {script}"));
         },
-        cause: "its data needs another release",
+        cause: "its data requires a different release",
         // No newer release exists, so remove what only that release could read.
         repair: Repair::Lossless(|cluster, host| cluster.on(host, "rm /var/lib/paxos/skipped")),
         ..DEFAULT
@@ -232,16 +233,16 @@ pub(super) const CASES: &[Case] = &[
     Case {
         name: "settings file missing",
         accident: |cluster, host| cluster.on(host, "rm /opt/paxos/access.toml"),
-        cause: "access.toml was changed or deleted",
-        status_cause: Some("access.toml on n1 was changed or deleted"),
+        cause: "access.toml was modified or deleted",
+        status_cause: Some("access.toml on n1 was modified or deleted"),
         guard: None,
         ..DEFAULT
     },
     Case {
         name: "binary missing",
         accident: |cluster, host| cluster.on(host, "rm -r /opt/paxos/releases"),
-        cause: "program was changed or deleted",
-        status_cause: Some("program on n1 was changed or deleted"),
+        cause: "binary was modified or deleted",
+        status_cause: Some("binary on n1 was modified or deleted"),
         guard: None,
         ..DEFAULT
     },
@@ -300,14 +301,14 @@ pub(super) const CASES: &[Case] = &[
             cluster.on(host, "cd /var/lib && rm -r paxos/* && cp -a stale/. paxos")
         },
         cause: "is fenced",
-        status_cause: Some("does not count, because"),
+        status_cause: Some("does not count toward the quorum, because"),
         ..LOST
     },
 ];
 
 const OTHER_DATA_DIR: &str = "data_dir = \"/var/lib/other\"\n";
 
-/// Replaces the lines `old` by `new` directly below the name of a host in the inventory.
+/// Replaces the lines `old` with `new` directly below a host's name in the inventory.
 fn edit_host(cluster: &Cluster, host: &str, old: &str, new: &str) {
     let name = format!("name = \"{host}\"\n");
     let text = fs::read_to_string(&cluster.inventory).unwrap();
@@ -324,7 +325,7 @@ fn while_stopped(cluster: &Cluster, hosts: &[&str], script: &str) {
     cluster.ctl("start").expect(0);
 }
 
-/// Moves the data to the parent file system on purpose, which needs no override.
+/// Deliberately moves the data to the parent file system, which requires no override.
 fn move_data_off_the_volume(cluster: &Cluster, _: &[&str]) {
     while_stopped(cluster, &HOSTS, "umount paxos && rmdir paxos && mv volume paxos");
     cluster.ctl("up").expect(0).says("No changes");

@@ -1,10 +1,10 @@
 # shellcheck shell=sh
-# Copies the files that `make ssh_up` needs. $1: the home folder, $2: the folder of the programs, $3: the uid
+# Copies the files that `make ssh_up` needs. $1: the home directory, $2: the binary directory, $3: the uid
 copy="$1/my checkout"
 mkdir -p "$copy/target/debug" "$copy/.ci"
 cp Makefile "$copy"
 cp "$2/paxosctl" "$2/paxos-node" "$2/paxos-host" "$copy/target/debug"
-# No test may install packages, or run cargo.
+# Tests must not install packages or run cargo.
 ln -s /bin/true "$1/cargo"
 ln -s /bin/true "$copy/.ci/setup"
 { cat /etc/passwd && echo "newcomer:x:$3:$3::$1:/bin/sh"; } > "$1/passwd"

@@ -1,11 +1,11 @@
 # shellcheck shell=sh
-# Runs lines in a mount namespace with locked passwords, and without /run/sshd.
-# $1: the uid, $2: false hides Prometheus, $3: the lines
+# Runs shell commands in a mount namespace with locked passwords and no /run/sshd.
+# $1: the uid, $2: false hides Prometheus, $3: the commands
 mount --bind ../passwd /etc/passwd
 mount --bind ../shadow /etc/shadow
 mount -t tmpfs -o mode=755 run /run
-for program in /usr/bin/prometheus /usr/local/bin/prometheus; do
-  $2 || [ ! -e $program ] || mount --bind /dev/null $program
+for binary in /usr/bin/prometheus /usr/local/bin/prometheus; do
+  $2 || [ ! -e $binary ] || mount --bind /dev/null $binary
 done
 PATH=${PWD%/*}:$PATH
 umask 002

@@ -1,4 +1,4 @@
-//! Kills `paxosctl` in the middle of a membership change. The same command must continue the
+//! Kills `paxosctl` in the middle of a membership change. Rerunning the command must resume the
 //! change.
 
 use super::Cluster;
@@ -13,12 +13,12 @@ fn pitfall_77_interrupted_addition_is_finished_by_the_same_command() {
     let Some(cluster) = Cluster::new("half", 3, 2) else { return };
     let add = ["member", "add", "n3", "--yes"];
     cluster.write_host("n3", 3, "n3", "");
-    for phase in ["add the node as a learner", "make the node a voter"] {
+    for phase in ["add the node as a learner", "promote the node to voter"] {
         let ended = cluster.site.kill_at(&cluster.inventory, &add, |line| line.contains(phase));
-        assert!(ended.is_none(), "`{phase}` never began: {ended:?}");
+        assert!(ended.is_none(), "`{phase}` never started: {ended:?}");
         let voters = cluster.voters();
-        // On a busy machine, `paxosctl` may have made n3 a voter before it is killed.
-        let may_vote = phase == "make the node a voter";
+        // On a busy machine, `paxosctl` may have promoted n3 before it is killed.
+        let may_vote = phase == "promote the node to voter";
         assert!(voters == ["n1", "n2"] || may_vote, "killed in `{phase}`: {voters:?}");
     }
     cluster.ctl(&add).expect(0);

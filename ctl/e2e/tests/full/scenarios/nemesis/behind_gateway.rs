@@ -1,4 +1,4 @@
-//! The gateway of the test, and the faults that its clients must not notice.
+//! The gateway under test, and the faults that its clients must not notice.
 
 use std::net::Ipv4Addr;
 
@@ -12,30 +12,32 @@ use super::faults::Evidence;
 use super::fleet::{Fleet, SOON};
 use crate::show;
 
-/// Each run begins with these faults, one at a time. They hit the node that the gateway uses.
+/// Each run starts with these faults, one at a time. They hit the node that the gateway uses.
 pub(crate) const FIRST_FAULTS: [Fault; 4] =
     [Fault::KillLeader, Fault::PauseLeader, Fault::LeaderInMinority, Fault::LeaderSilent];
-/// More answers than can be on their way when a fault begins.
+/// More replies than can be in flight when a fault starts.
 const ANSWERS_MIN: usize = 50;
 
-/// The gateway gets one address, so it must learn and follow the members.
+/// Starts the gateway with a single seed address, so that it has to discover the members and track
+/// changes.
 pub(crate) fn start(fleet: &Fleet) -> LocalGateway {
     let seeds = vec![fleet.all[&1].client().to_string()];
     let options = Options { hold: SOON, ..Options::new(seeds, (Ipv4Addr::LOCALHOST, 0).into()) };
     LocalGateway::start(options).unwrap()
 }
 
-/// Whether this is one fault that leaves a majority of the nodes unharmed.
+/// Whether this is a single fault that leaves a majority of the nodes unaffected.
 pub(crate) fn is_single(faults: &[Fault]) -> bool {
     match faults {
         [Fault::KillAll | Fault::FullAll | Fault::Halves | Fault::Ring | Fault::Loss] => false,
-        // A change of the members has ended before the next one begins.
+        // One membership change completes before the next one starts.
         [_] | [Fault::Grow | Fault::Shrink | Fault::RemoveLeader, _] => true,
         _ => false,
     }
 }
 
-/// Keeps a fault until the gateway has moved clients, and serves them at another node.
+/// Injects a fault, and holds it until the gateway has rerouted its clients and is serving them
+/// through another node.
 pub(crate) fn strike(
     fleet: &mut Fleet,
     fault: Fault,
@@ -47,12 +49,12 @@ pub(crate) fn strike(
         let enough = answered_count() + ANSWERS_MIN;
         within(SOON, || (answered_count() >= enough).then_some(())).is_some()
     };
-    // These requests bring the clients to the current leader.
-    assert!(answers_come(), "the gateway does not serve before {fault:?}");
+    // These requests route the clients to the current leader.
+    assert!(answers_come(), "the gateway is not serving before {fault:?}");
     let before = gateway.move_count();
     fleet.strike_alone(fault, || {
         let has_moved = within(SOON, || (gateway.move_count() > before).then_some(())).is_some();
-        let what = "the gateway has left this node, and serves".to_owned();
+        let what = "the gateway rerouted its clients and is serving them".to_owned();
         Evidence::of(has_moved && answers_come(), what)
     })
 }
@@ -61,23 +63,24 @@ pub(crate) fn show_counts(gateway: &LocalGateway, routes: &Routes) {
     let [direct, behind] = Route::ALL.map(|route| routes.tally(route));
     let row = |title: &str, direct, behind| show(&format!("{title:28}{direct:8}{behind:8}"));
     show(&format!("{:28}{:>8}{:>8}", "", "direct", "gateway"));
-    row("answered requests", direct.answered_count, behind.answered_count);
+    row("completed requests", direct.answered_count, behind.answered_count);
     for trouble in Trouble::ALL {
         row(trouble.title(), direct.count(trouble), behind.count(trouble));
     }
-    row("failures in worse faults", direct.excused_count, behind.excused_count);
+    row("failures in severe faults", direct.excused_count, behind.excused_count);
     let ([executed, void], moves) = (gateway.settled_counts(), gateway.move_count());
-    show(&format!("{moves} moves; settled writes: {executed} executed, {void} void"));
-    show(&format!("{} commands on shared links", gateway.shared_count()));
+    show(&format!("{moves} reroutes; settled writes: {executed} executed, {void} void"));
+    show(&format!("{} commands on shared upstream connections", gateway.shared_count()));
     show(&format!("behind the gateway: {}", routes.verdict()));
 }
 
-/// The same faults must have troubled the direct clients. Otherwise the zeros of the others prove nothing.
+/// The same faults must have affected the direct clients. Otherwise zero errors through the gateway
+/// mean nothing.
 pub(crate) fn had_an_effect(gateway: &LocalGateway, routes: &Routes) {
     let direct = routes.tally(Route::Direct);
     for trouble in [Trouble::UnknownOutcome, Trouble::Error] {
         assert!(direct.count(trouble) > 0, "unknown: direct clients had no {}", trouble.title());
     }
-    assert!(gateway.shared_count() > 0, "unknown: no clients have shared a link");
+    assert!(gateway.shared_count() > 0, "unknown: no clients shared an upstream connection");
     assert!(!gateway.settled_counts().contains(&0), "unknown: too few writes were in doubt");
 }

@@ -1,5 +1,5 @@
-//! Faults that a node injects into itself on request (`paxos-node admin chaos`): a disk whose syncs
-//! take a second, and a wall clock that is a year off.
+//! Faults that a node injects into itself on request (`paxos-node admin chaos`): fsyncs that take a
+//! second, and a wall clock that is a year off.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -12,18 +12,18 @@ use test_support::wait::blocking::within;
 
 const SLOWER_MS: u32 = 1_000;
 const YEAR_MS: i64 = 365 * 24 * 3_600_000;
-/// Time in seconds after which the node ends a fault by itself, if the test has not ended it
+/// The time in seconds after which the node clears a fault automatically, unless the test clears it
 /// earlier.
 const SECONDS: u32 = 120;
 
 impl Fleet {
-    /// Slows down every sync of the leader by a second. Another node must take over.
+    /// Delays every fsync on the leader by a second. Another node must take over.
     pub(crate) fn slow_leader(&self, node: u32) -> Vec<Evidence> {
         let slow = self.slow_down(node);
         let moved = within(SOON, || self.leader().filter(|leader| leader.id != node));
         let moved = match moved {
-            Some(leader) => Evidence::of(true, format!("n{} leads now", leader.id)),
-            None => Evidence::of(false, "no other node has become the leader".to_owned()),
+            Some(leader) => Evidence::of(true, format!("n{} is now the leader", leader.id)),
+            None => Evidence::of(false, "no other node became the leader".to_owned()),
         };
         vec![slow, moved]
     }
@@ -36,16 +36,16 @@ impl Fleet {
         let said = self.program(node, &format!("admin chaos disk {SLOWER_MS} {SECONDS}"));
         let hangs = |status: &NodeStatus| {
             let reason = status.can_accept_reason.as_deref();
-            reason.is_some_and(|reason| reason.contains("a sync has taken"))
+            reason.is_some_and(|reason| reason.contains("an fsync has taken"))
         };
         let seen = within(SOON, || self.statuses().get(&node).filter(|s| hangs(s)).map(drop));
         Evidence::of(
             seen.is_some(),
-            format!("syncs of n{node} take a second longer{}", trouble(said)),
+            format!("fsyncs on n{node} take a second longer{}", trouble(said)),
         )
     }
 
-    /// Shifts the wall clock of a node by a year, forwards or backwards.
+    /// Shifts the wall clock of a node by a year, forward or backward.
     pub(crate) fn shift_clock(&mut self, node: u32) -> Evidence {
         let off_ms = if self.rng.random_bool(0.5) { YEAR_MS } else { -YEAR_MS };
         let said = self.program(node, &format!("admin chaos clock {off_ms} {SECONDS}"));
@@ -57,10 +57,10 @@ impl Fleet {
         Evidence::of(seen.is_some(), format!("n{node}'s clock is {off_ms} ms off{}", trouble(said)))
     }
 
-    /// Ends all injected faults. A restart of the node also ends them.
+    /// Clears all injected faults. Restarting the node also clears them.
     pub(crate) fn heal(&self, node: u32) -> Evidence {
-        // The command fails only if the node has just been restarted. Then there is no fault to
-        // end.
+        // The command fails only if the node just restarted, in which case there is no fault to
+        // clear.
         let _ = self.program(node, "admin chaos heal");
         let healed = within(SOON, || {
             self.statuses().get(&node).filter(|s| s.chaos.is_empty() && s.can_accept).map(drop)

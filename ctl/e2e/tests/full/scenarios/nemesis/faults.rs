@@ -1,5 +1,5 @@
-//! All faults: how each begins and ends, and the evidence that it had an effect. A fault without
-//! evidence proves nothing about the cluster, so the run fails.
+//! The faults: how each is injected and healed, and the evidence that it had an effect. A fault
+//! without evidence says nothing about the cluster, so it fails the run.
 
 use std::fmt;
 use std::io::ErrorKind;
@@ -24,8 +24,8 @@ fn second_faults(fault: Fault) -> &'static [Fault] {
         Fault::Loss => &[Fault::KillLeader, Fault::PauseLeader],
         Fault::KillFollower => &[Fault::PauseLeader, Fault::Transfer, Fault::Grow],
         Fault::PauseFollower => &[Fault::KillLeader, Fault::Transfer, Fault::Replace],
-        // The cluster uses the wall clocks of the nodes only at an election. So cause an
-        // election while one clock is wrong.
+        // The cluster uses the nodes' wall clocks only during an election, so trigger one while a
+        // clock is wrong.
         Fault::Clock => &[Fault::KillLeader, Fault::PauseLeader, Fault::Transfer],
         _ => &[],
     }
@@ -49,7 +49,7 @@ impl fmt::Display for Evidence {
     }
 }
 
-/// An active fault, with the data needed to end it.
+/// An active fault, with the data needed to heal it.
 enum Active {
     Killed(Vec<u32>),
     Paused {
@@ -63,12 +63,12 @@ enum Active {
     },
     /// A fault that the node injects into itself; see [`super::chaos`].
     Chaos(u32),
-    /// A fault that does not have to be ended, such as a membership change.
+    /// A fault that needs no healing, such as a membership change.
     Over,
 }
 
 impl Fleet {
-    /// Injects one fault, or two at the same time, and ends them. Returns the faults and the
+    /// Injects one fault, or two overlapping faults, and heals them. Returns the faults and the
     /// evidence.
     pub(crate) fn strike(&mut self, fault: Fault) -> (Vec<Fault>, Vec<Evidence>) {
         let (mut faults, active, mut evidence) = self.begin(fault);
@@ -77,7 +77,7 @@ impl Fleet {
         let mut strikes_again = lasts && !second_faults.is_empty() && self.rng.random_bool(0.5);
         if strikes_again {
             self.wait(500..1_500);
-            // Inject the second fault only if there still is a leader. For example, if the network
+            // Inject the second fault only if there is still a leader. For example, if the network
             // is a ring of six nodes, each node reaches only two others, and there is no quorum.
             strikes_again = within(Duration::from_secs(5), || self.leader()).is_some();
         }
@@ -95,7 +95,7 @@ impl Fleet {
         (faults, evidence)
     }
 
-    /// Injects one fault, and ends it when `meanwhile` has returned.
+    /// Injects one fault, and heals it when `meanwhile` returns.
     pub(crate) fn strike_alone(
         &mut self,
         fault: Fault,
@@ -121,8 +121,8 @@ impl Fleet {
         std::thread::sleep(Duration::from_millis(self.rng.random_range(milliseconds)));
     }
 
-    /// Begins a fault. A membership change may need another change first, so the function returns
-    /// all faults that were really injected.
+    /// Starts a fault. A membership change may require another change first, so this returns all
+    /// the faults that were actually injected.
     fn begin(&mut self, fault: Fault) -> (Vec<Fault>, Active, Vec<Evidence>) {
         match fault {
             Fault::Transfer => (vec![fault], Active::Over, self.transfer()),
@@ -138,7 +138,7 @@ impl Fleet {
         }
     }
 
-    /// Begins a fault that lasts until the test ends it.
+    /// Starts a fault that lasts until the test heals it.
     fn begin_trouble(&mut self, fault: Fault) -> (Active, Vec<Evidence>) {
         let (leader, others) = self.leader_and_voters();
         let all: Vec<u32> = std::iter::once(leader).chain(others.iter().copied()).collect();
@@ -177,7 +177,7 @@ impl Fleet {
             Active::Killed(nodes) => {
                 nodes.iter().for_each(|node| self.start(*node));
                 let up = within(SOON, || nodes.iter().all(|n| self.connects(*n)).then_some(()));
-                vec![Evidence::of(up.is_some(), format!("{nodes:?} listen again"))]
+                vec![Evidence::of(up.is_some(), format!("{nodes:?} are listening again"))]
             }
             Active::Paused { node, process } => {
                 let state = state_of(process);
@@ -185,7 +185,7 @@ impl Fleet {
                 self.paused.remove(&node);
                 let goes_on = within(SOON, || (state_of(process) != Some('T')).then_some(()));
                 let acted = state == Some('T') && goes_on.is_some();
-                vec![Evidence::of(acted, format!("n{node} was paused and runs again"))]
+                vec![Evidence::of(acted, format!("n{node} was paused and resumed"))]
             }
             Active::Full { nodes, all } => self.make_room(&nodes, all),
             Active::Chaos(node) => vec![self.heal(node)],
@@ -205,11 +205,12 @@ impl Fleet {
         (Active::Killed(nodes), vec![Evidence::of(acted, evidence)])
     }
 
-    /// Kills a voter, changes a byte of its oldest segment, and starts it again. It must repair the file.
+    /// Kills a voter, corrupts a byte of its oldest segment, and restarts it. It must repair the
+    /// file.
     fn damage_journal(&mut self) -> Vec<Evidence> {
         let (leader, others) = self.leader_and_voters();
         let node = if self.rng.random_bool(0.5) { leader } else { others[0] };
-        // A node with only new records would rightly need an operator.
+        // Wait for a marker first: without one, the node would correctly require an operator.
         let (host, folder) = (self.all[&node].host.clone(), self.all[&node].data_dir());
         let oldest = format!("ls {folder}/journal/segment-* | head -n 1");
         self.eventually("a marker", || self.wait_for_marker(node));
@@ -220,8 +221,7 @@ impl Fleet {
         evidence.extend(self.end(killed));
         let repaired =
             within(SOON, || self.statuses().get(&node)?.scrub.filter(|it| it.repaired_count > 0));
-        evidence
-            .push(Evidence::of(repaired.is_some(), format!("n{node} has repaired its journal")));
+        evidence.push(Evidence::of(repaired.is_some(), format!("n{node} repaired its journal")));
         evidence
     }
 
@@ -238,7 +238,7 @@ impl Fleet {
 
     fn pause(&mut self, node: u32) -> (Active, Vec<Evidence>) {
         let Some(process) = self.process(node) else {
-            return (Active::Over, vec![Evidence::of(false, format!("n{node} does not run"))]);
+            return (Active::Over, vec![Evidence::of(false, format!("n{node} is not running"))]);
         };
         signal(process, Signal::STOP);
         self.paused.insert(node);
@@ -264,8 +264,8 @@ impl Fleet {
         self.shell(&self.all[&node].host, &pour)
     }
 
-    /// Waits until the nodes have noticed their full disks. Then frees the space, and waits until
-    /// the nodes accept writes again.
+    /// Waits until the nodes notice that their disks are full, then frees the space and waits until
+    /// they accept writes again.
     fn make_room(&mut self, nodes: &[u32], all: bool) -> Vec<Evidence> {
         let mut evidence = Vec::new();
         let mut client = Client::new(self.target(), 0);
@@ -274,19 +274,19 @@ impl Fleet {
             let statuses = self.statuses();
             if !all {
                 let is_full = |node| statuses.get(node).is_some_and(|status| status.disk_is_full);
-                return nodes.iter().all(is_full).then_some("they say that they are full");
+                return nodes.iter().all(is_full).then_some("the nodes report full disks");
             }
-            // The clients go on with writes that add no data. These can use up the rest of the small
-            // journals within seconds, and then no node can lead.
+            // The clients keep sending writes that add no data. These can exhaust the small
+            // journals within seconds, and then no node can be the leader.
             let is_stopped = statuses.values().all(|status| status.leader.is_none())
                 && statuses.values().any(|status| status.journal_is_blocked);
             if is_stopped {
                 return Some("the journals have no space even for deletions");
             }
-            // If this write is refused, the disks of all nodes are full. As long as one node
-            // has space, it becomes the leader and accepts the write.
+            // If this write is rejected, all disks are full. As long as one node has space, it
+            // becomes the leader and accepts the write.
             let set = self.runtime.block_on(client.call(&[b"SET", b"grows", b"x"]));
-            (set == CommandResult::Refused("OOM".into())).then_some("a SET is answered by -OOM")
+            (set == CommandResult::Refused("OOM".into())).then_some("a SET is rejected with -OOM")
         });
         evidence.push(match noticed {
             Some(what) => Evidence::of(true, what.to_owned()),
@@ -311,9 +311,9 @@ impl Fleet {
         evidence
     }
 
-    /// Waits until a node with free space leads and accepts a write. This can take longer than a
-    /// minute. If no other node can lead when the node with the full disk tries to step down, this
-    /// node waits for a minute before the next attempt.
+    /// Waits until a node with free space is the leader and accepts a write. This can take over a
+    /// minute: if no other node can take over when the node with the full disk tries to step down,
+    /// it waits a minute before trying again.
     fn lead_leaves(&self, full: u32) -> Evidence {
         let mut client = Client::new(self.target(), 0);
         let moved = within(2 * SOON, || {
@@ -322,9 +322,12 @@ impl Fleet {
             matches!(self.runtime.block_on(set), CommandResult::Done(_)).then_some(leader)
         });
         let what = match moved {
-            Some(leader) => format!("n{leader} leads now, and accepts a SET"),
+            Some(leader) => format!("n{leader} is now the leader, and accepts a SET"),
             None => {
-                format!("the disk of n{full} is full, but no other node leads and accepts a SET")
+                format!(
+                    "the disk of n{full} is full, but no other node became the leader and accepted \
+                     a SET"
+                )
             }
         };
         Evidence::of(moved.is_some(), what)
@@ -341,19 +344,19 @@ impl Fleet {
         tried.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
     }
 
-    /// Checks that the node runs, but neither accepts nor refuses a connection.
+    /// Checks that the node is running, but neither accepts nor refuses a connection.
     fn is_silent(&self, node: u32) -> Evidence {
         let within = Duration::from_millis(300);
         let tried = TcpStream::connect_timeout(&self.all[&node].client(), within);
         let silent = tried.is_err_and(|error| error.kind() == ErrorKind::TimedOut);
         let acted = silent && self.process(node).is_some();
-        Evidence::of(acted, format!("n{node} runs, and a connection to it times out"))
+        Evidence::of(acted, format!("n{node} is running, and connecting to it times out"))
     }
 }
 
 fn signal(process: i32, signal: Signal) {
-    let process = Pid::from_raw(process).expect("a process has a number");
-    kill_process(process, signal).expect("a process of our own lab takes signals");
+    let process = Pid::from_raw(process).expect("a pid is positive");
+    kill_process(process, signal).expect("signal a lab process");
 }
 
 /// Returns the state of a process as the kernel shows it: `R`, `S`, `T`, …

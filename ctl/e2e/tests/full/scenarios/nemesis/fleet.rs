@@ -21,7 +21,7 @@ use crate::lab_site::Site;
 use e2e::binaries::node_that_can_break_rules;
 use test_support::wait::blocking::within;
 
-/// A generous timeout, because other programs use this machine too.
+/// A generous timeout, because other processes use this machine too.
 pub(crate) const SOON: Duration = Duration::from_secs(180);
 /// The path of a host's data disk. `DISK_MIB` is its size.
 pub(crate) const DISK: &str = "/var/lib/paxos";
@@ -65,7 +65,7 @@ pub(crate) struct Fleet {
     pub(crate) placed: BTreeSet<u32>,
     /// The nodes that should be running.
     pub(crate) running: BTreeSet<u32>,
-    /// The paused nodes. They do not answer, so the test sends its requests to other nodes.
+    /// The paused nodes. They do not respond, so the test does not query them.
     pub(crate) paused: BTreeSet<u32>,
 }
 
@@ -93,7 +93,7 @@ impl Fleet {
         for host in fleet.site.lab.host_names() {
             let place = fleet.opt(&host).join("paxos-node");
             if std::fs::hard_link(&program, &place).is_err() {
-                std::fs::copy(&program, &place).expect("the host has a program");
+                std::fs::copy(&program, &place).expect("copy the node binary to the host");
             }
             let mount =
                 format!("mkdir -p {DISK} && mount -t tmpfs -o size={DISK_MIB}m,mode=755 d {DISK}");
@@ -124,7 +124,7 @@ impl Fleet {
         target
     }
 
-    /// The path at which this machine sees the folder `/opt` of a lab host.
+    /// The path at which this machine sees a lab host's `/opt`.
     fn opt(&self, host: &str) -> PathBuf {
         self.site.lab.dir().join("hosts").join(host).join("disk/opt")
     }
@@ -163,7 +163,7 @@ impl Fleet {
             ..NodeConfig::new(&self.uuid, id, node.data_dir().into(), listen)
         };
         let folder = self.opt(host).join(format!("n{id}"));
-        std::fs::create_dir_all(&folder).expect("make a node's folder");
+        std::fs::create_dir_all(&folder).expect("create the node's directory");
         std::fs::write(folder.join("node.toml"), config.to_toml()).expect("write node.toml");
         self.all.insert(id, node);
         self.placed.insert(id);
@@ -196,10 +196,10 @@ impl Fleet {
         self.running.insert(id);
     }
 
-    /// Runs `paxos-node <words>` on the node's host, and waits until this program ends.
+    /// Runs `paxos-node <words>` on the node's host, and waits for it to exit.
     pub(crate) fn program(&self, id: u32, words: &str) -> Result<String, String> {
         let node = &self.all[&id];
-        // The timeout ends the command if the node is paused and does not answer.
+        // The timeout kills the command if the node is paused and does not respond.
         let script =
             format!("timeout 15 /opt/paxos-node --config {}/node.toml {words}", node.folder());
         let output = self.site.lab.run(&node.host, &script).map_err(|error| error.to_string())?;
@@ -213,11 +213,11 @@ impl Fleet {
     /// The process id of a node on this machine, if it is running.
     pub(crate) fn process(&self, id: u32) -> Option<i32> {
         let found = self.site.lab.processes(&self.all[&id].host, "paxos-node").expect("a host");
-        assert!(found.len() < 2, "node {id} runs twice: {found:?}");
+        assert!(found.len() < 2, "node {id} is running twice: {found:?}");
         found.first().copied()
     }
 
-    /// Returns the status of each running node that answers.
+    /// Returns the status of each running node that responds.
     pub(crate) fn statuses(&self) -> BTreeMap<u32, NodeStatus> {
         let mut asked = tokio::task::JoinSet::new();
         for id in self.running.difference(&self.paused) {
@@ -229,7 +229,7 @@ impl Fleet {
         answered.filter(|(id, status)| status.id == *id).collect()
     }
 
-    /// Returns the node that reports to be the leader. If several do, returns the one with the
+    /// Returns the node that claims to be the leader. If several do, returns the one with the
     /// highest ballot.
     pub(crate) fn leader(&self) -> Option<NodeStatus> {
         api::status::leader(self.statuses().values()).cloned()
@@ -257,16 +257,16 @@ impl Fleet {
     #[track_caller]
     pub(crate) fn eventually<T>(&self, what: &str, ask: impl FnMut() -> Option<T>) -> T {
         within(SOON, ask)
-            .unwrap_or_else(|| panic!("not within {SOON:?}: {what}\n{}", self.describe()))
+            .unwrap_or_else(|| panic!("timed out after {SOON:?}: {what}\n{}", self.describe()))
     }
 
-    /// Describes each node that should run, for error messages. `cargo xtask nemesis --broken …` looks for the
-    /// words "has ended".
+    /// Describes each node that should be running, for error messages.
+    /// `cargo xtask nemesis --broken …` searches for the phrase "has ended".
     pub(crate) fn describe(&self) -> String {
         let statuses = self.statuses();
         let line = |id: &u32| match statuses.get(id) {
             None => match self.process(*id) {
-                Some(process) => format!("  n{id}: no answer from process {process}"),
+                Some(process) => format!("  n{id}: no response from process {process}"),
                 None => format!("  n{id} has ended: {}", self.last_words(*id)),
             },
             Some(s) => format!(
@@ -285,8 +285,8 @@ impl Fleet {
         self.running.iter().map(line).collect::<Vec<String>>().join("\n")
     }
 
-    /// Returns the last line of a node's output, which usually has the reason of its end, and then some
-    /// lines before it.
+    /// Returns the last line of a node's output, which usually says why it exited, followed by some
+    /// earlier lines.
     fn last_words(&self, id: u32) -> String {
         let said = self.said(id);
         let mut lines: Vec<&str> = said.lines().collect();

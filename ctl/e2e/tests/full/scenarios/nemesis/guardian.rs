@@ -1,6 +1,6 @@
 //! Removes the lab even if the test is killed. A separate process, the guardian, reads from a pipe
-//! that only the test holds open. When the test ends, the pipe closes, and the guardian removes the
-//! lab.
+//! that only the test holds open. When the test exits, the pipe closes, and the guardian removes
+//! the lab.
 
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
@@ -16,9 +16,9 @@ impl Guardian {
         guardian.args(["-c", "cat >/dev/null; exec \"$@\"", "guardian"]);
         guardian.arg(xtask_binary()).args(["lab", "down", "--name"]);
         guardian.arg(site.lab.name()).arg("--dir");
-        guardian.arg(site.lab.dir().parent().expect("labs have a folder"));
+        guardian.arg(site.lab.dir().parent().expect("a lab has a parent directory"));
         guardian.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-        // Give the guardian its own process group, so that Ctrl-C ends only the test.
+        // Give the guardian its own process group, so that Ctrl-C kills only the test.
         guardian.process_group(0);
         Guardian(guardian.spawn().expect("start a guardian"))
     }
@@ -27,7 +27,7 @@ impl Guardian {
 impl Drop for Guardian {
     fn drop(&mut self) {
         // The test no longer needs the lab. `wait` closes the pipe, so the guardian removes the
-        // lab, and then ends.
+        // lab, and exits.
         let _ = self.0.wait();
     }
 }

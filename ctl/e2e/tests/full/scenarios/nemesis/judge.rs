@@ -37,9 +37,9 @@ pub(crate) struct Lie {
 pub(crate) const LIES: [Lie; 5] = [
     Lie { what: "an acknowledged write is lost", tell: lose_a_write },
     Lie { what: "a read is stale", tell: read_something_stale },
-    Lie { what: "a transaction is seen half done", tell: halve_a_transaction },
-    Lie { what: "an INCR is done twice", tell: double_an_increment },
-    Lie { what: "a refused write is seen", tell: refuse_what_was_done },
+    Lie { what: "half of a transaction is visible", tell: halve_a_transaction },
+    Lie { what: "an INCR is executed twice", tell: double_an_increment },
+    Lie { what: "a rejected write is visible", tell: refuse_what_was_done },
 ];
 
 impl Lie {
@@ -72,7 +72,7 @@ fn by_object(history: &History) -> BTreeMap<Bytes, Vec<Operation>> {
     objects
 }
 
-/// Finds two acknowledged writes of one key, where the first returned before the second began.
+/// Finds two acknowledged writes of one key, where the first returned before the second started.
 /// Returns their positions. Each value is written only once, so a later read of the first value is
 /// wrong.
 fn overwritten(operations: &[Operation], key: &Bytes) -> Option<(usize, usize)> {
@@ -92,7 +92,7 @@ fn overwritten(operations: &[Operation], key: &Bytes) -> Option<(usize, usize)> 
 fn written(operation: &Operation) -> Bytes {
     match &operation.action {
         Action::Set(value) => value.clone(),
-        other => unreachable!("{other:?} was not asked for"),
+        other => unreachable!("expected a SET, found {other:?}"),
     }
 }
 
@@ -111,7 +111,7 @@ fn lose_a_write(operations: &mut [Operation]) -> bool {
 }
 
 /// Changes a read in the middle of the run, so that it returns a value that was overwritten before
-/// the read began.
+/// the read started.
 fn read_something_stale(operations: &mut [Operation]) -> bool {
     let keys: BTreeSet<Bytes> = operations.iter().map(|operation| operation.key.clone()).collect();
     for key in keys {
@@ -194,7 +194,7 @@ fn double_an_increment(operations: &mut [Operation]) -> bool {
     true
 }
 
-/// Marks a successful write as refused, although a client has read its value.
+/// Marks a successful write as rejected, although a client read its value.
 fn refuse_what_was_done(operations: &mut [Operation]) -> bool {
     let mut read = BTreeSet::new();
     for operation in operations.iter() {
@@ -223,5 +223,5 @@ pub(crate) fn one_that_is_there(history: &History) -> History {
         operations.iter().all(|op| alone(op) && known(op)) && operations.iter().any(holds)
     };
     let operations = by_object(history).into_values().find(is_there);
-    History { operations: operations.expect("a key that holds something") }
+    History { operations: operations.expect("a key that has a value") }
 }

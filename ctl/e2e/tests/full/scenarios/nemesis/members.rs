@@ -1,5 +1,5 @@
-//! Changes the members through `paxos-node admin member …` on the leader's host. The answer may be
-//! lost if the leader fails, so the functions here check the configuration afterwards.
+//! Changes the membership with `paxos-node admin member …` on the leader's host. The response can
+//! be lost if the leader fails, so these functions check the configuration afterward.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ fn makes_way(change: Fault, voters: usize) -> Option<Fault> {
 }
 
 impl Fleet {
-    /// Changes the members. Returns the changes that were made, in order.
+    /// Changes the membership. Returns the changes that were made, in order.
     pub(crate) fn change_members(&mut self, change: Fault) -> (Vec<Fault>, Vec<Evidence>) {
         let voters = voters(&self.wait_for_leader().configuration).len();
         let (mut done, mut evidence) = (Vec::new(), Vec::new());
@@ -40,7 +40,7 @@ impl Fleet {
                 Fault::Shrink => self.shrink(false),
                 Fault::RemoveLeader => self.shrink(true),
                 Fault::Replace => (change, self.replace()),
-                other => unreachable!("{other:?} changes no members"),
+                other => unreachable!("{other:?} is not a membership change"),
             };
             done.push(what);
             evidence.extend(seen);
@@ -53,11 +53,11 @@ impl Fleet {
         let before = self.wait_for_leader().configuration;
         let new = self.join();
         let (_, after) = self.change(&format!("promote n{new}"), |now| voters(now).contains(&new));
-        vec![grown(&before, &after, format!("n{new} joined and votes"))]
+        vec![grown(&before, &after, format!("n{new} joined as a voter"))]
     }
 
     /// Removes the leader or another voter. Returns `RemoveLeader` or `Shrink`, depending on
-    /// whether the removed node led when the request arrived.
+    /// whether the removed node was the leader when the request arrived.
     fn shrink(&mut self, leader_leaves: bool) -> (Fault, Vec<Evidence>) {
         let before = self.wait_for_leader().configuration;
         let (leader, others) = self.leader_and_voters();
@@ -95,7 +95,7 @@ impl Fleet {
             new.incarnation, new.public_key, new.peer, new.client, new.http
         );
         self.change(&words, |now| has(now, id));
-        let members = self.eventually("the members as a file", || {
+        let members = self.eventually("the exported member list", || {
             let leader = self.leader()?.id;
             let said = self.program(leader, "admin member export").ok()?;
             let said: serde_json::Value = serde_json::from_str(&said).ok()?;
@@ -106,8 +106,8 @@ impl Fleet {
         id
     }
 
-    /// Repeats a request to the leader until `is_done` accepts the configuration. Returns the node
-    /// that led at the first request, and the new configuration.
+    /// Retries a request at the leader until `is_done` accepts the configuration. Returns the node
+    /// that was the leader at the first attempt, and the new configuration.
     fn change(
         &self,
         words: &str,
@@ -127,27 +127,27 @@ impl Fleet {
             None
         });
         led.zip(done).unwrap_or_else(|| {
-            panic!("not within {SOON:?}: member {words}: {said}\n{}", self.describe())
+            panic!("timed out after {SOON:?}: member {words}: {said}\n{}", self.describe())
         })
     }
 
-    /// Waits until a removed node has ended and left a tombstone, the file that prevents another
-    /// start. Then deletes its data.
+    /// Waits until a removed node has exited and left a tombstone, the file that prevents it from
+    /// restarting. Then deletes its data.
     fn bury(&mut self, id: u32) -> Evidence {
         let node = self.all[&id].clone();
         let grave = format!("cat {}/tombstone", node.data_dir());
         let buried = within(SOON, || {
             let ended = self.process(id).is_none();
-            let output = self.site.lab.run(&node.host, &grave).expect("look for a tombstone");
+            let output = self.site.lab.run(&node.host, &grave).expect("check for a tombstone");
             (ended && output.status.success()).then_some(())
         });
         if buried.is_none() {
-            return Evidence::of(false, format!("n{id} has not ended\n{}", self.describe()));
+            return Evidence::of(false, format!("n{id} did not exit\n{}", self.describe()));
         }
         self.running.remove(&id);
         self.placed.remove(&id);
         self.shell(&node.host, &format!("rm -rf {}", node.data_dir()));
-        Evidence::of(true, format!("n{id} ended and left its tombstone"))
+        Evidence::of(true, format!("n{id} exited and left a tombstone"))
     }
 
     /// Chooses a random host without a node. There is always one, because there are more hosts than
@@ -175,8 +175,8 @@ impl Fleet {
                         format!("n{leader} transferred leadership to n{to}"),
                     )];
                 }
-                // The transfer has failed. For example, the other node lags or cannot be reached,
-                // or the leader has changed. Try again.
+                // The transfer failed, for example because the target lags or is unreachable, or
+                // the leader changed. Retry.
                 Err(error) => said = error,
             }
             std::thread::sleep(Duration::from_millis(200));

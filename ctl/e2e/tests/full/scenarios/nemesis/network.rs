@@ -11,7 +11,7 @@ use super::fleet::Fleet;
 use crate::lab_site::TABLE;
 
 impl Fleet {
-    /// Interrupts links. Returns the nodes that now have firewall rules.
+    /// Drops the packets on these network links. Returns the nodes that now have firewall rules.
     pub(crate) fn cut(&self, links: &Links) -> Vec<u32> {
         let mut deaf: BTreeMap<u32, Vec<String>> = BTreeMap::new();
         for (from, to) in links {
@@ -36,8 +36,7 @@ impl Fleet {
         self.site.cut(&self.all[&node].host);
     }
 
-    /// Drops packets that arrive at a node, as `rule` says. Replaces the rules that the node had
-    /// before.
+    /// Drops the incoming packets of a node that match `rule`. Replaces the node's previous rules.
     fn rule(&self, node: u32, rule: &str) {
         let rules = format!(
             "table {TABLE} {{}}\ndelete table {TABLE}\ntable {TABLE} {{\n\

@@ -1,11 +1,13 @@
-//! Updates a cluster of an older release under the clients and checks of the nemesis (`cargo xtask upgrade`).
+//! Upgrades a cluster from an older release while running the clients and checks of the nemesis
+//! test (`cargo xtask upgrade`).
 //!
-//! `UPGRADE_FROM` names the folder with the older programs. Without it, this release is the older one, and
-//! a copy with the marker of the next store version is the newer one.
+//! `UPGRADE_FROM` is the directory of the older binaries. If it is not set, this release plays the
+//! older one, and a copy marked with the next store version plays the newer one.
 //!
-//! The clients are behind gateways, one of each release, and none may get an error. Only some waiters and
-//! subscribers connect to the nodes, so they notice restarts. Pipelines and the other waiters and subscribers
-//! use only one of the gateways, so the update runs once for each.
+//! The clients connect through two gateways, one of each release, and must get no errors. Only some
+//! waiters and subscribers connect directly to the nodes, and so notice restarts. Pipelines and the
+//! other waiters and subscribers use only one of the gateways, so the upgrade runs once for each
+//! gateway.
 
 mod services;
 
@@ -43,7 +45,7 @@ use e2e::binaries::{paxosctl_binary, programs, store_versions_of, write_later_re
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 /// After each step, the clients must complete this many writes.
 const WRITES_MIN: u64 = 500;
-/// After each step, each gateway must give this many answers.
+/// After each step, each gateway must send this many replies.
 const ANSWERS_MIN: usize = 100;
 
 #[derive(Clone, Copy, Debug)]
@@ -67,16 +69,17 @@ mod long_runs {
         update_under_load("upnewer", [Release::Older, Release::Newer]);
     }
 
-    /// `releases` has the release of the gateway for each of [`Route::ALL`].
+    /// `releases` holds the gateway's release for each of [`Route::ALL`].
     fn update_under_load(site_name: &str, releases: [Release; 2]) {
         let Some(site) = Site::new(site_name, NODES.len()) else { return };
         let cluster = Cluster::of_older_release(site);
         let _guardian = Guardian::of(&cluster.site);
         let gateways = releases.map(|it| cluster.gateway(it));
         let clock = Stats::new(0);
-        // The direct clients of the nemesis use the first gateway here.
+        // The clients that connect directly in the nemesis test use the first gateway here.
         let routes = Routes::new(target(&gateways[0]), target(&gateways[1]), Arc::clone(&clock));
-        // `PUBLISH` must count each direct subscriber, which a gateway does not promise during a move.
+        // `PUBLISH` must count each direct subscriber, which a gateway does not guarantee during a
+        // reroute.
         let actor_routes = Routes::new(cluster.target(), target(&gateways[1]), clock);
         let seed = std::process::id().into();
         let clients = Clients::start(cluster.runtime.handle(), &routes, seed)
@@ -102,7 +105,7 @@ mod long_runs {
         for (route, release) in Route::ALL.into_iter().zip(releases) {
             let tally = routes.tally(route);
             let (answers, errors) = (tally.answered_count, tally.incidents.len());
-            show(&format!("{release:?} gateway: {answers} answers, {errors} errors"));
+            show(&format!("{release:?} gateway: {answers} replies, {errors} errors"));
             assert_eq!(tally.incidents, []);
         }
         assert_eq!(actor_routes.tally(Route::Gateway).incidents, []);
@@ -122,7 +125,7 @@ struct Update<'a> {
 }
 
 impl Update<'_> {
-    /// Returns the time at which the backup of the older release began.
+    /// Runs all steps of the upgrade. Returns the time at which the older release's backup started.
     fn run(&mut self) -> u64 {
         let cluster = self.cluster;
         self.check("the older release serves", &[]);
@@ -131,20 +134,20 @@ impl Update<'_> {
         self.check("a newer node leads two older ones", &["n1"]);
         self.lead("n2");
         cluster.send_snapshot_to("n1");
-        self.check("an older node has sent a snapshot to a newer one", &["n1"]);
+        self.check("an older node sent a snapshot to a newer one", &["n1"]);
         cluster.start_nodes("up -n n2");
         cluster.send_snapshot_to("n3");
-        self.check("a newer node has sent a snapshot to an older one", &["n1", "n2"]);
+        self.check("a newer node sent a snapshot to an older one", &["n1", "n2"]);
         self.lead("n3");
         self.check("an older node leads two newer ones", &["n1", "n2"]);
         cluster.start_nodes("up");
-        self.check("updated", &NODES);
+        self.check("upgraded", &NODES);
         cluster.start_nodes("rollback");
         self.check("rolled back", &[]);
         let backup_ns = self.load.now_ns();
         cluster.old_ctl("backup old.paxos").expect(0);
         cluster.start_nodes("up --allow undo-rollback");
-        self.check("updated again", &NODES);
+        self.check("upgraded again", &NODES);
         cluster.finish();
         self.check("finished", &NODES);
         cluster.start_nodes("restart");
@@ -161,8 +164,8 @@ impl Update<'_> {
         if leads() {
             return;
         }
-        // On a busy machine, the command takes longer than any waiter waits. So only the moment of
-        // the change is recorded.
+        // On a busy machine, the command takes longer than any waiter blocks, so record only the
+        // moment of the leader change.
         let change_ns = std::thread::scope(|scope| {
             scope.spawn(|| self.cluster.new_ctl(&format!("member lead {node}")).expect(0));
             until("the new leader", || {
@@ -177,15 +180,15 @@ impl Update<'_> {
         self.leader_changes_ns.push(change_ns);
     }
 
-    /// Checks that only the nodes `updated` run the newer release, and that all nodes have the same state
-    /// after more requests through both gateways.
+    /// Checks that only the nodes in `updated` run the newer release, and that all nodes have the
+    /// same state after more requests through both gateways.
     fn check(&self, what: &str, updated: &[&str]) {
         let cluster = self.cluster;
         let enough = self.load.writes_ok() + WRITES_MIN;
         for route in Route::ALL {
             let answers = || self.routes.tally(route).answered_count;
             let before = answers();
-            until("more answers of each gateway", || answers() >= before + ANSWERS_MIN);
+            until("more replies from each gateway", || answers() >= before + ANSWERS_MIN);
         }
         until("more writes", || self.load.writes_ok() >= enough);
         let slot = cluster.status("n1").chosen_slot;
@@ -203,7 +206,7 @@ impl Update<'_> {
                 updated.contains(&node),
                 "{what}: {node}"
             );
-            assert!(status.restarts_ago_ms.is_empty(), "{what}: {node} has crashed");
+            assert!(status.restarts_ago_ms.is_empty(), "{what}: {node} crashed");
         }
         let (seconds, writes) = (self.load.now_ns() as f64 / 1e9, self.load.writes_ok());
         show(&format!("{seconds:6.1} s {what}: {writes} writes, equal states after slot {slot}"));
@@ -215,7 +218,7 @@ struct Cluster {
     runtime: Runtime,
     old_paxosctl: String,
     old_build: String,
-    /// This inventory names the newer node program.
+    /// The inventory that selects the newer node binary.
     new_inventory: PathBuf,
     old_version: u32,
     new_version: u32,
@@ -228,7 +231,7 @@ impl Cluster {
         build_newer(&releases);
         let old = store_versions_of(&older.join("paxos-node"));
         let new = store_versions_of(&releases.binary);
-        show(&format!("the older release applies {old}, the newer one {new}"));
+        show(&format!("the older release supports {old}, the newer one {new}"));
         let mut cluster = Cluster {
             site: releases.site,
             runtime: Runtime::new().unwrap(),
@@ -285,7 +288,8 @@ impl Cluster {
         eventually(&what, || self.runtime.block_on(local::status(self.http(node))))
     }
 
-    /// Stops a node until both others have trimmed log entries that it lacks.
+    /// Stops a node until both others have trimmed log entries that it is missing, then starts it
+    /// and waits until it has installed a snapshot.
     fn send_snapshot_to(&self, node: &str) {
         self.new_ctl(&format!("stop -n {node}")).expect(0);
         for other in NODES.into_iter().filter(|other| *other != node) {
@@ -310,12 +314,13 @@ impl Cluster {
         if self.old_version == self.new_version {
             said.says("No changes");
         } else {
-            self.new_ctl("rollback").expect(7).says("no way back");
+            self.new_ctl("rollback").expect(7).says("cannot be rolled back");
             self.old_ctl("up").expect(7);
         }
     }
 
-    /// The newer release replaces the cluster with the backup. `keys` must keep their values.
+    /// Replaces the cluster with the backup, using the newer release. `keys` must keep their
+    /// values.
     fn restore(&self, keys: &BTreeSet<Bytes>) {
         let read = || {
             let (mut history, target) = (History::default(), self.target());
@@ -341,7 +346,7 @@ fn older_programs() -> PathBuf {
 
 fn build_newer(releases: &Releases) {
     if std::env::var_os("UPGRADE_FROM").is_some() {
-        // Both revisions may build the same program, but the update needs two releases.
+        // Both revisions may build the same binary, but an upgrade needs two distinct releases.
         releases.build("newer");
     } else {
         write_later_release(&releases.binary, 1);
@@ -353,7 +358,7 @@ fn target(gateway: &Gateway) -> Target {
     Target { patience: 2 * SOON, redirects: Some(Vec::new()), ..open }
 }
 
-/// Returns the keys whose last operation has ended before this time.
+/// Returns the keys whose last operation completed before `time_ns`.
 fn keys_unused_since(time_ns: u64, history: &History) -> BTreeSet<Bytes> {
     let (mut early, mut late) = (BTreeSet::new(), BTreeSet::new());
     for operation in &history.operations {

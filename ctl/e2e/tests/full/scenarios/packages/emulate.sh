@@ -1,8 +1,8 @@
 #!/bin/sh
-# The kernel runs this script for a program of the other processor: emulate PROGRAM ARGUMENT…
+# The kernel runs this script to execute a binary built for the other architecture: emulate BINARY ARGUMENT…
 #
-# The kernel names the emulator as /proc/PID/exe, but `paxos-host` expects the node there. So this script provides
-# that file in a folder where qemu looks first. A program without a name needs a copy.
+# /proc/PID/exe points to the emulator, but `paxos-host` expects it to point to the node. This script therefore
+# provides that file in a directory that qemu searches first. An unlinked binary has to be copied.
 set -e
 process=/tmp/emulated/proc/$$
 (umask 0 && mkdir -p "$process")

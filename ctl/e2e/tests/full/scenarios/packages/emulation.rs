@@ -1,4 +1,4 @@
-//! Lets a lab host run the programs of another processor, with qemu.
+//! Lets a lab host run binaries for another architecture, using qemu.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -6,8 +6,8 @@ use std::path::Path;
 
 use crate::lab_site::Site;
 
-/// The kernel has one table of emulators for all hosts. So each entry matches only one program, and
-/// ends with this value.
+/// The kernel's table of emulators is shared by all hosts, so each entry matches only one binary,
+/// and is removed when this value is dropped.
 pub(super) struct Emulation<'a> {
     site: &'a Site,
     host: &'a str,
@@ -17,7 +17,7 @@ const TABLE: &str = "/proc/sys/fs/binfmt_misc";
 const ELF_HEADER_BYTES: usize = 64;
 
 impl<'a> Emulation<'a> {
-    /// `programs` is the folder with the programs for `arch`.
+    /// `programs` is the directory of the binaries for `arch`.
     pub(super) fn start(site: &'a Site, host: &'a str, arch: &str, programs: &Path) -> Self {
         let uname = format!("#!/bin/sh\necho {arch}\n");
         for (name, script) in [("uname", &*uname), ("emulate", include_str!("emulate.sh"))] {

@@ -1,11 +1,11 @@
-// A bad release. It does what the real program GOOD does, except when it is started as a node.
+// A bad release. It behaves like the real binary GOOD, except when it is started as a node.
 #include <signal.h>
 #include <stdio.h>
 #include <string.h>
 #include <unistd.h>
 
-int main(int count, char **words) {
-    int is_node = count == 3 && strcmp(words[1], "--config") == 0;
+int main(int argc, char **argv) {
+    int is_node = argc == 3 && strcmp(argv[1], "--config") == 0;
     if (is_node) {
 #if defined(CRASH_AT_ONCE)
         puts("I will not run");
@@ -16,6 +16,6 @@ int main(int count, char **words) {
         for (;;) pause();
 #endif
     }
-    execv(GOOD, words);
+    execv(GOOD, argv);
     return 1;
 }

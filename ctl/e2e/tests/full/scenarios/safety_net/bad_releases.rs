@@ -1,5 +1,5 @@
-//! A release on trial fails, or its host does. The host must return to the release that ran before,
-//! with or without `paxosctl`.
+//! Tests failures of an unconfirmed release, or of its host. The host must roll back to the
+//! previous release, with or without `paxosctl`.
 
 use std::fs;
 use std::process::Command;
@@ -10,7 +10,7 @@ use crate::lab_site::{KILL_FIRST, Said};
 use e2e::binaries::node_binary;
 use test_support::wait::blocking::eventually;
 
-/// The real node program on each host, for `bad_node.c`.
+/// The path of the real node binary on each host, which `bad_node.c` uses.
 const GOOD: &str = "/var/lib/good/paxos-node";
 
 const TROUBLES: [fn(&Trials, &str); 8] = [
@@ -24,7 +24,7 @@ const TROUBLES: [fn(&Trials, &str); 8] = [
     Trials::power_is_cut,
 ];
 
-/// Each trouble hits one host.
+/// Each failure hits one host.
 #[test]
 #[ignore = "needs root"]
 fn no_bad_release_stays() {
@@ -52,7 +52,7 @@ impl Trials {
             let good = hosts.site().disk(host).join(&GOOD[1..]);
             fs::create_dir(good.parent().unwrap()).unwrap();
             fs::copy(node_binary(), good).unwrap();
-            // The programs get a disk of their own, which a test can fill.
+            // Put the binaries on a separate disk, which a test can fill.
             hosts.on(
                 host,
                 "mount -t tmpfs -o size=4g,mode=755 disk /opt; cp -a /mnt/disk/opt/. /opt",
@@ -78,7 +78,7 @@ impl Trials {
     }
 
     fn until_good_release_runs(&self, host: &str) {
-        eventually(&format!("{host} returns to the good release"), || {
+        eventually(&format!("{host} rolls back to the good release"), || {
             (self.hosts().release_of(host) == self.good).then_some(())
         });
     }
@@ -96,13 +96,13 @@ impl Trials {
     fn update_fails(&self, host: &str, settle: &str) -> Said {
         let said = self.hosts().ctl(&["up", "--yes", "-n", host, "--settle", settle]);
         assert!([4, 9].contains(&said.code), "{said:?}");
-        said.says(&format!("went back to release {}", self.good))
+        said.says(&format!("rolled back to release {}", self.good))
     }
 
-    /// Starts the trial of a release that works, and kills `paxosctl` before it can confirm the trial.
+    /// Deploys a working release, and kills `paxosctl` before it can confirm the deployment.
     fn begin_trial(&self, host: &str, settle: &str) {
         let MixedHosts { releases, .. } = self.hosts();
-        let new = releases.build("a release that nobody confirms");
+        let new = releases.build("a release that is never confirmed");
         self.hosts().refuse_new_peers(host);
         let up = ["up", "--yes", "-n", host, "--settle", settle];
         let ended =
@@ -144,7 +144,7 @@ impl Trials {
         self.begin_trial(host, "2s");
     }
 
-    /// The host cannot record a confirmation, and returns to the good release without a write.
+    /// The host cannot record a confirmation, and must roll back without writing to disk.
     fn disk_is_full(&self, host: &str) {
         self.begin_trial(host, "10m");
         let shrink =
@@ -157,7 +157,8 @@ impl Trials {
         self.hosts().on(host, "mount -o remount,size=4g /opt");
     }
 
-    /// This trouble must be the last one on its host, because the disk for the programs is gone then.
+    /// This failure must be the last one on its host, because the disk for the binaries does not
+    /// survive it.
     fn power_is_cut(&self, host: &str) {
         self.begin_trial(host, "10m");
         self.hosts().on(host, "cp -a /opt/. /mnt/disk/opt");
@@ -168,7 +169,7 @@ impl Trials {
 mod long_runs {
     use super::*;
 
-    /// Each trouble hits each host.
+    /// Each failure hits each host.
     #[test]
     #[ignore = "long run"]
     fn no_bad_release_stays_on_more_hosts() {

@@ -1,4 +1,5 @@
-//! `paxosctl` comes with a bad `paxos-host`. It must fail on the first host, which returns by itself.
+//! Tests a `paxosctl` that comes with a bad `paxos-host`. The upgrade must fail on the first host,
+//! which must roll back automatically.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -12,11 +13,14 @@ use e2e::binaries::{host_binary, paxosctl_binary};
 use rustix::process::{Pid, Signal, kill_process};
 use test_support::wait::blocking::eventually;
 
-/// A text of the program, and its replacement. In this unit, the node cannot use the network.
+/// A string in the binary, and its replacement. With the resulting unit, the node cannot use the
+/// network.
 const BAD_UNIT: [&str; 2] =
     ["RestrictAddressFamilies=AF_INET AF_INET6", "RestrictAddressFamilies=AF_UNIX AF_UNIX "];
-/// The test ends or freezes this watcher, or lets it pass.
-const HARMLESS: [&str; 2] = ["another watcher runs", "Another watcher runs"];
+/// A replacement that does not change behavior. The tests kill or freeze this agent, or let it be
+/// confirmed.
+const HARMLESS: [&str; 2] =
+    ["another agent is already running", "Another agent is already running"];
 
 #[test]
 #[ignore = "needs root"]
@@ -29,7 +33,7 @@ fn bad_watcher_fails_on_the_first_host_and_a_good_one_is_rolled_back() {
     let before = others();
     net.build_watcher(BAD_UNIT);
     let said = Said::of(net.new_up(&[]).output().unwrap());
-    said.expect(9).says("a new paxos-host").says("went back");
+    said.expect(9).says("a new paxos-host").says("rolled back to");
     net.until_all_have(&good());
     assert_eq!(others(), before);
 
@@ -40,7 +44,7 @@ fn bad_watcher_fails_on_the_first_host_and_a_good_one_is_rolled_back() {
     }
     Said::of(net.new_up(&[]).output().unwrap()).expect(0);
     Said::of(net.new_up(&[]).output().unwrap()).expect(0).says("No changes");
-    // After the confirmation, systemd starts a crashed watcher again.
+    // After the confirmation, systemd restarts a crashed agent.
     for host in ["n1", "n3"] {
         kill_process(net.watcher_of(host).unwrap(), Signal::KILL).unwrap();
     }
@@ -82,7 +86,8 @@ impl Net {
         Some(net)
     }
 
-    /// Puts a `paxos-host` with another text beside the copy of `paxosctl`. Returns its digest.
+    /// Writes a `paxos-host` with one string replaced next to the copy of `paxosctl`. Returns its
+    /// digest.
     fn build_watcher(&self, [old, new]: [&str; 2]) -> String {
         let mut program = fs::read(host_binary()).unwrap();
         let at = program.windows(old.len()).position(|it| it == old.as_bytes()).unwrap();
@@ -98,7 +103,7 @@ impl Net {
         command
     }
 
-    /// Kills `paxosctl` before it can confirm the trial. Returns the new watcher.
+    /// Kills `paxosctl` before it can confirm the deployment. Returns the pid of the new agent.
     fn leave_watcher_on_trial(&self, host: &str) -> Pid {
         self.hosts.refuse_new_peers(host);
         let mut up = self.new_up(&["-n", host, "--settle", "10m"]);
@@ -120,10 +125,10 @@ impl Net {
         Pid::from_raw(all.into_iter().find(is_watcher)?)
     }
 
-    /// Waits until each host runs the watcher with this digest, and would boot with it.
+    /// Waits until each host runs the agent with this digest, and would boot with it.
     fn until_all_have(&self, wanted: &str) {
         for host in FIRST_HOSTS {
-            eventually(&format!("{host} runs the confirmed watcher"), || {
+            eventually(&format!("{host} runs the confirmed agent"), || {
                 let program = format!("/proc/{}/exe", self.watcher_of(host)?.as_raw_nonzero());
                 digest::of_file(program.as_ref()).ok().filter(|running| running == wanted)
             });

@@ -1,4 +1,5 @@
-//! A lab in which each host has another login, another starter for its node, and another shell.
+//! A lab whose hosts differ in their login, in the supervisor that starts the node, and in their
+//! shell.
 
 use std::fs;
 use std::path::Path;
@@ -12,7 +13,7 @@ use test_support::wait::blocking::eventually;
 pub(super) enum Login {
     Root,
     Sudo,
-    /// An account without root rights.
+    /// An account without root privileges.
     Plain,
 }
 
@@ -35,8 +36,8 @@ pub(super) enum Shell {
 #[derive(Clone, Copy)]
 pub(super) struct HostKind(Login, Starter, Shell);
 
-/// Each mix has all logins, starters and shells. Together, they have each pair of login and starter,
-/// and each pair of login and shell.
+/// Each mix has all logins, supervisors and shells. Together, the mixes cover every pair of login
+/// and supervisor, and every pair of login and shell.
 pub(super) const MIXES: [[HostKind; 4]; 3] = {
     use Login::{Plain, Root, Sudo};
     use Shell::{Bash, BusyBox, Fish, Tcsh};
@@ -131,7 +132,8 @@ impl MixedHosts {
         self.kinds[id_of(host) - 1]
     }
 
-    /// Gives the host its shell, and appends it to the inventory. Root prepares it for a plain login.
+    /// Sets the host's shell, and appends the host to the inventory. For a plain login, also
+    /// bootstraps it as root.
     pub(super) fn add_to_inventory(&self, host: &str) {
         let kind = self.kind(host);
         self.set_login_shell(host);
@@ -162,13 +164,14 @@ impl MixedHosts {
         fs::write(&path, passwd).unwrap();
     }
 
-    /// Does nothing on a host of another kind. The mount at `/bin/sh` ends with a power cut.
+    /// Does nothing unless the host's shell is BusyBox. The mount on `/bin/sh` does not survive a
+    /// power cut.
     fn install_busybox(&self, host: &str) {
         if self.kind(host).2 != Shell::BusyBox {
             return;
         }
         let tools = Said::of(Command::new("busybox").arg("--list").output().unwrap()).stdout;
-        // This folder is the first in the PATH of the host. The lab's own tools stay.
+        // This directory comes first in the host's PATH. The lab's own tools are kept.
         let folder = self.site().lab.dir().join(format!("hosts/{host}/bin"));
         for tool in tools.lines().map(|tool| folder.join(tool)).filter(|tool| !tool.exists()) {
             std::os::unix::fs::symlink("/usr/bin/busybox", tool).unwrap();
@@ -176,7 +179,8 @@ impl MixedHosts {
         self.on(host, "mount --bind /usr/bin/busybox /bin/sh");
     }
 
-    /// The running node keeps its connections. After a restart, the node reaches no other node.
+    /// Rejects new peer connections. The running node keeps its existing ones, but cannot reach any
+    /// peer after a restart.
     pub(super) fn refuse_new_peers(&self, host: &str) {
         let chain = |way: &str| {
             format!(
@@ -197,7 +201,7 @@ impl MixedHosts {
         self.install_busybox(host);
     }
 
-    /// Checks that the node of each host has the starter and the account that belong to its kind.
+    /// Checks that each host's node has the supervisor and the account of its kind.
     pub(super) fn check_kinds(&self) {
         let shown = self.ctl(&["status", "-o", "wide-json"]).json();
         for host in shown["hosts"].as_array().unwrap() {
@@ -211,7 +215,7 @@ impl MixedHosts {
 
     /// Waits until the host runs exactly one node, and returns the name of its release.
     pub(super) fn release_of(&self, host: &str) -> String {
-        eventually(&format!("the node of {host} runs"), || self.site().running_release(host))
+        eventually(&format!("the node on {host} is running"), || self.site().running_release(host))
     }
 
     /// Waits until the cluster is healthy without any help, and returns the output of `status`.

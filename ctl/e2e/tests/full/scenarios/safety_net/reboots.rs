@@ -1,4 +1,4 @@
-//! `restart --reboot`. The program `reboot` of a lab host only lets the lab kill and start this host.
+//! Tests `restart --reboot`. On a lab host, `reboot` just makes the lab kill and restart that host.
 
 use std::fs;
 
@@ -15,17 +15,17 @@ fn interrupted_reboot_leaves_no_node_down_and_is_finished_by_the_next() {
     let Some(net) = Net::before_reboots("boot") else { return };
     let (hosts, site) = (&net.hosts, net.hosts.site());
     let before = net.boots();
-    hosts.ctl(&REBOOT).expect(4).says("account ops, which may not reboot");
+    hosts.ctl(&REBOOT).expect(4).says("account ops, which is not allowed to reboot");
     net.let_ops_reboot();
     assert_eq!(net.boots(), before);
 
-    // `paxosctl` is killed after the node has ended, and before the host goes down.
+    // `paxosctl` is killed after the node has exited, and before the host goes down.
     hosts.ctl(&["member", "lead", "n2"]).expect(0);
     hosts.on("n1", "printf '#!/bin/sh\\ntouch /run/ordered' > /tmp/late; chmod +x /tmp/late; mount --bind /tmp/late /mnt/bin/reboot");
     site.kill_at(&hosts.releases.inventory, &REBOOT, |line| {
         let is_ordered = line.ends_with(" rebooting");
         if is_ordered {
-            eventually("the order", || site.lab.output("n1", "test -e /run/ordered").ok());
+            eventually("the reboot request", || site.lab.output("n1", "test -e /run/ordered").ok());
         }
         is_ordered
     });
@@ -51,7 +51,7 @@ mod long_runs {
         let Some(net) = Net::before_reboots("reboot") else { return };
         net.let_ops_reboot();
         net.break_each_step(&REBOOT, 7, || {
-            // A host may still work on the order of the interrupted run.
+            // A host may still be handling the request from the interrupted run.
             eventually("no host is locked", || {
                 FIRST_HOSTS.iter().all(|host| !net.hosts.site().is_locked(host)).then_some(())
             });
@@ -67,14 +67,14 @@ mod long_runs {
         let hosts = &net.hosts;
         net.let_ops_reboot();
         hosts.ctl(&["stop", "-n", "n2", "--yes"]).expect(0);
-        hosts.ctl(&REBOOT).expect(9).says("back after").says("to keep the quorum");
+        hosts.ctl(&REBOOT).expect(9).says("back online after").says("without losing the quorum");
         assert_eq!(hosts.site().running_release("n2"), None);
         hosts.ctl(&["start"]).expect(0);
 
         hosts.ctl(&["member", "lead", "n3"]).expect(0);
         fs::remove_file(hosts.site().lab.dir().join("hosts/n1/boot.sh")).unwrap();
         let said = hosts.ctl(&[&REBOOT[..], &["--boot-within", "10s"]].concat());
-        let said = said.expect(3).says("is not back").says("--reboot -n n1,n2,n3");
+        let said = said.expect(3).says("did not come back").says("--reboot -n n1,n2,n3");
         assert_eq!(said.stderr.matches(" rebooting").count(), 1);
         net.writes_go_on();
     }
@@ -92,7 +92,7 @@ impl Net {
         self.hosts.on("n3", "echo 'ops ALL=(root) NOPASSWD: /mnt/bin/reboot' >> /etc/sudoers");
     }
 
-    /// Returns when the first process of each host has started.
+    /// Returns the start time of each host's init process.
     fn boots(&self) -> [String; 3] {
         FIRST_HOSTS.map(|host| self.hosts.on(host, "cut -d ' ' -f 22 /proc/1/stat"))
     }

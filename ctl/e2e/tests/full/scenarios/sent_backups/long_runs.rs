@@ -1,4 +1,4 @@
-//! The same scenario with a real S3 server, and inside the sandbox of systemd.
+//! The backup scenario with a real S3 server, inside the systemd sandbox.
 
 use std::fs;
 use std::net::TcpStream;
@@ -21,7 +21,7 @@ fn hosts_with_systemd_send_backups_to_s3() {
         return skipped("SeaweedFS is not installed (`.ci/setup long`)");
     }
     let Some(site) = Site::with_systemd("s3", 3) else { return };
-    // Only this lab has this address of the real machine, so all its ports are free.
+    // Only this lab uses this address of the real machine, so all ports on it are free.
     let ip = format!("{}.1", site.address("n1").rsplit_once('.').unwrap().0);
     let variables = format!(
         "RESTIC_REPOSITORY=s3:http://{ip}:8333/bucket\n\
@@ -49,8 +49,8 @@ fn hosts_with_systemd_send_backups_to_s3() {
 fn greedy_command_does_not_end_the_node(operator: &Operator<'_>) {
     let nodes = operator.nodes();
     operator.write_script("exec dd if=/dev/zero of=/dev/null bs=1G count=1");
-    // With swap space, the command ends by itself.
-    crate::show(&operator.sh("! paxosctl up").expect(0).says("sh has ").stderr);
+    // If there is swap space, the command is not killed and exits on its own.
+    crate::show(&operator.sh("! paxosctl up").expect(0).says("caused by: sh ").stderr);
     assert_eq!(operator.nodes(), nodes);
 }
 
@@ -62,5 +62,5 @@ fn node_without_a_quorum_sends_nothing(operator: &Operator<'_>) {
     let page = format!("{}:7381", operator.site.address("n1"));
     until("n1 notices it", || super::exchange(&page, "/readyz").0 == 503);
     operator.write_script("cat > /dev/null");
-    operator.sh("! paxosctl up").expect(0).says("the data of this node may be old");
+    operator.sh("! paxosctl up").expect(0).says("this node's data may be stale");
 }

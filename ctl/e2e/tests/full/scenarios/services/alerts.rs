@@ -1,4 +1,4 @@
-//! The way of an alert to its receiver, and what `status` says if this way is broken.
+//! Tests the delivery of alerts to their receivers, and what `status` reports when delivery fails.
 
 mod long_runs;
 
@@ -34,8 +34,8 @@ fn test_alert_reaches_each_receiver_and_no_output_has_a_secret() {
     let Inbox { web, mail, .. } = inbox;
     system.write_inventory(&[1], &system.monitor("n1"));
     system.ctl("up --yes").expect(0);
-    system.await_status(&["alerts go to nobody"]);
-    system.ctl("monitor test-alert").expect(4).says("alerts go to nobody");
+    system.await_status(&["no alert receivers"]);
+    system.ctl("monitor test-alert").expect(4).says("no alert receivers are configured");
 
     let environment = system.site().path("alerts.env");
     let alerts = format!(
@@ -74,24 +74,24 @@ fn test_alert_reaches_each_receiver_and_no_output_has_a_secret() {
         .ctl("monitor test-alert")
         .expect(0)
         .says("delivered to webhook")
-        .says("handed over to email");
+        .says("forwarded to email");
     system.await_status(&["alerts go to email, slack, webhook"]);
     let slack: Value = serde_json::from_str(&inbox.at("/s3cret-slack")[0]).unwrap();
     let (slack, letter) =
         (slack["attachments"].to_string(), inbox.at("mail")[0].replace("=\n", ""));
     crate::show(&format!("{slack}\n{letter}"));
-    assert!(letter.contains("AUTH PLAIN AGRiAHMzY3JldA"), "the login db:s3cret is missing");
+    assert!(letter.contains("AUTH PLAIN AGRiAHMzY3JldA"), "the credentials db:s3cret are missing");
     let title = format!("[CRITICAL] {}: this is a test alert", system.site().lab.name());
     for message in [slack, letter] {
-        for part in [&title, "Programs notice nothing", "First run: paxosctl status"] {
+        for part in [&title, "Applications are not affected", "First run: paxosctl status"] {
             assert!(message.contains(part), "{part}");
         }
-        assert!(!message.contains("http"), "nobody can follow a link to the monitor");
+        assert!(!message.contains("http"), "recipients cannot open a link to the monitor");
     }
     assert!(inbox.at("/s3cret-hook")[0].contains("PaxosTestAlert"));
-    until("the heartbeat comes", || !inbox.at("/beat").is_empty());
+    until("the heartbeat arrives", || !inbox.at("/beat").is_empty());
 
-    // A second operator lacks the file, and the monitor keeps its secrets.
+    // A second operator does not have the file, so the monitor keeps its secrets.
     fs::remove_file(&environment).unwrap();
     system.ctl("up --yes").expect(0).says("No changes for monitor");
     system.sh(
@@ -114,11 +114,12 @@ fn same_alert_after_a_restart_of_the_monitor_sends_a_new_message() {
             "n1",
             "amtool --alertmanager.url=http://127.0.0.1:7387 alert add Outage severity=critical",
         );
-        until("the message comes", || inbox.at("/hook").len() >= count);
+        until("the notification arrives", || inbox.at("/hook").len() >= count);
     }
 }
 
-/// Starts a monitor whose own file sends mail to a server that does not exist, like Debian's sample.
+/// Starts a monitor with a custom Alertmanager configuration that, like Debian's sample, sends mail
+/// to a nonexistent server.
 fn with_own_file(purpose: &str) -> Option<System> {
     let system = lab(purpose, 1)?;
     let config = "route: {receiver: team, group_wait: 0s, group_by: [alertname]}\nreceivers: [{name: team, \
@@ -135,7 +136,7 @@ fn failed_deliveries_of_an_own_file_show_in_status_and_check() {
     let Some(system) = with_own_file("undelivered") else { return };
     system.sh("n1", "amtool --alertmanager.url=http://127.0.0.1:7387 alert add Outage");
     system.await_status(&["alerts do not reach email", "failed deliveries", "connection refused"]);
-    system.ctl("check -n monitor").says("the delivery of alerts fails");
+    system.ctl("check -n monitor").says("alert delivery is failing");
     system.ctl("monitor test-alert").expect(4).says("not delivered to email");
 }
 
@@ -172,7 +173,7 @@ fn gateway_that_is_cut_off_from_the_nodes_degrades_the_cluster() {
     system.write_inventory(&[1], &system.gateway("gw", "n2"));
     system.ctl("up --yes").expect(0);
     system.block("n2", 6379);
-    let words = ["degraded", "1 of 1 gateway cannot serve", "looks for a firewall"];
+    let words = ["degraded", "1 of 1 gateway cannot serve", "checks for a firewall"];
     system.site().until_said(&system.releases.inventory, 12, &words);
     assert_ne!(system.ctl("status --wait healthy --timeout 3s").code, 0);
     system.unblock("n2");

@@ -1,4 +1,4 @@
-//! Receivers of alerts, on the loopback address of a lab host: a web server and a mail server.
+//! Alert receivers on the loopback address of a lab host: a web server and a mail server.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -24,7 +24,7 @@ pub(crate) struct Inbox {
 }
 
 impl Inbox {
-    /// The servers are threads of the test, so they outlast a reboot of the host.
+    /// The servers are threads of the test, so they survive a reboot of the host.
     pub(crate) fn on(site: &Site, host: &str) -> Inbox {
         let sshd = site.lab.processes(host, "sshd").unwrap()[0];
         let network = File::open(format!("/proc/{sshd}/ns/net")).unwrap();
@@ -41,7 +41,7 @@ impl Inbox {
         }
     }
 
-    /// Returns the texts that have come for this path.
+    /// Returns the messages received for this path.
     pub(crate) fn at(&self, path: &str) -> Vec<String> {
         let messages = self.messages.lock().unwrap();
         messages.iter().filter(|it| it.path == path).map(|it| it.text.clone()).collect()
@@ -74,7 +74,7 @@ fn read_request(mut stream: &TcpStream) -> io::Result<Message> {
     Ok(Message { path, text })
 }
 
-/// The text has the whole dialogue of SMTP.
+/// Receives one email. The message text is everything that the SMTP client sent.
 fn read_mail(mut stream: &TcpStream) -> io::Result<Message> {
     stream.write_all(b"220 ready\r\n")?;
     let mut text = String::new();

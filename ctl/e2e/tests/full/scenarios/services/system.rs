@@ -1,4 +1,4 @@
-//! A lab whose inventory has nodes, gateways and a monitor, and the programs that use it.
+//! A lab whose inventory has nodes, gateways and a monitor, and the clients that use it.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -40,7 +40,7 @@ impl System {
         fs::write(&self.releases.inventory, format!("{}{nodes}{services}", self.head)).unwrap();
     }
 
-    /// Returns the table of a gateway that this machine can use.
+    /// Returns the inventory table for a gateway that this machine can connect to.
     pub(crate) fn gateway(&self, name: &str, host: &str) -> String {
         let address = self.site().address(host);
         format!(
@@ -48,7 +48,7 @@ impl System {
         )
     }
 
-    /// Returns the table of a monitor, which the test can continue.
+    /// Returns the inventory table for a monitor. The test can append more keys.
     pub(crate) fn monitor(&self, host: &str) -> String {
         format!("[monitoring.host]\naddress = '{}'\n", self.site().address(host))
     }
@@ -77,7 +77,7 @@ impl System {
         self.site().lab.output(host, script).unwrap()
     }
 
-    /// Waits until the gateway of `host` serves.
+    /// Waits until the gateway on `host` serves requests, and returns a connection to it.
     pub(crate) fn connect(&self, host: &str) -> redis::Connection {
         let client = redis::Client::open((self.site().address(host), 7382)).unwrap();
         eventually("the gateway serves", || {
@@ -90,13 +90,14 @@ impl System {
         format!("/var/lib/paxos-{}-gateway", self.site().lab.name())
     }
 
-    /// Returns whether the gateway of `host` answers another account at its Unix socket.
+    /// Returns whether the gateway on `host` replies to another account on its Unix socket.
     pub(crate) fn socket_answers(&self, host: &str) -> bool {
         let ping = format!("redis-cli -s {}/redis.sock PING", self.gateway_data_dir());
         self.sh(host, &format!("{AS_NOBODY} {ping} || true")).contains("PONG")
     }
 
-    /// Runs `work` while jobs go from the gateway of one host to that of another. Any error fails the test.
+    /// Runs `work` while queue jobs are pushed through one host's gateway and popped through the
+    /// other's. Any error fails the test.
     pub(crate) fn with_queue(&self, hosts: [&str; 2], work: impl FnOnce()) {
         let [mut producer, mut worker] = hosts.map(|host| self.connect(host));
         let (works, has_ended) = mpsc::channel::<()>();

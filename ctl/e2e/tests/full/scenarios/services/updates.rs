@@ -1,4 +1,4 @@
-//! Updates a gateway while its programs run.
+//! Upgrades a gateway while its clients are active.
 
 use std::fs::File;
 use std::os::fd::AsRawFd;
@@ -37,7 +37,7 @@ fn update_and_end(system: &System, last_command: &str) {
     let mut at_first = system.connect(HOST);
     with_programs(system, first_pid, || {
         system.releases.build("second");
-        system.ctl("up -n gw --yes").expect(0).says("without closing a connection");
+        system.ctl("up -n gw --yes").expect(0).says("without closing connections");
         await_siblings(system, "retired", 1);
         let mut at_second = system.connect(HOST);
         if system.releases.build_one_that_does_not_run().is_some() {
@@ -53,16 +53,16 @@ fn update_and_end(system: &System, last_command: &str) {
         system
             .ctl("up -n gw --yes")
             .expect(7)
-            .says("two retired processes")
+            .says("two draining processes")
             .says("--allow disconnect");
         at_second.set::<_, _, ()>("k", "v").unwrap();
         drop(at_second);
-        until("the second process ends", || processes().len() == 2);
-        system.ctl("rollback -n gw --yes").expect(0).says("without closing a connection");
+        until("the second process exits", || processes().len() == 2);
+        system.ctl("rollback -n gw --yes").expect(0).says("without closing connections");
     });
     let http = format!("{}:7383", system.site().address(HOST));
-    until("the third process ends", || processes().len() == 2);
-    until("the metrics have the client of the first process", || {
+    until("the third process exits", || processes().len() == 2);
+    until("the metrics count the first process's client", || {
         exchange(&http, "/metrics").1.contains("\npaxos_gateway_clients 1\n")
     });
     assert_eq!(at_first.get::<_, String>("k").unwrap(), "v");
@@ -74,15 +74,15 @@ fn update_and_end(system: &System, last_command: &str) {
 }
 
 fn await_siblings(system: &System, state: &str, count: usize) {
-    until("the status has the other processes", || {
+    until("the status lists the other processes", || {
         let status = system.ctl("status -o json").json();
         let siblings = status["companions"][0]["status"]["siblings"].as_array();
         siblings.into_iter().flatten().filter(|it| it["state"] == state).count() == count
     });
 }
 
-/// Runs `work` beside a queue, and beside a program that connects for each write and never retries.
-/// This program uses the port and the Unix socket in turn.
+/// Runs `work` alongside a queue workload and a client that reconnects for each write and never
+/// retries. That client alternates between the TCP port and the Unix socket.
 fn with_programs(system: &System, gateway_pid: i32, work: impl FnOnce()) {
     let folder =
         File::open(format!("/proc/{gateway_pid}/root{}", system.gateway_data_dir())).unwrap();
@@ -103,5 +103,8 @@ fn with_programs(system: &System, gateway_pid: i32, work: impl FnOnce()) {
     });
     system.with_queue([HOST, HOST], work);
     drop(works);
-    crate::show(&format!("{} short connections had no error", writer.join().unwrap()));
+    crate::show(&format!(
+        "{} short-lived connections completed without errors",
+        writer.join().unwrap()
+    ));
 }

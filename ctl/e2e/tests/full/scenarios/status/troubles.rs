@@ -1,5 +1,5 @@
-//! Troubles of nodes that still run. Each scenario causes one, checks what clients get and what
-//! `status` says, and then follows the suggested step until the cluster is healthy.
+//! Tests problems of nodes that are still running. Each scenario causes one, checks what clients
+//! get and what `status` reports, and then follows the suggested step until the cluster is healthy.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -53,7 +53,7 @@ impl Cluster {
         })
     }
 
-    /// Waits until `status` says degraded with these words, and returns its output.
+    /// Waits until `status` reports a degraded cluster with this text, and returns its output.
     #[track_caller]
     fn degraded(&self, words: &str) -> Said {
         eventually(words, || self.degraded_now(words))
@@ -65,8 +65,8 @@ impl Cluster {
         says_so.then(|| said.says("degraded")).inspect(|said| crate::show(&said.stdout))
     }
 
-    /// Returns false if the cluster refuses the write with `OOM`. Asks the leader, because a follower with
-    /// a full disk holds each request for five seconds before it names another node.
+    /// Returns false if the cluster rejects the write with `OOM`. Sends it to the leader, because a
+    /// follower with a full disk holds each request for five seconds before redirecting it.
     fn write(&self, key: usize, bytes: usize) -> bool {
         let (key, value) = (format!("k{bytes}-{key}"), "v".repeat(bytes));
         let said = self.ctl(&["call", "-n", &self.leader(), "SET", &key, &value]);
@@ -74,7 +74,7 @@ impl Cluster {
     }
 
     fn write_until_refused(&self, bytes: usize) {
-        assert!((0..300).any(|key| !self.write(key, bytes)), "no write was refused");
+        assert!((0..300).any(|key| !self.write(key, bytes)), "no write was rejected");
     }
 
     fn is_healthy_again(&self) {
@@ -89,27 +89,27 @@ fn one_small_memory_limit_refuses_all_writes(cluster: &Cluster) {
     let without_limit = fs::read_to_string(&settings).unwrap();
     assert!((0..20).all(|key| cluster.write(key, 100_000)));
     fs::write(&settings, format!("{without_limit}{SMALL_LIMIT}")).unwrap();
-    let said = cluster.ctl(&["up", "-n", "n2"]).expect(4).says("went back to release");
+    let said = cluster.ctl(&["up", "-n", "n2"]).expect(4).says("rolled back to release");
     crate::show(&said.stderr);
-    said.says("no memory for more data").says("the new limit is 2.0 MiB");
+    said.says("reached its memory limit").says("the new limit is 2.0 MiB");
     cluster.is_healthy_again();
 
     cluster.ctl(&["stop", "-n", "n2", "--yes"]).expect(0);
     cluster.ctl(&["up", "-n", "n2"]).expect(9).says("the new limit is 2.0 MiB");
     cluster.is_healthy_again();
 
-    // Without data, the trial passes. The limit is reached later.
+    // Without data, the deployment is confirmed. The limit is reached later.
     cluster.ctl(&["call", "FLUSHALL"]).expect(0);
     cluster.ctl(&["up", "-n", "n2"]).expect(0);
-    // A short value may still fit after a long one was refused.
+    // A short value may still fit after a long one was rejected.
     cluster.write_until_refused(100_000);
-    cluster.degraded("n2 had no memory for it").says("writes are refused").says(" of 2.0 MiB");
+    cluster.degraded("n2 had no memory for it").says("writes are rejected").says(" of 2.0 MiB");
     cluster.ctl(&["call", "FLUSHALL"]).expect(0);
     cluster.is_healthy_again();
     for bytes in [100_000, 10_000, 2_000] {
         cluster.write_until_refused(bytes);
     }
-    let said = cluster.degraded("writes are refused: n2 has no memory for more data");
+    let said = cluster.degraded("writes are rejected: n2 has no memory for more data");
     said.says("raise `store_bytes_max`").says(" up -n n2`");
     fs::write(&settings, without_limit).unwrap();
     cluster.ctl(&["up", "-n", "n2"]).expect(0);
@@ -123,24 +123,24 @@ fn crashes_count_but_planned_restarts_do_not(cluster: &Cluster) {
         let starts = || cluster.on("n2", "wc -l < /var/lib/paxos/recent_starts");
         let before = starts();
         kill_process(cluster.pid("n2"), Signal::KILL).unwrap();
-        eventually("the host starts n2 again", || (starts() != before).then_some(()));
+        eventually("the host restarts n2", || (starts() != before).then_some(()));
     };
     crash();
     crash();
     cluster.is_healthy_again();
-    let said = eventually("the crashes are named", || {
+    let said = eventually("the crashes are reported", || {
         crash();
         cluster.degraded_now(" times in 5 minutes: ")
     });
     said.says("n2 restarted ").says(" logs -n n2`").says("can lose 0 more");
-    // The crashes must not block an operator, and a planned restart begins a new count.
+    // The crashes must not block an operator, and a planned restart resets the count.
     cluster.ctl(&["restart", "-n", "n2", "--yes"]).expect(0);
     cluster.is_healthy_again();
 }
 
 fn frozen_node_needs_a_restart(cluster: &Cluster) {
     kill_process(cluster.pid("n3"), Signal::STOP).unwrap();
-    let words = "n3 runs, but it does not answer: if it stays frozen, ";
+    let words = "n3 is running, but not responding: if it stays frozen, ";
     let said = cluster.degraded(words).says(" restart -n n3`");
     assert!(!said.stdout.contains("unknown"), "{}", said.stdout);
     cluster.ctl(&["start", "-n", "n3"]).says(words);
@@ -148,7 +148,7 @@ fn frozen_node_needs_a_restart(cluster: &Cluster) {
     cluster.is_healthy_again();
 }
 
-/// Ends the threads of a scenario, also after a panic.
+/// Stops a scenario's threads when dropped, even after a panic.
 struct EndsThreads<'a>(&'a AtomicBool);
 
 impl Drop for EndsThreads<'_> {
@@ -159,7 +159,8 @@ impl Drop for EndsThreads<'_> {
 
 fn leader_without_a_processor_is_slow(cluster: &Cluster) {
     cluster.ctl(&["member", "lead", "n1"]).expect(0);
-    // Other tests use the same processors. With this priority, the nodes run as on hosts of their own.
+    // Other tests use the same CPUs. With this priority, the nodes run as if they had dedicated
+    // hosts.
     let schedule = |policy: &str| {
         HOSTS.iter().all(|host| {
             let pid = cluster.pid(host).as_raw_nonzero().to_string();
@@ -175,7 +176,7 @@ fn leader_without_a_processor_is_slow(cluster: &Cluster) {
     let mut client = TcpStream::connect((cluster.site.address("n1"), 6379)).unwrap();
     thread::scope(|threads| {
         let _ends = EndsThreads(&is_over);
-        // Give the leader a fifth of the time, as the program `cpulimit` does.
+        // Give the leader a fifth of the CPU time, as `cpulimit` would.
         threads.spawn(|| {
             while !is_over.load(Relaxed) {
                 for (signal, ms) in [(Signal::STOP, 80), (Signal::CONT, 20)] {
@@ -184,7 +185,7 @@ fn leader_without_a_processor_is_slow(cluster: &Cluster) {
                 }
             }
         });
-        let status = threads.spawn(|| cluster.degraded("n1 leads but is slow").stdout);
+        let status = threads.spawn(|| cluster.degraded("the leader n1 is slow").stdout);
         while !status.is_finished() {
             client.write_all(&b"SET k v\r\n".repeat(200)).unwrap();
             client.read_exact(&mut [0; 200 * "+OK\r\n".len()]).unwrap();
@@ -200,14 +201,14 @@ fn leader_without_a_processor_is_slow(cluster: &Cluster) {
 fn full_disks_are_read_only(cluster: &Cluster, fill: &str, state: &str, df: &str) {
     cluster.ctl(&["call", "MSET", "kept", "precious", "gone", "v"]).expect(0);
     cluster.on_all(&format!("cd /var/lib/paxos; {fill}; true"));
-    // The hint for n1 also stands for the other hosts whose disks are full by then.
+    // The hint for n1 also covers the other hosts whose disks are full by then.
     let said = cluster.degraded(&format!("the disk of n1 {state}"));
     said.says(" exec -n n1").says(&format!(" -- {df}`"));
     let said = eventually("the cluster is read-only", || {
         cluster.write_until_refused(100_000);
         cluster.degraded_now("read-only: disks are full")
     });
-    said.says("writes are refused").says(" call DEL KEY`").says(state);
+    said.says("writes are rejected").says(" call DEL KEY`").says(state);
     eventually("a deletion", || (cluster.ctl(&["call", "DEL", "gone"]).code == 0).then_some(()));
     eventually("a read", || cluster.ctl(&["call", "GET", "kept"]).stdout.find("precious"));
     cluster.on_all("rm /var/lib/paxos/filler*");
@@ -219,13 +220,13 @@ fn node_without_its_data_folder_is_replaced(cluster: &Cluster) {
     cluster.ctl(&["member", "lead", "n1"]).expect(0);
     let pid = cluster.pid("n3");
     cluster.on("n3", "rm -r /var/lib/paxos/*");
-    let said = cluster.degraded("the data folder of n3 is gone");
+    let said = cluster.degraded("the data directory of n3 is gone");
     said.says(" member rebuild n3`").says("can lose 0 more");
     let said = cluster.ctl(&["restart", "-n", "n3", "--yes"]).expect(7);
     crate::show(&said.stderr);
-    said.says("could not start again").says(" member rebuild n3`");
+    said.says("would not be able to start again").says(" member rebuild n3`");
     assert_eq!(cluster.pid("n3"), pid);
-    cluster.ctl(&["restart", "-n", "n2", "--yes"]).expect(7).says("n3 has lost its data folder");
+    cluster.ctl(&["restart", "-n", "n2", "--yes"]).expect(7).says("n3 has lost its data directory");
 
     cluster.ctl(&["member", "rebuild", "n3", "--yes", "--allow=volatile-storage"]).expect(0);
     cluster.is_healthy_again();

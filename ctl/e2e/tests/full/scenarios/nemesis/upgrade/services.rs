@@ -1,4 +1,4 @@
-//! Updates gateways and a monitor that the older `paxosctl` has installed.
+//! Upgrades gateways and a monitor that were installed by the older `paxosctl`.
 
 use std::fs;
 
@@ -35,14 +35,14 @@ mod long_runs {
         let status = system.ctl("status -o json").json();
         let is_from_0_2 = status["companions"][0]["status"]["can_share_ports"] == false;
         let warning = if is_from_0_2 { "release 0.2 cannot share" } else { "without closing" };
-        // A later release would be updated in spite of its clients.
+        // A release newer than 0.2 would be upgraded even though it has clients.
         let up = if is_from_0_2 { "up --yes" } else { "up --yes -n n1,n2,n3,idle,monitor" };
 
         system.with_queue([BUSY, BUSY], || {
             installation.await_clients([2, 0]);
             system.ctl(up).expect(0).says(warning);
             system.ctl(up).expect(0).says("No changes. ").never_says(" started ");
-            installation.check("Updated", &[BUSY]);
+            installation.check("Upgraded", &[BUSY]);
 
             system.ctl("rollback --yes").expect(0);
             installation.check("NodesRolledBack", &["n1", "n2", "n3", BUSY]);
@@ -57,7 +57,7 @@ mod long_runs {
 
         installation.await_clients([0, 0]);
         system.ctl("up --yes").expect(0);
-        installation.check("AllUpdated", &[]);
+        installation.check("AllUpgraded", &[]);
         system
             .ctl("up --yes")
             .expect(0)
@@ -75,7 +75,7 @@ struct Installation {
 }
 
 impl Installation {
-    /// Afterwards, the inventory names the newer node program.
+    /// Installs the older release. Afterward, the inventory selects the newer node binary.
     fn of_older_release(system: System) -> Installation {
         let (site, releases) = (system.site(), &system.releases);
         let inbox = Inbox::on(site, MONITOR);
@@ -111,8 +111,8 @@ impl Installation {
         });
     }
 
-    /// Checks that only `old_hosts` run the older release, that both gateways serve, and that the monitor
-    /// reads all targets and delivers an alert with the name `step`.
+    /// Checks that only `old_hosts` run the older release, that both gateways serve requests, and
+    /// that the monitor scrapes all targets and delivers an alert named `step`.
     fn check(&self, step: &str, old_hosts: &[&str]) {
         let system = &self.system;
         for host in HOSTS {
@@ -125,7 +125,7 @@ impl Installation {
         system.connect(BUSY).set::<_, _, ()>("step", step).unwrap();
         assert_eq!(system.connect(IDLE).get::<_, String>("step").unwrap(), step);
 
-        system.await_status(&["monitor: ready", "reads all 5 targets"]);
+        system.await_status(&["monitor: ready", "scrapes all 5 targets"]);
         let add_alert = format!("amtool --alertmanager.url=http://127.0.0.1:7387 alert add {step}");
         until("Alertmanager listens", || system.site().lab.output(MONITOR, &add_alert).is_ok());
         until("the alert arrives", || self.inbox.at("/hook").iter().any(|it| it.contains(step)));

@@ -1,5 +1,5 @@
-//! Each way in which programs can fail sends one critical message. The tests print the time until this
-//! message, with the default intervals.
+//! Tests that each kind of outage that affects applications sends exactly one critical
+//! notification. The tests print how long it takes to arrive with the default intervals.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -16,7 +16,7 @@ const GATEWAYS: [&str; 2] = ["n4", "n5"];
 const MONITOR: &str = "n6";
 const NODE_DISK: &str = "/var/lib/paxos";
 const PATIENCE: Duration = Duration::from_secs(420);
-/// A fault lasts until the warnings about its symptoms would have come too.
+/// Long enough that any warnings about the fault's symptoms would also have arrived.
 const FAULT_LASTS: Duration = Duration::from_secs(170);
 
 struct Watched {
@@ -25,7 +25,7 @@ struct Watched {
 }
 
 impl Watched {
-    /// `small_disks` has hosts and their folders.
+    /// `small_disks` lists hosts and the directories at which to mount a small disk.
     fn new(purpose: &str, small_disks: &[(&str, &str)]) -> Option<Watched> {
         let site = super::super::has_alertmanager().then(|| Site::new(purpose, 6))??;
         site.open_inventory_with(&format!("{SMALL_FILES}store_bytes_max = 4194304\n"));
@@ -44,12 +44,12 @@ impl Watched {
         );
         system.write_inventory(&[1, 2, 3], &tables);
         system.ctl("up --yes --allow=volatile-storage").expect(0);
-        system.await_status(&["reads all 5 targets"]);
-        until("the heartbeat comes", || !inbox.at("/beat").is_empty());
+        system.await_status(&["scrapes all 5 targets"]);
+        until("the heartbeat arrives", || !inbox.at("/beat").is_empty());
         Some(Watched { system, inbox })
     }
 
-    /// Returns a text such as `firing critical PaxosNoLeader` for each message so far.
+    /// Returns a string such as `firing critical PaxosNoLeader` for each message so far.
     fn messages(&self) -> Vec<String> {
         let describe = |json: &String| {
             let message: Value = serde_json::from_str(json).unwrap();
@@ -79,10 +79,11 @@ impl Watched {
         assert_eq!(self.messages()[before..], [format!("firing critical {alert}")], "{way}");
         repair();
         await_message("resolved");
-        self.system.await_status(&["monitor: ready", "reads all 5 targets"]);
+        self.system.await_status(&["monitor: ready", "scrapes all 5 targets"]);
     }
 
-    /// The network of a lab host would still refuse connections. That of a real machine is silent.
+    /// Also drops the hosts' packets: a powered-off lab host would still refuse connections,
+    /// whereas a real machine is silent.
     fn switch_off(&self, hosts: &[&str]) {
         for host in hosts {
             self.system.site().cut(host);
@@ -128,8 +129,13 @@ fn lost_nodes_send_one_critical_message() {
 #[ignore = "long run"]
 fn broken_networks_send_one_critical_message() {
     let Some(lab) = Watched::new("networks", &[]) else { return };
-    lab.outage_of_port("the nodes are cut off from each other", "PaxosNoLeader", &NODES, 7380);
-    lab.outage_of_port("the gateways are cut off", "PaxosGatewayReachesNoNode", &GATEWAYS, 6379);
+    lab.outage_of_port("the nodes are partitioned from each other", "PaxosNoLeader", &NODES, 7380);
+    lab.outage_of_port(
+        "the gateways are partitioned from the nodes",
+        "PaxosGatewayReachesNoNode",
+        &GATEWAYS,
+        6379,
+    );
 }
 
 #[test]
@@ -183,7 +189,7 @@ fn monitor_with_a_full_disk_sends_one_critical_message_and_no_heartbeat() {
     let beats = || lab.inbox.at("/beat").len();
     let before = beats();
     let repair = || {
-        assert!(beats() <= before + 1, "the heartbeat goes on");
+        assert!(beats() <= before + 1, "the heartbeat did not stop");
         lab.switch_on(&NODES);
         lab.system.sh(MONITOR, &format!("rm {MONITOR_DISK}/filler"));
     };
@@ -193,7 +199,7 @@ fn monitor_with_a_full_disk_sends_one_critical_message_and_no_heartbeat() {
         cause,
         repair,
     );
-    until("the heartbeat returns", || beats() > before + 1);
+    until("the heartbeat resumes", || beats() > before + 1);
 }
 
 #[test]
