@@ -303,9 +303,9 @@ pub(crate) mod tests {
 
     #[test]
     fn file_that_ends_with_the_mark_is_continued_by_the_access_file() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let (path, access_path) =
-            (folder.path().join("node-1.toml"), folder.path().join(ACCESS_FILE));
+            (directory.path().join("node-1.toml"), directory.path().join(ACCESS_FILE));
         let config = NodeConfig { tls: None, ..example() };
         let text = config.to_toml();
         let (settings, access) = split_node_toml(&text);

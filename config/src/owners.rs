@@ -40,10 +40,10 @@ fn walk(path: &Path) -> Option<Result<(), (PathBuf, Obstacle)>> {
     let parts = |path: &Path| Vec::from_iter(path.iter().rev().map(PathBuf::from));
     let (mut above, mut left, mut links) = (PathBuf::from("/"), parts(path), 0);
     while let Some(part) = left.pop() {
-        let folder = above.metadata().ok()?;
-        let is_shared = folder.mode() & WRITABLE_BY_OTHERS != 0;
+        let directory = above.metadata().ok()?;
+        let is_shared = directory.mode() & WRITABLE_BY_OTHERS != 0;
         // In a sticky directory, other accounts can add entries but cannot replace root's.
-        if is_shared && folder.mode() & STICKY == 0 {
+        if is_shared && directory.mode() & STICKY == 0 {
             return Some(Err((above, Obstacle::Open)));
         }
         let place = above.join(part);
@@ -63,6 +63,6 @@ fn walk(path: &Path) -> Option<Result<(), (PathBuf, Obstacle)>> {
 }
 
 /// Returns whether other accounts can write to the directory itself.
-pub fn is_open(folder: &fs::Metadata) -> bool {
-    folder.mode() & WRITABLE_BY_OTHERS != 0
+pub fn is_open(directory: &fs::Metadata) -> bool {
+    directory.mode() & WRITABLE_BY_OTHERS != 0
 }

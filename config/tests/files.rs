@@ -4,12 +4,12 @@ use config::{Behaviour, Election, Members, NodeConfig, PRESETS, preset, preset_n
 
 #[test]
 fn every_preset_loads() {
-    let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("presets");
-    let files = std::fs::read_dir(&folder).unwrap().count();
+    let directory = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("presets");
+    let files = std::fs::read_dir(&directory).unwrap().count();
     assert_eq!(files, PRESETS.len(), "the files in presets/ must match PRESETS");
     for name in preset_names() {
         let by_name = preset(name).unwrap_or_else(|problems| panic!("{problems}"));
-        let path = folder.join(name).with_extension("toml");
+        let path = directory.join(name).with_extension("toml");
         assert_eq!(preset(path.to_str().unwrap()).unwrap(), by_name);
     }
 }

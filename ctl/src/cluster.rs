@@ -12,7 +12,7 @@ pub use connection::{
     refuse_skipped, skipped_json,
 };
 pub use inventory::{
-    is_folder_of_run, load_inventory, load_inventory_quietly, show_insecure, ssh_address,
+    is_run_dir, load_inventory, load_inventory_quietly, show_insecure, ssh_address,
 };
 pub use selection::{refuse_selection, select, select_all, select_by_kind, select_or_nodes};
 

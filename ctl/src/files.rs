@@ -18,17 +18,17 @@ use crate::error::{Error, Result, file_error};
 pub fn check_owner(path: &Path) -> Result<()> {
     const ROOT: u32 = 0;
     const WORLD_WRITABLE: u32 = 0o002;
-    let folder = local_file::folder_of(path);
+    let directory = local_file::parent_dir(path);
     let owner = path.symlink_metadata().map_err(file_error("check", path))?.uid();
-    let folder_mode = folder.metadata().map_err(file_error("check", folder))?.mode();
+    let dir_mode = directory.metadata().map_err(file_error("check", directory))?.mode();
     let user = rustix::process::geteuid().as_raw();
     let user_before_sudo = std::env::var("SUDO_UID").ok().and_then(|uid| uid.parse().ok());
     let is_trusted_owner =
         owner == user || owner == ROOT || (user == ROOT && user_before_sudo == Some(owner));
     let why = if !is_trusted_owner {
         format!("it belongs to another account (uid {owner})")
-    } else if folder_mode & WORLD_WRITABLE != 0 {
-        format!("{} is world-writable", folder.display())
+    } else if dir_mode & WORLD_WRITABLE != 0 {
+        format!("{} is world-writable", directory.display())
     } else {
         return Ok(());
     };
@@ -51,16 +51,16 @@ pub(crate) fn check_utf8(path: &Path) -> Result<()> {
 
 /// Creates a command's working directory if needed, and checks that the current account can write
 /// to it.
-pub fn create_folder(dir: &Path) -> Result<()> {
+pub fn create_writable_dir(dir: &Path) -> Result<()> {
     check_utf8(dir)?;
-    fs::create_dir_all(dir).map_err(folder_error(dir))?;
+    fs::create_dir_all(dir).map_err(dir_error(dir))?;
     let access = rustix::fs::access(dir, rustix::fs::Access::WRITE_OK);
-    access.map_err(io::Error::from).map_err(folder_error(dir))
+    access.map_err(io::Error::from).map_err(dir_error(dir))
 }
 
 /// Returns a converter for write errors under a command's working directory. The usual cause is an
 /// earlier run with `sudo`.
-pub fn folder_error(dir: &Path) -> impl Fn(io::Error) -> Error {
+pub fn dir_error(dir: &Path) -> impl Fn(io::Error) -> Error {
     move |cause| {
         let is_denied = cause.kind() == io::ErrorKind::PermissionDenied;
         let error = file_error("write to the directory", dir)(cause);
@@ -68,15 +68,15 @@ pub fn folder_error(dir: &Path) -> impl Fn(io::Error) -> Error {
         // Suggest `chown` only for directories that `paxosctl` creates, and never for another
         // user's files.
         let is_ours =
-            |folder: &&Path| [".run", ".monitor"].iter().any(|name| folder.ends_with(name));
-        let Some(our_folder) = dir.ancestors().find(is_ours) else { return error };
-        if !is_denied || !our_folder.exists() {
+            |directory: &&Path| [".run", ".monitor"].iter().any(|name| directory.ends_with(name));
+        let Some(our_dir) = dir.ancestors().find(is_ours) else { return error };
+        if !is_denied || !our_dir.exists() {
             return error;
         }
-        let (user, our_folder) = (rustix::process::geteuid().as_raw(), quote_path(our_folder));
+        let (user, our_dir) = (rustix::process::geteuid().as_raw(), quote_path(our_dir));
         error.and_hint(format!(
             "if root created files in this directory, take ownership with \
-             `sudo chown -R --from=root {user} {our_folder}`"
+             `sudo chown -R --from=root {user} {our_dir}`"
         ))
     }
 }

@@ -399,8 +399,10 @@ fn read_members(path: &Path) -> Result<Members> {
 }
 
 fn write(path: &Path, text: &str) -> Result<()> {
-    let folder = path.parent().expect("every file has a parent directory");
-    fs::create_dir_all(folder).and_then(|()| fs::write(path, text)).map_err(cannot("write", path))
+    let directory = path.parent().expect("every file has a parent directory");
+    fs::create_dir_all(directory)
+        .and_then(|()| fs::write(path, text))
+        .map_err(cannot("write", path))
 }
 
 fn cannot(doing: &str, path: &Path) -> impl Fn(io::Error) -> Error {

@@ -12,20 +12,20 @@ pub use tempfile::NamedTempFile;
 const ENDING: &str = ".paxosctl-part";
 const PRIVATE: u32 = 0o600;
 
-pub fn folder_of(path: &Path) -> &Path {
-    path.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."))
+pub fn parent_dir(path: &Path) -> &Path {
+    path.parent().filter(|directory| *directory != Path::new("")).unwrap_or(Path::new("."))
 }
 
 /// Creates a temporary file in the same directory as `path`. The umask is applied to `mode`.
 pub fn create_beside(path: &Path, mode: u32) -> io::Result<NamedTempFile> {
-    remove_abandoned(folder_of(path));
+    remove_abandoned(parent_dir(path));
     let mut prefix = path.file_name().unwrap_or_default().to_owned();
     prefix.push(".");
     let mut builder = tempfile::Builder::new();
     builder.prefix(&prefix).suffix(ENDING).permissions(Permissions::from_mode(mode));
     // Keep only the error kind, because the message contains a temporary path that the user would
     // not recognize.
-    let part = builder.tempfile_in(folder_of(path)).map_err(|error| error.kind())?;
+    let part = builder.tempfile_in(parent_dir(path)).map_err(|error| error.kind())?;
     // The lock marks the file as in use. Errors are ignored, because some network file systems do
     // not support locks.
     let _ = part.as_file().lock();
@@ -45,7 +45,7 @@ pub fn create_private(path: &Path) -> io::Result<(NamedTempFile, tokio::fs::File
 pub fn persist(part: NamedTempFile, path: &Path) -> io::Result<()> {
     part.as_file().sync_all()?;
     part.persist(path)?;
-    match File::open(folder_of(path)).and_then(|folder| folder.sync_all()) {
+    match File::open(parent_dir(path)).and_then(|directory| directory.sync_all()) {
         // The user may not have read access to the directory, or the file system may not support
         // fsync on directories.
         Err(error)
@@ -81,8 +81,8 @@ pub fn write(path: &Path, content: &[u8]) -> io::Result<()> {
 }
 
 /// Removes incomplete files left by killed commands, because such a file may be a large backup.
-fn remove_abandoned(folder: &Path) {
-    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+fn remove_abandoned(directory: &Path) {
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         // An empty file may belong to a running command that has not locked it yet.
         if entry.file_name().to_string_lossy().ends_with(ENDING)
             && entry.metadata().is_ok_and(|file| file.len() > 0)
@@ -102,8 +102,8 @@ mod tests {
 
     #[test]
     fn file_behind_a_link_is_replaced_and_keeps_its_owner_and_mode() {
-        let folder = tempfile::tempdir().unwrap();
-        let [link, file] = ["link", "file"].map(|name| folder.path().join(name));
+        let directory = tempfile::tempdir().unwrap();
+        let [link, file] = ["link", "file"].map(|name| directory.path().join(name));
         symlink("file", &link).unwrap();
         write(&link, b"new").expect_err("the link is broken");
         fs::write(&file, "old").unwrap();
@@ -120,8 +120,8 @@ mod tests {
 
     #[test]
     fn only_files_of_killed_commands_are_removed() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = |name: &str| folder.path().join(name);
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
         for name in ["demo.paxos.a1B2c3.paxosctl-part", "film.part"] {
             fs::write(path(name), "data").unwrap();
         }
@@ -129,7 +129,7 @@ mod tests {
         first.write_all(b"data").unwrap();
         drop(create_beside(&path("second"), PRIVATE).unwrap());
         persist(first, &path("first")).unwrap();
-        let entries = fs::read_dir(&folder).unwrap();
+        let entries = fs::read_dir(&directory).unwrap();
         let mut names: Vec<_> = entries.map(|entry| entry.unwrap().file_name()).collect();
         names.sort();
         assert_eq!(names, ["film.part", "first"]);

@@ -22,13 +22,13 @@ use tempfile::TempDir;
 /// A running cluster and the directory that holds the operator's files.
 struct Site {
     world: World,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Site {
     /// The inventory names a CA, but the nodes have no certificates yet.
     fn plain() -> Site {
-        let mut site = Site { world: World::running(), folder: tempfile::tempdir().unwrap() };
+        let mut site = Site { world: World::running(), directory: tempfile::tempdir().unwrap() };
         let (ca, ca_key) = (site.path("ca.pem"), site.path("ca.key"));
         Authority::create(&ca, &ca_key, days_ago(1_000)).unwrap();
         let certificates = Certificates::Issued { ca, ca_key };
@@ -58,7 +58,7 @@ impl Site {
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.directory.path().join(name)
     }
 
     fn issue(&self, id: u32, age_days: u64) -> Pair {
@@ -316,7 +316,7 @@ fn certificate_of_plain_openssl_is_explained_and_the_remedy_works() {
              -out n1.pem {options} && cp n1.pem ca.pem"
         );
         let made =
-            Command::new("sh").args(["-c", &line]).current_dir(&site.folder).output().unwrap();
+            Command::new("sh").args(["-c", &line]).current_dir(&site.directory).output().unwrap();
         assert!(made.status.success(), "{made:?}");
         site.finding_of_n1()
     };

@@ -256,7 +256,7 @@ fn up_of_selected_nodes_changes_no_other_node() {
 }
 
 #[test]
-fn data_left_in_a_former_folder_is_found() {
+fn data_left_in_a_previous_directory_is_found() {
     let mut world = World::running();
     world.of(2).data = Data::Blank;
     world.of(2).data_left_in = Some("/old".to_owned());

@@ -26,8 +26,8 @@ pub(crate) fn serving() -> World {
 /// Changes the inventory. Hosts that already have a copy of the inventory get the new one.
 fn rewrite(world: &mut World, change: impl Fn(&str) -> String) {
     let text = change(&world.inventory.text);
-    let folder = std::path::Path::new("/tmp");
-    world.inventory = hosts::parse(&text, "demo.toml", folder).unwrap();
+    let directory = std::path::Path::new("/tmp");
+    world.inventory = hosts::parse(&text, "demo.toml", directory).unwrap();
     let copy = deploy::digest::of_bytes(text.as_bytes());
     for facts in world.facts.values_mut().filter(|facts| !facts.files.is_empty()) {
         facts.files.insert("inventory.toml".to_owned(), copy.clone());

@@ -201,7 +201,7 @@ fn interrupted_wipe_must_be_finished_first() {
 }
 
 #[test]
-fn destroy_names_old_data_and_leaves_none_in_a_former_data_folder() {
+fn destroy_names_old_data_and_leaves_none_in_a_previous_data_directory() {
     let mut world = World::new();
     let destroy = |world: &World| {
         let hosts: Vec<_> = world.inventory.hosts.iter().collect();
@@ -350,7 +350,7 @@ fn new_addresses_are_found_while_all_nodes_are_down() {
 }
 
 #[test]
-fn a_node_that_is_down_needs_folders_that_work() {
+fn a_node_that_is_down_needs_usable_directories() {
     let mut world = World::running();
     world.of(2).troubles = data_trouble("/data", Cause::ReadOnly);
     world.plan().unwrap();

@@ -37,10 +37,10 @@ fn containers_are_nodes_like_any_other() {
 #[test]
 #[ignore = "needs Docker Compose"]
 fn docker_compose_understands_the_project() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("docker-compose.yml");
-    std::fs::create_dir(folder.path().join("image")).unwrap();
-    std::fs::write(folder.path().join("image/Dockerfile"), compose::DOCKERFILE).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("docker-compose.yml");
+    std::fs::create_dir(directory.path().join("image")).unwrap();
+    std::fs::write(directory.path().join("image/Dockerfile"), compose::DOCKERFILE).unwrap();
     std::fs::write(&path, compose::project(&project())).unwrap();
     let tools: [&[&str]; 2] = [&["docker-compose"], &["docker", "compose"]];
     let mut asked = 0;

@@ -8,7 +8,7 @@ use deploy::artifacts::release::Release;
 use deploy::artifacts::render;
 use deploy::learn::facts::{Data, Facts, Identity, Process, SETTINGS};
 use deploy::plan::{self, DesiredState, Plan, Step};
-use deploy::protocol::{Cause, Deployment, Folder, Trial, Trouble};
+use deploy::protocol::{Cause, Deployment, Directory, Trial, Trouble};
 use deploy::{digest, layout};
 
 pub(crate) const UUID: &str = "00112233445566778899aabbccddeeff";
@@ -91,7 +91,7 @@ pub(crate) fn leave_on_trial(facts: &mut Facts, is_rollback: bool) {
 }
 
 pub(crate) fn data_trouble(place: &str, cause: Cause) -> Vec<Trouble> {
-    vec![Trouble { folder: Folder::Data, place: place.to_owned(), cause }]
+    vec![Trouble { directory: Directory::Data, place: place.to_owned(), cause }]
 }
 
 /// An inventory with three hosts, a binary, and each host's facts.
@@ -108,8 +108,8 @@ impl World {
         for id in 1..=3 {
             text += &format!("[[host]]\nname = \"n{id}\"\nid = {id}\naddress = \"10.0.0.1{id}\"\n");
         }
-        let folder = Path::new("/tmp");
-        let inventory = hosts::parse(&text, "demo.toml", folder).unwrap();
+        let directory = Path::new("/tmp");
+        let inventory = hosts::parse(&text, "demo.toml", directory).unwrap();
         let release = Release {
             path: PathBuf::from("target/release/paxos-node"),
             digest: "a".repeat(64),

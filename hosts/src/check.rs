@@ -54,7 +54,7 @@ pub(crate) fn check(draft: &Draft<'_>, findings: &Findings) {
     let hosts = placed_hosts(draft);
     check_names_and_ids(&hosts, findings);
     check_ports(&hosts, findings);
-    check_folders(&hosts, findings);
+    check_dirs(&hosts, findings);
     check_sockets(&hosts, findings);
     let nodes = &hosts[..draft.inventory.hosts.len()];
     check_loopback(draft, nodes, findings);
@@ -175,7 +175,7 @@ fn port_conflict(this: &PlacedHost<'_>, other: &PlacedHost<'_>, findings: &Findi
 }
 
 /// Reports overlapping directories, within a host or between hosts on the same machine.
-fn check_folders(hosts: &[PlacedHost<'_>], findings: &Findings) {
+fn check_dirs(hosts: &[PlacedHost<'_>], findings: &Findings) {
     for (position, this) in hosts.iter().enumerate() {
         let host = this.host;
         // `deploy_dir` must not be inside the data directory, because `destroy` deletes that
@@ -192,16 +192,16 @@ fn check_folders(hosts: &[PlacedHost<'_>], findings: &Findings) {
         }
         for other in &hosts[..position] {
             if host.shares_machine_with(other.host) {
-                folder_conflict(this, other, findings);
+                dir_conflict(this, other, findings);
             }
         }
     }
 }
 
 /// Reports identical or nested directories of two hosts on the same machine.
-fn folder_conflict(this: &PlacedHost<'_>, other: &PlacedHost<'_>, findings: &Findings) {
-    for (key, own) in named_folders(this.host) {
-        for (other_key, theirs) in named_folders(other.host) {
+fn dir_conflict(this: &PlacedHost<'_>, other: &PlacedHost<'_>, findings: &Findings) {
+    for (key, own) in named_dirs(this.host) {
+        for (other_key, theirs) in named_dirs(other.host) {
             let relation = match (own.starts_with(theirs), theirs.starts_with(own)) {
                 (true, true) => "is",
                 (true, false) => "is inside",
@@ -225,7 +225,7 @@ fn folder_conflict(this: &PlacedHost<'_>, other: &PlacedHost<'_>, findings: &Fin
     }
 }
 
-fn named_folders(host: &Host) -> [(&'static str, &Path); 2] {
+fn named_dirs(host: &Host) -> [(&'static str, &Path); 2] {
     [("deploy_dir", &host.deploy_dir), ("data_dir", &host.data_dir)]
 }
 

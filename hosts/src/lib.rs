@@ -39,27 +39,27 @@ pub use validate::cluster_name;
 pub fn load(path: impl AsRef<Path>) -> Result<Inventory, Problems> {
     let path = path.as_ref();
     let here = std::env::current_dir().unwrap_or_else(|_| PathBuf::from("/"));
-    let (read, origin, folder) = if path == Path::new("-") {
+    let (read, origin, directory) = if path == Path::new("-") {
         (std::io::read_to_string(std::io::stdin()), "stdin".to_owned(), here)
     } else {
-        let folder = here.join(path.parent().unwrap_or(&here));
-        (std::fs::read_to_string(path), path.display().to_string(), folder)
+        let directory = here.join(path.parent().unwrap_or(&here));
+        (std::fs::read_to_string(path), path.display().to_string(), directory)
     };
     match read {
-        Ok(text) => parse(&text, &origin, &folder),
+        Ok(text) => parse(&text, &origin, &directory),
         Err(error) => Err(unreadable(&origin, &error)),
     }
 }
 
 /// Parses the operator's inventory. `origin` identifies it in messages. Relative paths are resolved
-/// against `folder`.
-pub fn parse(text: &str, origin: &str, folder: &Path) -> Result<Inventory, Problems> {
+/// against `directory`.
+pub fn parse(text: &str, origin: &str, directory: &Path) -> Result<Inventory, Problems> {
     // Some editors write a byte order mark.
     let text = text.trim_start_matches('\u{feff}');
     let root = tree(text).map_err(|errors| Problems::new(origin, text, errors))?;
     let findings = Findings::default();
     let read = |root: &Section<'_>| {
-        let draft = read::read(root, folder);
+        let draft = read::read(root, directory);
         check::check(&draft, &findings);
         draft.inventory
     };

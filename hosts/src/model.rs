@@ -431,11 +431,11 @@ pub(crate) fn listen_for(advertise: &str) -> IpAddr {
 }
 
 /// Resolves a local path. `~` is the home directory, and relative paths are resolved against
-/// `folder`.
-pub(crate) fn local_path(text: &str, folder: &Path) -> PathBuf {
+/// `directory`.
+pub(crate) fn local_path(text: &str, directory: &Path) -> PathBuf {
     match (text.strip_prefix("~/"), std::env::var_os("HOME")) {
         (Some(rest), Some(home)) => PathBuf::from(home).join(rest),
-        _ => folder.join(text),
+        _ => directory.join(text),
     }
 }
 

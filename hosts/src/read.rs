@@ -35,15 +35,15 @@ const HOSTS_MAX: usize = 100;
 /// The number of gateways whose heartbeats a node can reply to without delay.
 const GATEWAYS_MAX: usize = 250;
 
-/// Reads all tables and fills in the defaults. Relative paths are resolved against `folder`.
-pub(crate) fn read<'a>(root: &Section<'a>, folder: &Path) -> Draft<'a> {
+/// Reads all tables and fills in the defaults. Relative paths are resolved against `directory`.
+pub(crate) fn read<'a>(root: &Section<'a>, directory: &Path) -> Draft<'a> {
     root.require(&["schema", "cluster", "host"]);
     root.schema("upgrade paxosctl");
     let mut inventory = Inventory {
         cluster: Cluster::default(),
         hosts: Vec::new(),
         services: Vec::new(),
-        default_gateway: default_host(folder),
+        default_gateway: default_host(directory),
         guard: Guard { spread: None, max_lag_slots: 1_000 },
         security: Default::default(),
         tls: None,
@@ -57,13 +57,13 @@ pub(crate) fn read<'a>(root: &Section<'a>, folder: &Path) -> Draft<'a> {
         text: String::new(),
         warnings: Problems::default(),
     };
-    set(&mut inventory.cluster, root.table("cluster", |table| read_cluster(table, folder)));
-    let mut defaults = default_host(folder);
+    set(&mut inventory.cluster, root.table("cluster", |table| read_cluster(table, directory)));
+    let mut defaults = default_host(directory);
     root.table("defaults", |table| {
         read_settings(table, &mut defaults);
         table.table("ssh", |ssh| {
             set(&mut inventory.max_parallel, ssh.integer("max_parallel", 1..=64));
-            read_ssh(ssh, &mut defaults.ssh, folder);
+            read_ssh(ssh, &mut defaults.ssh, directory);
         });
     });
     root.table("guard", |table| {
@@ -73,7 +73,7 @@ pub(crate) fn read<'a>(root: &Section<'a>, folder: &Path) -> Draft<'a> {
     });
     root.table("security", |table| {
         inventory.security = config::Security::read(table);
-        let read_tls = |table: &Section<'_>| tls::read(table, |text| local_path(text, folder));
+        let read_tls = |table: &Section<'_>| tls::read(table, |text| local_path(text, directory));
         inventory.tls = table.table("tls", read_tls).flatten();
     });
     let mut monitor = None;
@@ -82,14 +82,14 @@ pub(crate) fn read<'a>(root: &Section<'a>, folder: &Path) -> Draft<'a> {
         set(&mut inventory.monitoring.scrape_interval, interval);
         let defaults = default_service(&defaults, &inventory.cluster.name, "monitor");
         let read =
-            |table: &Section<'a>| Some((read_monitor(table, &defaults, folder)?, table.content));
+            |table: &Section<'a>| Some((read_monitor(table, &defaults, directory)?, table.content));
         monitor = table.table("host", read).flatten();
         let settings = monitor.as_ref().and_then(|(host, _)| host.monitor());
         let read =
-            |table: &Section<'_>| alerts::read(table, settings, |text| local_path(text, folder));
+            |table: &Section<'_>| alerts::read(table, settings, |text| local_path(text, directory));
         set(&mut inventory.monitoring.alerts, table.table("alerts", read));
     });
-    let read_backup = |table: &Section<'_>| backup::read(table, |text| local_path(text, folder));
+    let read_backup = |table: &Section<'_>| backup::read(table, |text| local_path(text, directory));
     inventory.backup = root.table("backup", read_backup).flatten();
     let lists = [("host", HOSTS_MAX), ("gateway", GATEWAYS_MAX)];
     for (list, key, count_max) in lists.map(|(key, count_max)| (root.get(key), key, count_max)) {
@@ -102,7 +102,7 @@ pub(crate) fn read<'a>(root: &Section<'a>, folder: &Path) -> Draft<'a> {
         return Draft { inventory, root: root.content, tables: Vec::new(), incomplete: true };
     }
     let hosts = root.tables("host", |table| {
-        read_host(table, &defaults, folder).map(|host| (host, table.content))
+        read_host(table, &defaults, directory).map(|host| (host, table.content))
     });
     let incomplete = hosts.iter().any(Option::is_none);
     let (hosts, mut tables): (_, Vec<_>) = hosts.into_iter().flatten().unzip();
@@ -119,7 +119,7 @@ pub(crate) fn read<'a>(root: &Section<'a>, folder: &Path) -> Draft<'a> {
         ..default_service(&defaults, &inventory.cluster.name, "gateway")
     };
     let gateways = root.tables("gateway", |table| {
-        Some((read_gateway(table, &inventory.default_gateway, folder)?, table.content))
+        Some((read_gateway(table, &inventory.default_gateway, directory)?, table.content))
     });
     inventory.security.scrape_from.extend(monitor.iter().map(|(host, _)| host.advertise.clone()));
     for (host, table) in gateways.into_iter().flatten().chain(monitor) {
@@ -129,21 +129,21 @@ pub(crate) fn read<'a>(root: &Section<'a>, folder: &Path) -> Draft<'a> {
     Draft { inventory, root: root.content, tables, incomplete }
 }
 
-fn read_cluster(table: &Section<'_>, folder: &Path) -> Cluster {
+fn read_cluster(table: &Section<'_>, directory: &Path) -> Cluster {
     table.require(&["name"]);
     let mut cluster = Cluster::default();
     set(&mut cluster.name, table.parsed("name", validate::cluster_name));
-    set(&mut cluster.config, table.parsed("config", |text| config_choice(text, folder)));
+    set(&mut cluster.config, table.parsed("config", |text| config_choice(text, directory)));
     set(
         &mut cluster.binary,
-        table.parsed("binary", |text| Ok(Binary::File(local_path(text, folder)))),
+        table.parsed("binary", |text| Ok(Binary::File(local_path(text, directory)))),
     );
     cluster
 }
 
-fn config_choice(text: &str, folder: &Path) -> Result<ConfigChoice, String> {
+fn config_choice(text: &str, directory: &Path) -> Result<ConfigChoice, String> {
     if config::is_path(text) {
-        return Ok(ConfigChoice::File(local_path(text, folder)));
+        return Ok(ConfigChoice::File(local_path(text, directory)));
     }
     word(text).map(ConfigChoice::Preset).map_err(|_| {
         "write the name of a preset, or the path of a TOML file relative to the inventory"
@@ -152,7 +152,7 @@ fn config_choice(text: &str, folder: &Path) -> Result<ConfigChoice, String> {
 }
 
 /// Returns the default settings of a host.
-fn default_host(folder: &Path) -> Host {
+fn default_host(directory: &Path) -> Host {
     Host {
         name: String::new(),
         id: Host::NO_ID,
@@ -167,7 +167,7 @@ fn default_host(folder: &Path) -> Host {
         deploy_dir: "/opt/paxos".into(),
         data_dir: "/var/lib/paxos".into(),
         supervisor: Supervisor::Auto,
-        ssh: Ssh::new(folder.join("known_hosts")),
+        ssh: Ssh::new(directory.join("known_hosts")),
         limits: Limits::default(),
         role_settings: RoleSettings::Node,
     }
@@ -209,8 +209,8 @@ fn read_service(table: &Section<'_>, host: &mut Host) {
 }
 
 /// Overrides the fields of `ssh` that the table sets.
-fn read_ssh(table: &Section<'_>, ssh: &mut Ssh, folder: &Path) {
-    let path = |key| table.parsed(key, |text| Ok(local_path(text, folder)));
+fn read_ssh(table: &Section<'_>, ssh: &mut Ssh, directory: &Path) {
+    let path = |key| table.parsed(key, |text| Ok(local_path(text, directory)));
     set(&mut ssh.user, table.parsed("user", validate::login).map(Some));
     set(&mut ssh.port, table.integer("port", PORT).map(Some));
     set(&mut ssh.identity_file, path("identity_file").map(Some));
@@ -222,7 +222,7 @@ fn read_ssh(table: &Section<'_>, ssh: &mut Ssh, folder: &Path) {
 }
 
 /// Reads a `[[host]]` table. Returns `None` if its name, id or address is missing or invalid.
-fn read_host(table: &Section<'_>, defaults: &Host, folder: &Path) -> Option<Host> {
+fn read_host(table: &Section<'_>, defaults: &Host, directory: &Path) -> Option<Host> {
     table.require(&["name", "id", "address"]);
     let name = table.parsed("name", validate::host_name);
     let id = table.integer("id", 1..=u32::MAX.into());
@@ -236,7 +236,7 @@ fn read_host(table: &Section<'_>, defaults: &Host, folder: &Path) -> Option<Host
     set(&mut host.member_role, table.word("role"));
     host.labels = read_labels(table);
     read_settings(table, &mut host);
-    table.table("ssh", |ssh| read_ssh(ssh, &mut host.ssh, folder));
+    table.table("ssh", |ssh| read_ssh(ssh, &mut host.ssh, directory));
     let (name, id, address) = (name?, id?, address?);
     let advertise = advertise.unwrap_or_else(|| address.clone());
     let listen = listen.unwrap_or_else(|| listen_for(&advertise));
@@ -244,7 +244,7 @@ fn read_host(table: &Section<'_>, defaults: &Host, folder: &Path) -> Option<Host
 }
 
 /// Reads the keys that gateways and the monitor have in common. The name stays empty if it is missing.
-fn read_gateway_or_monitor(table: &Section<'_>, mut host: Host, folder: &Path) -> Option<Host> {
+fn read_gateway_or_monitor(table: &Section<'_>, mut host: Host, directory: &Path) -> Option<Host> {
     table.require(&["address"]);
     let address = table.parsed("address", validate::address);
     let advertise = table.parsed("advertise", validate::address);
@@ -253,7 +253,7 @@ fn read_gateway_or_monitor(table: &Section<'_>, mut host: Host, folder: &Path) -
     set(&mut host.listen, table.parsed("listen", ip));
     host.labels = read_labels(table);
     read_service(table, &mut host);
-    table.table("ssh", |ssh| read_ssh(ssh, &mut host.ssh, folder));
+    table.table("ssh", |ssh| read_ssh(ssh, &mut host.ssh, directory));
     host.address = address?;
     host.advertise = advertise.unwrap_or_else(|| host.address.clone());
     Some(host)
@@ -261,7 +261,7 @@ fn read_gateway_or_monitor(table: &Section<'_>, mut host: Host, folder: &Path) -
 
 /// Reads a `[[gateway]]` table. The default name is derived from the address. Returns `None` if the
 /// address is missing or invalid.
-fn read_gateway(table: &Section<'_>, defaults: &Host, folder: &Path) -> Option<Host> {
+fn read_gateway(table: &Section<'_>, defaults: &Host, directory: &Path) -> Option<Host> {
     let mut host = defaults.clone();
     set(&mut host.client_port, table.integer("client_port", PORT));
     if let RoleSettings::Gateway { hold, memory_bytes, has_socket } = &mut host.role_settings {
@@ -273,7 +273,7 @@ fn read_gateway(table: &Section<'_>, defaults: &Host, folder: &Path) -> Option<H
         set(memory_bytes, table.parsed("memory", parse_memory));
         set(has_socket, table.boolean("socket"));
     }
-    let mut host = read_gateway_or_monitor(table, host, folder)?;
+    let mut host = read_gateway_or_monitor(table, host, directory)?;
     if host.name.is_empty() {
         // Use the address, because an index would change when another gateway is removed from the
         // list.
@@ -287,7 +287,7 @@ fn read_gateway(table: &Section<'_>, defaults: &Host, folder: &Path) -> Option<H
 ///
 /// The default ports do not conflict with a Prometheus, Grafana or Alertmanager installed from a
 /// distribution package.
-fn read_monitor(table: &Section<'_>, defaults: &Host, folder: &Path) -> Option<Host> {
+fn read_monitor(table: &Section<'_>, defaults: &Host, directory: &Path) -> Option<Host> {
     let absolute_path = |text: &str| match text.starts_with('/') {
         true => Ok(text.into()),
         false => Err("write the absolute path of a file on this host".to_owned()),
@@ -301,7 +301,7 @@ fn read_monitor(table: &Section<'_>, defaults: &Host, folder: &Path) -> Option<H
     };
     let (name, role_settings) = ("monitor".to_owned(), RoleSettings::Monitor(monitor));
     let host = Host { name, http_port: 7_384, role_settings, ..defaults.clone() };
-    let host = read_gateway_or_monitor(table, host, folder)?;
+    let host = read_gateway_or_monitor(table, host, directory)?;
     if host.advertise.parse::<IpAddr>().is_err() {
         let message = "the monitor needs an IP address, so that the nodes can allow it to scrape their \
              metrics";

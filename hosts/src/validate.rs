@@ -81,7 +81,7 @@ pub(crate) fn jump(text: &str) -> Parsed<String> {
 /// Validates the path of a directory on a host. The path must not need quoting in unit files and
 /// crontabs. System directories are not allowed, because `destroy` deletes files in the directory.
 pub(crate) fn host_dir(text: &str) -> Parsed<PathBuf> {
-    const SYSTEM_FOLDERS: &str = "/ /home /lib /lib64 /media /mnt /opt /root /run /srv /tmp /usr /usr/bin \
+    const SYSTEM_DIRS: &str = "/ /home /lib /lib64 /media /mnt /opt /root /run /srv /tmp /usr /usr/bin \
                           /usr/lib /usr/local /usr/local/bin /usr/local/etc /usr/local/lib \
                           /usr/local/sbin /usr/sbin /var /var/lib /var/log /var/tmp";
     let path = Path::new(text);
@@ -95,8 +95,8 @@ pub(crate) fn host_dir(text: &str) -> Parsed<PathBuf> {
          special meaning in shell scripts and unit files"
     } else if path.components().any(|part| part == Component::ParentDir) {
         "the path must not contain `..`"
-    } else if SYSTEM_FOLDERS.split(' ').any(|folder| Path::new(folder) == clean)
-        || system_trees.iter().any(|folder| clean.starts_with(folder))
+    } else if SYSTEM_DIRS.split(' ').any(|directory| Path::new(directory) == clean)
+        || system_trees.iter().any(|directory| clean.starts_with(directory))
     {
         "this is a system directory: choose a dedicated directory"
     } else {
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn pitfall_97_a_typo_in_a_folder_cannot_name_the_system() {
+    fn pitfall_97_a_mistyped_path_cannot_name_a_system_directory() {
         for text in [
             "/",
             "/etc",

@@ -56,7 +56,7 @@ fn change(from: &str, to: &str) -> String {
 }
 
 #[test]
-fn socket_of_a_gateway_is_in_its_data_folder_and_must_fit_an_address() {
+fn gateway_socket_is_in_the_data_directory_and_its_path_length_is_limited() {
     let with = |lines: &str| format!("{THREE_HOSTS}[[gateway]]\naddress = '10.0.0.21'\n{lines}\n");
     let socket = |lines: &str| read(&with(lines)).unwrap().services[0].socket();
     assert_eq!(socket(""), None);
@@ -69,9 +69,9 @@ fn socket_of_a_gateway_is_in_its_data_folder_and_must_fit_an_address() {
 
 #[test]
 fn every_inventory_in_the_checkout_loads() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("inventories");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("inventories");
     let mut loaded = 0;
-    for entry in std::fs::read_dir(folder).unwrap() {
+    for entry in std::fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         let inventory = hosts::load(&path).unwrap_or_else(|problems| panic!("{problems}"));
         assert!(inventory.warnings.is_empty(), "{}", inventory.warnings);
@@ -227,7 +227,7 @@ fn duplicates_name_both_places() {
 }
 
 #[test]
-fn one_machine_needs_ports_and_folders_of_its_own() {
+fn hosts_on_one_machine_need_distinct_ports_and_directories() {
     let text = change("10.0.0.13", "10.0.0.12");
     insta::assert_snapshot!(complaints(&text));
     let apart = text.replace(
@@ -325,8 +325,8 @@ fn scrape_interval_that_is_too_long_for_some_alerts_is_doubtful() {
 
 #[test]
 fn a_key_that_ssh_would_refuse_is_found_before() {
-    let folder = tempfile::tempdir().unwrap();
-    let key = folder.path().join("key");
+    let directory = tempfile::tempdir().unwrap();
+    let key = directory.path().join("key");
     let text =
         |path: &Path| {
             change("[[host]]", &format!("defaults.ssh.identity_file = {path:?}\n[[host]]"))

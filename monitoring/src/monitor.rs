@@ -84,9 +84,9 @@ impl CommandLine {
 pub(crate) fn find_program(programs: &[&str]) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     // cron runs its jobs with a PATH that does not include this directory.
-    let folders = || std::env::split_paths(&path).chain(["/usr/local/bin".into()]);
+    let directories = || std::env::split_paths(&path).chain(["/usr/local/bin".into()]);
     // If `program` is an absolute path, `join` ignores the directory and returns that path.
-    let mut candidates = programs.iter().flat_map(|it| folders().map(move |dir| dir.join(it)));
+    let mut candidates = programs.iter().flat_map(|it| directories().map(move |dir| dir.join(it)));
     // The component runs in a different directory, and PATH may have relative entries.
     std::path::absolute(candidates.find(|file| file.is_file())?).ok()
 }
@@ -216,8 +216,8 @@ pub fn alertmanagers(dir: &Path) -> Vec<String> {
 /// Writes each file under a temporary name and renames it, so that no process reads an incomplete
 /// file. The temporary name does not end in `.json`, because Prometheus watches `*.json`.
 pub fn write(dir: &Path, files: &[File]) -> io::Result<()> {
-    for folder in ["prometheus/data", grafana::DATA_DIR, "prometheus/targets"] {
-        fs::create_dir_all(dir.join(folder))?;
+    for directory in ["prometheus/data", grafana::DATA_DIR, "prometheus/targets"] {
+        fs::create_dir_all(dir.join(directory))?;
     }
     // The Prometheus configuration refers to these three lists. Create any missing ones empty.
     let gateways = File {

@@ -360,13 +360,13 @@ golden! {
         status(s, 1).restarts_ago_ms = vec![2_000, 1_000];
         status(s, 3).restarts_ago_ms = vec![48_000, 39_000, 30_000];
     };
-    a_majority_without_data_folders: 3, |s| {
+    a_majority_without_data_directories: 3, |s| {
         status(s, 1).has_lost_data = true;
         status(s, LEADER).has_lost_data = true;
         status(s, LEADER).can_accept = false;
         status(s, LEADER).is_read_only = true;
     };
-    a_leader_without_its_data_folder: 3, |s| status(s, LEADER).has_lost_data = true;
+    a_leader_without_its_data_directory: 3, |s| status(s, LEADER).has_lost_data = true;
     a_saved_state_is_reported_but_is_no_degradation: 3, |s| {
         status(s, 3).last_copy_file = Some("/var/lib/paxos/snapshots/last-copy-104.paxos".into());
     };

@@ -23,14 +23,14 @@ const RECORDING: &str = include_str!("../prometheus/rules/recording.yml");
 const ALERTS: &str = include_str!("../prometheus/rules/alerts.yml");
 const RUNBOOK: &str = include_str!("../RUNBOOK.md");
 
-fn folder(path: &str) -> PathBuf {
+fn crate_path(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
 }
 
 /// Runs promtool. If it is not installed, prints the reason and returns `None`.
 #[expect(clippy::print_stderr, reason = "a skipped test prints the reason")]
 fn promtool(args: &[&str]) -> Option<(bool, String)> {
-    match Command::new("promtool").args(args).current_dir(folder("prometheus")).output() {
+    match Command::new("promtool").args(args).current_dir(crate_path("prometheus")).output() {
         Ok(output) => {
             let text = [output.stdout, output.stderr].concat();
             Some((output.status.success(), String::from_utf8_lossy(&text).into_owned()))
@@ -137,7 +137,7 @@ fn every_alert_is_explained_and_tested_both_ways() {
     assert_eq!(alerts.len(), alerts.iter().collect::<BTreeSet<_>>().len());
     let blocks: Vec<&str> = ALERTS.split("- alert: ").skip(1).collect();
     let mut tests = String::new();
-    for entry in fs::read_dir(folder("prometheus/rules/tests")).unwrap() {
+    for entry in fs::read_dir(crate_path("prometheus/rules/tests")).unwrap() {
         tests.push_str(&fs::read_to_string(entry.unwrap().path()).unwrap());
     }
     let cases: Vec<&str> = tests.split("- alertname: ").skip(1).collect();
@@ -163,7 +163,7 @@ fn every_alert_is_explained_and_tested_both_ways() {
 #[test]
 #[ignore = "needs promtool"]
 fn promtool_accepts_the_rules_and_their_tests_pass() {
-    let tests: Vec<String> = fs::read_dir(folder("prometheus/rules/tests"))
+    let tests: Vec<String> = fs::read_dir(crate_path("prometheus/rules/tests"))
         .unwrap()
         .map(|entry| entry.unwrap().path().to_str().unwrap().to_owned())
         .collect();
@@ -178,7 +178,7 @@ fn promtool_accepts_the_rules_and_their_tests_pass() {
 
 #[test]
 #[ignore = "needs promtool"]
-fn promtool_accepts_a_rendered_folder() {
+fn promtool_accepts_a_rendered_directory() {
     let dir = tempfile::tempdir().unwrap();
     let target = api::service::ScrapeTarget {
         node: "n1".into(),

@@ -178,9 +178,9 @@ impl Job<'_> {
         loop {
             match self.ask::<Coverage>(&Request::Snapshot { below: goal }) {
                 Ok(Coverage { below, .. }) if below >= goal => {
-                    let folder = self.config.data_dir.join(SNAPSHOT_DIR);
+                    let dir = self.config.data_dir.join(SNAPSHOT_DIR);
                     let owner = disk::identity::load(self.config)?.owner();
-                    let (file, facts) = backup::open_checked(&folder, owner, Slot(below))
+                    let (file, facts) = backup::open_checked(&dir, owner, Slot(below))
                         .inspect_err(|_| admin::request_scrub(&self.config.data_dir))?;
                     return Ok((file, facts.bytes));
                 }

@@ -91,7 +91,7 @@ impl Scrubber {
     }
 
     /// Returns false if the journal directory was removed, moved or replaced.
-    pub(crate) fn has_journal_folder(&self) -> bool {
+    pub(crate) fn has_journal_dir(&self) -> bool {
         self.files.journal.is_in_place()
     }
 

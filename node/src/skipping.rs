@@ -15,10 +15,10 @@ pub fn report(config: &NodeConfig) -> Result<CrashReport> {
     let mut report = crash::report(&config.data_dir, skipped::read(&config.data_dir, cluster)?);
     // A snapshot proves that its slots were applied, even if the other record of that was lost in a
     // power failure.
-    let folder = config.data_dir.join(SNAPSHOT_DIR);
-    if folder.exists() {
-        let below = snapshot::newest_on(&RealDisk::open_to_read(&folder)?)
-            .with_context(|| format!("cannot list {}", folder.display()))?;
+    let dir = config.data_dir.join(SNAPSHOT_DIR);
+    if dir.exists() {
+        let below = snapshot::newest_on(&RealDisk::open_to_read(&dir)?)
+            .with_context(|| format!("cannot list {}", dir.display()))?;
         report.applied_slot = report.applied_slot.max(below.previous().0);
     }
     Ok(report)

@@ -330,13 +330,12 @@ fn installed_members(config: &NodeConfig, path: &Path) -> Result<Members> {
 /// Returns the range of store versions at which a replay may begin at startup. The journal may
 /// raise the newest one. `None` before the first start. Changes nothing.
 pub fn stored_versions(config: &NodeConfig, config_path: &Path) -> Result<Option<StoreVersions>> {
-    let folder = config.data_dir.join(SNAPSHOT_DIR);
-    if !folder.exists() {
+    let dir = config.data_dir.join(SNAPSHOT_DIR);
+    if !dir.exists() {
         return Ok(None);
     }
     let owner = identity::load(config)?.owner();
-    let mut versions =
-        snapshot::store_versions_on(&RealDisk::open_to_read(&folder)?.owned_by(owner))?;
+    let mut versions = snapshot::store_versions_on(&RealDisk::open_to_read(&dir)?.owned_by(owner))?;
     if versions.is_empty() {
         let first = configuration(&initial_members(config, config_path, owner)?.members);
         // A new member of an old cluster waits for a snapshot, and never needs the initial version.

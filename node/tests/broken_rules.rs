@@ -162,14 +162,15 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
         owners::snapshot_of_another_cluster_is_refused_at_receipt_scrub_and_load,
     RecordsBelongToTheirNode: owners::foreign_segment_of_the_former_release_is_refused,
     StartIsCountedTwice: owners::no_flipped_bit_undoes_a_start,
-    FenceSurvivesRestart: owners::fenced_folder_never_starts_but_can_be_recovered,
+    FenceSurvivesRestart: owners::fenced_directory_never_starts_but_can_be_recovered,
     AllWitnessesAreAsked: fencing::node_waits_for_the_last_member_until_its_deadline,
     OneWitnessFences: fencing::one_accusation_outweighs_all_welcomes,
     OnlyOlderCopyFences: fencing::restart_and_peer_with_a_wrong_memory_fence_nobody,
     HistoriesAreNotMixed: survivors::disks_with_different_chosen_values_are_not_combined,
     WelcomeIsFinal: fencing::restart_and_peer_with_a_wrong_memory_fence_nobody,
     OnlyMembersFence: fencing::removed_member_and_key_of_another_member_fence_nobody,
-    OnlyActiveProcessIsRemembered: fencing::right_folder_is_welcome_after_a_copy_that_only_asked,
+    OnlyActiveProcessIsRemembered:
+        fencing::original_directory_is_accepted_after_a_copy_that_only_sent_handshakes,
     LastCopyIsSaved: last_copy::node_that_rejected_a_peer_before_its_restart_saves_its_state,
     StalePeerSurvivesRestart:
         last_copy::node_that_rejected_a_peer_before_its_restart_saves_its_state,

@@ -141,12 +141,12 @@ fn parser_above_its_memory_limit_is_detected() {
 /// Writes the fuzzer's seed corpus to the directory in the environment variable `FUZZ_SEEDS`.
 #[test]
 fn seeds_for_the_fuzzer() {
-    let Some(folder) = std::env::var_os("FUZZ_SEEDS") else { return };
+    let Some(directory) = std::env::var_os("FUZZ_SEEDS") else { return };
     for parser in PARSERS {
-        let folder = std::path::Path::new(&folder).join(parser.name);
-        std::fs::create_dir_all(&folder).unwrap();
+        let directory = std::path::Path::new(&directory).join(parser.name);
+        std::fs::create_dir_all(&directory).unwrap();
         for (number, seed) in seeds::of(parser.name).iter().enumerate() {
-            std::fs::write(folder.join(format!("sample-{number}")), seed).unwrap();
+            std::fs::write(directory.join(format!("sample-{number}")), seed).unwrap();
         }
     }
 }

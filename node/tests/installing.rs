@@ -135,8 +135,8 @@ struct Machine {
 }
 
 impl Machine {
-    fn start(id: NodeId, folder: &Path) -> Machine {
-        let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(folder).expect("a directory"));
+    fn start(id: NodeId, directory: &Path) -> Machine {
+        let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(directory).expect("a directory"));
         let found = load_newest(&*disk).expect("intact files");
         let (loaded, behaviour) = (found.newest.expect("a file"), Behaviour::default());
         let on_disk = OnDisk { snapshot_below: loaded.below, ..OnDisk::default() };
@@ -167,7 +167,7 @@ fn members() -> Configuration {
 
 /// Writes a snapshot with many keys to a new directory. Returns the memory that the keys use, in
 /// bytes.
-fn write_snapshot(folder: &Path, below: Slot, value: &str) -> usize {
+fn write_snapshot(directory: &Path, below: Slot, value: &str) -> usize {
     let mut store = Store::new();
     let applying = Applying { slot: 1, time_ms: 1, seed: 0 };
     for number in 0..KEYS {
@@ -175,7 +175,7 @@ fn write_snapshot(folder: &Path, below: Slot, value: &str) -> usize {
         store.apply(applying, &[b"SET", format!("key{number}").as_bytes(), value.as_bytes()]);
     }
     let bytes = store.memory_bytes();
-    let mut files = Files::new(Arc::new(RealDisk::create(folder).expect("a directory")));
+    let mut files = Files::new(Arc::new(RealDisk::create(directory).expect("a directory")));
     assert!(matches!(
         files.work(Job::write(RestoredState { below, store, ..RestoredState::nothing(members()) })),
         Some(Done::Written { .. })
@@ -189,12 +189,12 @@ fn write_snapshot(folder: &Path, below: Slot, value: &str) -> usize {
 #[test]
 #[ignore = "slow"]
 fn two_stores_are_never_in_memory_at_once() {
-    let folder = tempfile::tempdir().expect("a directory");
-    let folders = ["ahead", "behind"].map(|name| folder.path().join(name));
-    let store_bytes = write_snapshot(&folders[0], BELOW, "new");
-    write_snapshot(&folders[1], OWN_BELOW, "old");
-    let mut ahead = Machine::start(NodeId(1), &folders[0]);
-    let mut behind = Machine::start(NodeId(2), &folders[1]);
+    let directory = tempfile::tempdir().expect("a directory");
+    let directories = ["ahead", "behind"].map(|name| directory.path().join(name));
+    let store_bytes = write_snapshot(&directories[0], BELOW, "new");
+    write_snapshot(&directories[1], OWN_BELOW, "old");
+    let mut ahead = Machine::start(NodeId(1), &directories[0]);
+    let mut behind = Machine::start(NodeId(2), &directories[1]);
     assert_eq!((behind.node.first_unapplied(), behind.node.data.store.len()), (OWN_BELOW, KEYS));
     let mut ticks = 0;
     let peak = crate::fuzz_input::memory::peak_of(|| {

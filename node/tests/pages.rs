@@ -263,12 +263,12 @@ fn port_in_use_is_an_error() {
 fn pages_show_the_progress_of_a_long_start() {
     const RECORDS: u64 = 20_000;
     const LEASE: &[u8] = b"100000\nversion 2\n";
-    let folder = tempfile::tempdir().unwrap();
-    let config = formatted(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let config = formatted(directory.path());
     let http = config.listen.http;
     fill_journal(&config, RECORDS);
     let pipe = hold_loading(&config);
-    let at = |name| folder.path().join(name);
+    let at = |name| directory.path().join(name);
     let _node = processes::start(processes::program(&at("node.toml")), at("stderr"));
     until("the HTTP port", || TcpStream::connect(http).is_ok());
     let mut records = vec![loaded_records(&config)];
@@ -308,14 +308,14 @@ fn loaded_records(config: &NodeConfig) -> u64 {
 }
 
 /// Formats the node of a single-node cluster. Returns its settings.
-fn formatted(folder: &std::path::Path) -> NodeConfig {
+fn formatted(directory: &std::path::Path) -> NodeConfig {
     let address = own_address();
     let [client, peer, http] = [7379, 7380, 7381].map(|port| (address, port).into());
-    let mut config = open_node(1, folder.join("data"), Listen::new(client, peer, http));
+    let mut config = open_node(1, directory.join("data"), Listen::new(client, peer, http));
     config.behaviour.segment_bytes = 32 << 20;
-    std::fs::write(folder.join("node.toml"), config.to_toml()).unwrap();
+    std::fs::write(directory.join("node.toml"), config.to_toml()).unwrap();
     let members = format(std::slice::from_ref(&config));
-    std::fs::write(folder.join("members.toml"), members.to_toml()).unwrap();
+    std::fs::write(directory.join("members.toml"), members.to_toml()).unwrap();
     config
 }
 

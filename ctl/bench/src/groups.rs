@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// A control group that is removed on drop. Its processes must have exited by then.
 pub struct Group {
-    folder: PathBuf,
+    directory: PathBuf,
     version: Version,
 }
 
@@ -40,9 +40,10 @@ pub fn confine(
     let mut groups = Vec::new();
     for id in 1..=servers {
         let group = Group::new(&format!("{mib}-n{id}"), mib << 20)?;
-        let folder = dir.join(format!("n{id}"));
-        fs::create_dir_all(&folder).map_err(failed)?;
-        fs::write(folder.join("group"), group.processes().display().to_string()).map_err(failed)?;
+        let directory = dir.join(format!("n{id}"));
+        fs::create_dir_all(&directory).map_err(failed)?;
+        fs::write(directory.join("group"), group.processes().display().to_string())
+            .map_err(failed)?;
         groups.push(group);
     }
     let program = format!("{IN_ITS_GROUP}'{}' \"$@\"\n", binary.display());
@@ -57,28 +58,28 @@ impl Group {
     /// ancestors still apply. Fails with the reason if this machine does not support that.
     pub fn new(name: &str, limit_bytes: u64) -> Result<Group, String> {
         let (parent, version) = parent()?;
-        let folder = parent.join(format!("paxos-test-{}-{name}", std::process::id()));
+        let directory = parent.join(format!("paxos-test-{}-{name}", std::process::id()));
         let failed = |error: io::Error| {
             format!("no memory control groups here: {}: {error}", parent.display())
         };
-        fs::create_dir(&folder).map_err(failed)?;
-        let group = Group { folder, version };
+        fs::create_dir(&directory).map_err(failed)?;
+        let group = Group { directory, version };
         let (limit, swap) = match version {
             Version::One => ("memory.limit_in_bytes", "memory.memsw.limit_in_bytes"),
             Version::Two => ("memory.max", "memory.swap.max"),
         };
-        fs::write(group.folder.join(limit), limit_bytes.to_string()).map_err(failed)?;
+        fs::write(group.directory.join(limit), limit_bytes.to_string()).map_err(failed)?;
         // Limit swap too. The control file exists only if the kernel has swap accounting. If it is
         // missing there is usually no swap either, so ignore the error.
         let swap_bytes = if version == Version::One { limit_bytes } else { 0 };
-        let _ = fs::write(group.folder.join(swap), swap_bytes.to_string());
+        let _ = fs::write(group.directory.join(swap), swap_bytes.to_string());
         Ok(group)
     }
 
     /// Returns the path of `cgroup.procs`. A process joins the group by writing its pid to this
     /// file.
     pub fn processes(&self) -> PathBuf {
-        self.folder.join("cgroup.procs")
+        self.directory.join("cgroup.procs")
     }
 
     /// Number of processes in this group that the kernel killed because of the memory limit.
@@ -87,7 +88,7 @@ impl Group {
             Version::One => "memory.oom_control",
             Version::Two => "memory.events",
         };
-        let text = fs::read_to_string(self.folder.join(name)).expect("the group exists");
+        let text = fs::read_to_string(self.directory.join(name)).expect("the group exists");
         let count = text.lines().find_map(|line| line.strip_prefix("oom_kill "));
         count.and_then(|count| count.parse().ok()).expect("the kernel counts OOM kills")
     }
@@ -97,7 +98,7 @@ impl Drop for Group {
     fn drop(&mut self) {
         // The kernel needs a moment to release a process that has exited.
         for _ in 0..100 {
-            if fs::remove_dir(&self.folder).is_ok() {
+            if fs::remove_dir(&self.directory).is_ok() {
                 return;
             }
             std::thread::sleep(Duration::from_millis(20));

@@ -228,12 +228,12 @@ impl Bullmq {
 /// `first_keys`.
 async fn load_script(
     owner: &Server,
-    folder: &Path,
+    directory: &Path,
     name: &str,
     key_count: usize,
     first_keys: &[&str],
 ) -> Result<Vec<Bytes>> {
-    let path = folder.join(format!("{name}-{key_count}.lua"));
+    let path = directory.join(format!("{name}-{key_count}.lua"));
     let text =
         std::fs::read(&path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
     let mut connection = owner.connect(0).await?;

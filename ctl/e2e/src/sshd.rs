@@ -14,7 +14,7 @@ use test_support::wait::{blocking, until};
 
 /// A private sshd with its own host key and one authorized key.
 pub struct Sshd {
-    pub folder: tempfile::TempDir,
+    pub directory: tempfile::TempDir,
     pub port: u16,
     process: Child,
 }
@@ -28,8 +28,8 @@ impl Sshd {
         }
         // When logged in as root, `paxos-host` rejects group-writable directories.
         rustix::process::umask(0o022.into());
-        let folder = tempfile::tempdir().unwrap();
-        let path = |name: &str| folder.path().join(name);
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
         keygen(&path("host_key"));
         keygen(&path("user_key"));
         fs::copy(path("user_key.pub"), path("authorized_keys")).unwrap();
@@ -57,7 +57,7 @@ impl Sshd {
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
-        let sshd = Sshd { folder, port, process };
+        let sshd = Sshd { directory, port, process };
         blocking::until("sshd listens", || {
             std::net::TcpStream::connect(("127.0.0.1", port)).is_ok()
         });
@@ -85,15 +85,15 @@ impl Sshd {
             ssh: Ssh {
                 user: None,
                 port: Some(self.port),
-                identity_file: Some(self.folder.path().join("user_key")),
+                identity_file: Some(self.directory.path().join("user_key")),
                 jump: Vec::new(),
-                known_hosts: self.folder.path().join("known_hosts"),
+                known_hosts: self.directory.path().join("known_hosts"),
                 host_keys: HostKeys::Strict,
                 connect_timeout: Duration::from_secs(60),
                 sudo: Some(false),
             },
-            deploy_dir: self.folder.path().join("n1"),
-            data_dir: self.folder.path().join("n1-data"),
+            deploy_dir: self.directory.path().join("n1"),
+            data_dir: self.directory.path().join("n1-data"),
             binary: hosts::Binary::File(crate::binaries::host_binary()),
             rights: Rights::Owner,
         }
@@ -101,9 +101,9 @@ impl Sshd {
 
     /// Creates a node's directories. Under root, it also hands them to another account, because
     /// deploying would otherwise create a node account on this machine.
-    pub fn give_folders_away(&self, name: &str) {
+    pub fn create_node_dirs(&self, name: &str) {
         let give = "mkdir -p $0 $0-data && chmod 755 . && chown -R daemon $0 $0-data";
-        Command::new("sh").args(["-c", give, name]).current_dir(&self.folder).output().unwrap();
+        Command::new("sh").args(["-c", give, name]).current_dir(&self.directory).output().unwrap();
     }
 
     /// Returns an inventory and its connected hosts, named n1, n2 and so on. All of them are this
@@ -113,16 +113,16 @@ impl Sshd {
         let (port, identity_file) = (port.unwrap(), identity_file.unwrap());
         let mut text = "schema = 1\n[cluster]\nname = \"demo\"\n".to_owned();
         for (id, name) in (1..).zip(deploy_dirs) {
-            let folder = self.folder.path().join(name).display().to_string();
+            let directory = self.directory.path().join(name).display().to_string();
             text += &format!(
                 "[[host]]\nname = \"n{id}\"\nid = {id}\naddress = \"127.0.0.1\"\n\
                  client_port = {id}7379\npeer_port = {id}7380\nhttp_port = {id}7381\n\
-                 deploy_dir = \"{folder}\"\ndata_dir = \"{folder}-data\"\n\
+                 deploy_dir = \"{directory}\"\ndata_dir = \"{directory}-data\"\n\
                  ssh = {{ port = {port}, identity_file = {identity_file:?}, \
                  known_hosts = {known_hosts:?}, sudo = false }}\n",
             );
         }
-        let mut inventory = hosts::parse(&text, "demo.toml", self.folder.path()).unwrap();
+        let mut inventory = hosts::parse(&text, "demo.toml", self.directory.path()).unwrap();
         inventory.cluster.binary = hosts::Binary::File(crate::binaries::host_binary());
         let all: Vec<&hosts::Host> = inventory.hosts.iter().collect();
         let fleet =
@@ -133,7 +133,7 @@ impl Sshd {
     }
 
     pub fn trusted(&self) -> Destination {
-        let text = fs::read_to_string(self.folder.path().join("host_key.pub")).unwrap();
+        let text = fs::read_to_string(self.directory.path().join("host_key.pub")).unwrap();
         let key = text.split_whitespace().take(2).collect::<Vec<_>>().join(" ");
         let destination = self.destination();
         fs::write(&destination.ssh.known_hosts, format!("[127.0.0.1]:{} {key}\n", self.port))

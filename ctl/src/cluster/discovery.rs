@@ -46,10 +46,10 @@ pub fn prefer(global: &mut Global, ui: &Ui) -> Result<()> {
         return Ok(());
     }
     let here = std::env::current_dir().unwrap_or_default();
-    let mut trusted_folders = Vec::new();
-    for dir in marks::folders(MARK, RUN_ARGUMENT) {
+    let mut trusted_dirs = Vec::new();
+    for dir in marks::directories(MARK, RUN_ARGUMENT) {
         match files::check_owner(&dir) {
-            Ok(()) => trusted_folders.push(dir),
+            Ok(()) => trusted_dirs.push(dir),
             Err(error) if dir.starts_with(&here) => {
                 let (why, dir) = (Message::join(&error.causes, ": "), quote_path(&dir));
                 ui.warn(format!(
@@ -60,7 +60,7 @@ pub fn prefer(global: &mut Global, ui: &Ui) -> Result<()> {
             Err(_) => {}
         }
     }
-    if let Some(dir) = choose_folder(&trusted_folders, &here)? {
+    if let Some(dir) = choose_dir(&trusted_dirs, &here)? {
         global.inventory = dir.to_owned();
         global.source = Source::Run;
     }
@@ -69,9 +69,9 @@ pub fn prefer(global: &mut Global, ui: &Ui) -> Result<()> {
 
 /// Picks one of the cluster directories. Those under `here` are preferred, and are returned as
 /// relative paths. Returns `None` if there are none, and an error if the choice is ambiguous.
-fn choose_folder<'a>(folders: &'a [PathBuf], here: &Path) -> Result<Option<&'a Path>> {
+fn choose_dir<'a>(dirs: &'a [PathBuf], here: &Path) -> Result<Option<&'a Path>> {
     let mut choices: Vec<&Path> = Vec::new();
-    for dir in folders {
+    for dir in dirs {
         if dir == here {
             choices.push(Path::new("."));
         } else if let Ok(relative) = dir.strip_prefix(here) {
@@ -79,7 +79,7 @@ fn choose_folder<'a>(folders: &'a [PathBuf], here: &Path) -> Result<Option<&'a P
         }
     }
     if choices.is_empty() {
-        choices = folders.iter().map(PathBuf::as_path).collect();
+        choices = dirs.iter().map(PathBuf::as_path).collect();
     }
     if choices.len() <= 1 {
         return Ok(choices.pop());
@@ -100,7 +100,7 @@ pub fn load(
     read: fn(&Context) -> Result<Inventory>,
 ) -> Result<(Inventory, Option<RunCluster>)> {
     let Global { inventory: path, source, .. } = &context.global;
-    if !cluster::is_folder_of_run(&context.global) {
+    if !cluster::is_run_dir(&context.global) {
         // `read` already prints the default inventory's path, for every command.
         if *source != Source::Default {
             context.ui.say(format!("inventory: {} ({source})", path.display()));
@@ -180,9 +180,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cluster_below_the_current_folder_is_preferred_and_several_need_a_choice() {
-        let folders = ["/a/.run/7379", "/b/.run/7379", "/b/.run/8379"].map(PathBuf::from);
-        let choose = |count, here| choose_folder(&folders[..count], Path::new(here));
+    fn cluster_under_current_directory_is_preferred_and_ambiguity_is_an_error() {
+        let dirs = ["/a/.run/7379", "/b/.run/7379", "/b/.run/8379"].map(PathBuf::from);
+        let choose = |count, here| choose_dir(&dirs[..count], Path::new(here));
         assert_eq!(choose(0, "/a").unwrap(), None);
         assert_eq!(choose(1, "/c").unwrap(), Some(Path::new("/a/.run/7379")));
         assert_eq!(choose(3, "/a").unwrap(), Some(Path::new(".run/7379")));

@@ -17,10 +17,10 @@ const COMMANDS_FOR_RUN: &str =
     "`status`, `logs`, `call`, `bench`, `user`, `start`, `import` and `export`";
 
 /// Returns true if the selected cluster is a `paxosctl run` directory rather than an inventory.
-pub fn is_folder_of_run(global: &Global) -> bool {
+pub fn is_run_dir(global: &Global) -> bool {
     // The default inventory is always a file, and `-` stands for stdin.
-    let may_be_folder = global.source != Source::Default && global.inventory.as_os_str() != "-";
-    may_be_folder && global.inventory.join("members.toml").is_file()
+    let may_be_dir = global.source != Source::Default && global.inventory.as_os_str() != "-";
+    may_be_dir && global.inventory.join("members.toml").is_file()
 }
 
 pub fn load_inventory(context: &Context) -> Result<Inventory> {
@@ -33,7 +33,7 @@ pub fn load_inventory(context: &Context) -> Result<Inventory> {
 
 /// Loads the inventory without printing its warnings, for commands that do not deploy it.
 pub fn load_inventory_quietly(context: &Context) -> Result<Inventory> {
-    if is_folder_of_run(&context.global) {
+    if is_run_dir(&context.global) {
         return Err(Error::usage("this command does not support `paxosctl run` clusters")
             .because("it needs an inventory of hosts that run sshd")
             .hint(format!("only {COMMANDS_FOR_RUN} work with this cluster")));

@@ -34,17 +34,17 @@ pub struct Args {
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     cluster::refuse_selection(context, "`backup` cannot be limited to selected nodes")?;
-    let file_or_folder = args.file.unwrap_or_else(|| PathBuf::from("."));
+    let file_or_dir = args.file.unwrap_or_else(|| PathBuf::from("."));
     let inventory = cluster::load_inventory(context)?;
-    let is_stdout = file_or_folder == Path::new("-");
+    let is_stdout = file_or_dir == Path::new("-");
     if is_stdout && (context.json() || context.ui.stdout_is_terminal || args.keep.is_some()) {
         return Err(Error::usage("cannot write the backup to stdout").because(
             "stdout must be a file or a pipe, and `-o json` and `--keep` only work with a backup \
              file",
         ));
     }
-    if args.keep.is_some() && !file_or_folder.is_dir() {
-        return Err(Error::usage(format!("{} is not a directory", file_or_folder.display()))
+    if args.keep.is_some() && !file_or_dir.is_dir() {
+        return Err(Error::usage(format!("{} is not a directory", file_or_dir.display()))
             .hint("`--keep` needs a backup directory: create it first"));
     }
     let fleet = cluster::connect_all(context, &inventory).await;
@@ -61,7 +61,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let uuid = cluster_state::cluster_uuid(cluster_state::read(&fleet).await.statuses());
     let series = backup_file::series(&inventory.cluster.name, uuid.as_deref().unwrap_or("unknown"));
     let name = backup_file::name(&series);
-    let path = if file_or_folder.is_dir() { file_or_folder.join(name) } else { file_or_folder };
+    let path = if file_or_dir.is_dir() { file_or_dir.join(name) } else { file_or_dir };
     if path.exists() {
         return Err(Error::usage(format!(
             "cannot write the backup to {}: the file already exists",

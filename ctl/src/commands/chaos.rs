@@ -195,9 +195,9 @@ pub async fn run(
 }
 
 impl Ended {
-    /// Writes the report to `folder` and prints the verdict.
-    pub fn publish(&self, folder: &Path, context: &Context) -> Result<()> {
-        let path: PathBuf = folder.join(format!("chaos-{}.html", self.seed));
+    /// Writes the report to `directory` and prints the verdict.
+    pub fn publish(&self, directory: &Path, context: &Context) -> Result<()> {
+        let path: PathBuf = directory.join(format!("chaos-{}.html", self.seed));
         let path = std::path::absolute(&path).unwrap_or(path);
         write_atomically(&path, self.report.html())?;
         let Report { outcome, verdict, numbers, comparison, strikes, problems, .. } = &self.report;

@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_on_one_machine_get_different_ports_and_folders() {
+    fn nodes_on_one_machine_get_different_ports_and_directories() {
         let inventory = read(&written(&["10.0.0.1", "10.0.0.1", "10.0.0.1"]));
         let ports: Vec<u16> = inventory.hosts.iter().map(|host| host.client_port).collect();
         assert_eq!(ports, [6379, 6389, 6399]);

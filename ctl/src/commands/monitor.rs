@@ -119,7 +119,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     match &args.action {
         Action::Render { .. } => {
             let inventory = cluster::load_inventory(context)?;
-            let _lock = lock_folder(&dir).await?;
+            let _lock = lock_dir(&dir).await?;
             write_files(&inventory, &read_nodes(&inventory).await, &args, &dir, context).await?;
         }
         Action::Up => run_up(&args, &dir, context).await?,
@@ -139,7 +139,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
 /// Runs `monitor up`: writes the files, starts Prometheus and Grafana, and warns about problems.
 async fn run_up(args: &Args, dir: &Path, context: &Context) -> Result<()> {
     let mut inventory = cluster::load_inventory(context)?;
-    let _lock = lock_folder(dir).await?;
+    let _lock = lock_dir(dir).await?;
     let statuses = read_nodes(&inventory).await;
     write_files(&inventory, &statuses, args, dir, context).await?;
     let settings = program_settings(&inventory, args);
@@ -179,7 +179,7 @@ async fn run_up(args: &Args, dir: &Path, context: &Context) -> Result<()> {
 /// Creates and locks the directory, waiting until no other `monitor render` or `monitor up` is
 /// using it. These commands send SIGHUP to Prometheus, which exits if it receives the signal before
 /// it is ready.
-async fn lock_folder(dir: &Path) -> Result<File> {
+async fn lock_dir(dir: &Path) -> Result<File> {
     // Prometheus and Grafana would interpret these characters as patterns, variables or comments,
     // and read the wrong directories.
     if let Some(special) =
@@ -189,13 +189,13 @@ async fn lock_folder(dir: &Path) -> Result<File> {
             .because(format!("its path contains {special:?}"))
             .hint("choose another directory with `--dir`"));
     }
-    files::create_folder(dir)?;
-    let folder = File::open(dir).map_err(file_error("open", dir))?;
+    files::create_writable_dir(dir)?;
+    let directory = File::open(dir).map_err(file_error("open", dir))?;
     // Some network file systems cannot lock a directory. Continue without the lock there.
-    while matches!(folder.try_lock(), Err(TryLockError::WouldBlock)) {
+    while matches!(directory.try_lock(), Err(TryLockError::WouldBlock)) {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    Ok(folder)
+    Ok(directory)
 }
 
 /// Returns the path of the alerts page. Debian's Prometheus has only the classic UI, which other
@@ -243,7 +243,7 @@ async fn write_files(
     files.extend(monitor::render(dir, &settings, &inventory.cluster.name, &nodes));
     files.push(gateways_file(dir, inventory));
     files.extend(args.alertmanager.as_ref().map(|named| monitor::alertmanagers_file(&named.0)));
-    monitor::write(dir, &files).map_err(files::folder_error(dir))?;
+    monitor::write(dir, &files).map_err(files::dir_error(dir))?;
     // Prometheus picks up a changed target list automatically, but changed rules and intervals need
     // a reload.
     if let Some(prometheus) = Detached::find(dir, "prometheus") {
@@ -311,24 +311,26 @@ fn gateways_file(dir: &Path, inventory: &Inventory) -> monitor::File {
 /// command that can change the members or their addresses calls this function.
 pub(super) async fn follow_members(inventory: &Inventory, fleet: &Fleet, context: &Context) {
     // Prometheus may have been started with any `--dir`, so search all processes.
-    let folders = Detached::folders("prometheus");
-    let folders: BTreeSet<PathBuf> = folders.chain(std::path::absolute(DIR)).collect();
+    let directories = Detached::directories("prometheus");
+    let directories: BTreeSet<PathBuf> = directories.chain(std::path::absolute(DIR)).collect();
     let list_path = monitor::targets_file(&inventory.cluster.name, &[]).path;
-    if context.global.dry_run || !folders.iter().any(|folder| folder.join(&list_path).exists()) {
+    if context.global.dry_run
+        || !directories.iter().any(|directory| directory.join(&list_path).exists())
+    {
         return;
     }
     let cluster = cluster_state::read(fleet).await;
     let Some(members) = cluster.configuration() else { return };
     let owner = owner(inventory, cluster.statuses());
-    for folder in folders.iter().filter(|folder| owner.has_list_in(folder)) {
-        let targets = targets(inventory, Some(members), &routes_for(folder, inventory).await);
+    for directory in directories.iter().filter(|directory| owner.has_list_in(directory)) {
+        let targets = targets(inventory, Some(members), &routes_for(directory, inventory).await);
         let node_list = monitor::targets_file(&inventory.cluster.name, &targets);
         let write_lists = || -> io::Result<bool> {
             if let Some(uuid_file) = owner.uuid_file() {
-                replace_file(folder, &uuid_file)?;
+                replace_file(directory, &uuid_file)?;
             }
-            replace_file(folder, &gateways_file(folder, inventory))?;
-            replace_file(folder, &node_list)
+            replace_file(directory, &gateways_file(directory, inventory))?;
+            replace_file(directory, &node_list)
         };
         let have_nodes_changed = write_lists();
         match have_nodes_changed {
@@ -341,18 +343,18 @@ pub(super) async fn follow_members(inventory: &Inventory, fleet: &Fleet, context
                 "Prometheus still monitors the previous members, because its target list in {} \
                  cannot be written: {error}. Run `paxosctl monitor render` as the owner of this \
                  directory",
-                folder.display()
+                directory.display()
             )),
         }
     }
 }
 
 /// Creates or replaces a file. Returns false if it was up to date.
-fn replace_file(folder: &Path, file: &monitor::File) -> io::Result<bool> {
-    if std::fs::read_to_string(folder.join(&file.path)).is_ok_and(|text| text == file.text) {
+fn replace_file(directory: &Path, file: &monitor::File) -> io::Result<bool> {
+    if std::fs::read_to_string(directory.join(&file.path)).is_ok_and(|text| text == file.text) {
         return Ok(false);
     }
-    monitor::write(folder, std::slice::from_ref(file)).map(|()| true)
+    monitor::write(directory, std::slice::from_ref(file)).map(|()| true)
 }
 
 /// Waits until Grafana has loaded its dashboards, and warns on timeout.
@@ -507,13 +509,13 @@ mod tests {
 
     #[test]
     fn list_of_nodes_is_replaced_only_if_it_differs() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let file = monitor::targets_file("demo", &[]);
-        let list = folder.path().join(&file.path);
+        let list = directory.path().join(&file.path);
         fs::create_dir_all(list.parent().unwrap()).unwrap();
         fs::write(&list, "old").unwrap();
-        assert!(replace_file(folder.path(), &file).unwrap());
-        assert!(!replace_file(folder.path(), &file).unwrap());
+        assert!(replace_file(directory.path(), &file).unwrap());
+        assert!(!replace_file(directory.path(), &file).unwrap());
         assert_eq!(fs::read_to_string(&list).unwrap(), file.text);
     }
 }

@@ -259,9 +259,9 @@ impl Recover<'_> {
             let run = Run::new(self.desired.inventory, &current_plan, fleet, &self.progress);
             run.execute().await?;
             let (found, report) = self.survey(fleet, &current_plan, &host_facts).await?;
-            let folder = local_file::folder_of(path);
+            let directory = local_file::parent_dir(path);
             let (Copied { facts, .. }, merged) =
-                survivors::merge(&found, folder, &mut file, &self.progress).await?;
+                survivors::merge(&found, directory, &mut file, &self.progress).await?;
             backup_file::finish(partial, file, path, &facts, self.desired.releases).await?;
             let place = format!("{} ({} keys)", path.display(), facts.keys);
             let report = Report { merged, ..report };
@@ -387,8 +387,8 @@ mod tests {
 
     #[test]
     fn host_cannot_choose_the_backup_of_a_finished_recovery() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("old.paxos");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("old.paxos");
         std::fs::write(&path, "old data").unwrap();
         let name = BackupFile::open(&path).unwrap().name();
         let forged =

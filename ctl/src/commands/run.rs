@@ -97,14 +97,14 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
         behaviour.chaos = true;
         // The report is written to this directory. Create it now, so that this cannot fail after
         // the whole run.
-        crate::files::create_folder(&args.dir)?;
+        crate::files::create_writable_dir(&args.dir)?;
         if servers < chaos::SERVERS_MIN {
             let doing = format!("--chaos needs at least {} servers", chaos::SERVERS_MIN);
             return Err(Error::usage(doing).because("a smaller cluster cannot survive any fault"));
         }
     }
     setup::check_base_port(args.base_port, servers)?;
-    let dir = setup::folder_of_this_account(&args.dir.join(args.base_port.to_string()));
+    let dir = setup::per_account_dir(&args.dir.join(args.base_port.to_string()));
     let spec = Spec {
         base_port: args.base_port,
         behaviour,

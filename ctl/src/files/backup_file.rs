@@ -50,8 +50,8 @@ pub fn unfinished_mark(backup: &Path) -> PathBuf {
 
 /// Returns the backups of a [`series`] in a directory, oldest first. Only file names in the format
 /// of [`name`] match.
-pub fn list(folder: &Path, series: &str) -> Result<Vec<PathBuf>> {
-    let entries = std::fs::read_dir(folder).map_err(file_error("list", folder))?;
+pub fn list(directory: &Path, series: &str) -> Result<Vec<PathBuf>> {
+    let entries = std::fs::read_dir(directory).map_err(file_error("list", directory))?;
     let mut found = Vec::new();
     for entry in entries.flatten() {
         let is_file = entry.file_type().is_ok_and(|it| it.is_file());
@@ -75,8 +75,8 @@ fn is_in_series(file_name: &str, series: &str) -> bool {
 pub fn prune(new: &Path, series: &str, keep: usize) -> Result<usize> {
     // Without the lock, two commands could delete each other's new backup. Errors are ignored,
     // because some network file systems cannot lock a directory.
-    let folder = std::fs::File::open(local_file::folder_of(new));
-    let _ = folder.as_ref().map(std::fs::File::lock);
+    let directory = std::fs::File::open(local_file::parent_dir(new));
+    let _ = directory.as_ref().map(std::fs::File::lock);
     let old = surplus(new, series, keep)?;
     for path in &old {
         std::fs::remove_file(path).map_err(file_error("delete", path))?;
@@ -88,7 +88,7 @@ pub fn prune(new: &Path, series: &str, keep: usize) -> Result<usize> {
 /// to remain. Never returns `new` itself, even if its name sorts first, because the local clock may
 /// have been set back.
 fn surplus(new: &Path, series: &str, keep: usize) -> Result<Vec<PathBuf>> {
-    let mut old = list(local_file::folder_of(new), series)?;
+    let mut old = list(local_file::parent_dir(new), series)?;
     let surplus_count = old.len().saturating_sub(keep);
     old.retain(|path| path.file_name() != new.file_name());
     old.truncate(surplus_count);
@@ -212,7 +212,7 @@ mod tests {
 
     #[test]
     fn only_backups_of_this_cluster_are_listed() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let names = [
             "demo-20260102T030405.000Z.paxos",
             "demo-20260101T030405.000Z.paxos",
@@ -221,18 +221,18 @@ mod tests {
             "demo-before-upgrade.paxos",
         ];
         for name in names {
-            std::fs::write(folder.path().join(name), "").unwrap();
+            std::fs::write(directory.path().join(name), "").unwrap();
         }
-        let listed = list(folder.path(), "demo").unwrap();
-        assert_eq!(listed, [folder.path().join(names[1]), folder.path().join(names[0])]);
-        std::fs::write(folder.path().join(name("new")), "").unwrap();
-        assert_eq!(list(folder.path(), "new").unwrap().len(), 1);
+        let listed = list(directory.path(), "demo").unwrap();
+        assert_eq!(listed, [directory.path().join(names[1]), directory.path().join(names[0])]);
+        std::fs::write(directory.path().join(name("new")), "").unwrap();
+        assert_eq!(list(directory.path(), "new").unwrap().len(), 1);
     }
 
     #[tokio::test]
     async fn check_of_a_backup_has_a_memory_limit() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("paxos-node");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("paxos-node");
         std::fs::write(&path, "#!/bin/sh\nulimit -d >&2; exit 1\n").unwrap();
         std::fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o755))
             .unwrap();
@@ -250,9 +250,9 @@ mod tests {
 
     #[test]
     fn new_backup_with_the_oldest_name_is_kept() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let paths = ["01", "02", "03"]
-            .map(|day| folder.path().join(format!("demo-202601{day}T030405.000Z.paxos")));
+            .map(|day| directory.path().join(format!("demo-202601{day}T030405.000Z.paxos")));
         for path in &paths {
             std::fs::write(path, "").unwrap();
         }

@@ -24,9 +24,9 @@ pub fn open_held(path: &Path) -> Option<File> {
 /// Returns the directories that contain a locked marker called `name`. For speed, searches only the
 /// open files of processes whose command line contains `word`. Only root can see other accounts'
 /// open files.
-pub fn folders(name: &str, word: &str) -> BTreeSet<PathBuf> {
-    let entries = |folder: PathBuf| fs::read_dir(folder).into_iter().flatten().flatten();
-    let mut folders = BTreeSet::new();
+pub fn directories(name: &str, word: &str) -> BTreeSet<PathBuf> {
+    let entries = |directory: PathBuf| fs::read_dir(directory).into_iter().flatten().flatten();
+    let mut directories = BTreeSet::new();
     for process in entries("/proc".into()) {
         let command_line = fs::read(process.path().join("cmdline")).unwrap_or_default();
         if !String::from_utf8_lossy(&command_line).contains(word) {
@@ -36,13 +36,13 @@ pub fn folders(name: &str, word: &str) -> BTreeSet<PathBuf> {
             if let Ok(path) = fs::read_link(open_file.path())
                 && path.ends_with(name)
                 && open_held(&path).is_some()
-                && let Some(folder) = path.parent()
+                && let Some(directory) = path.parent()
             {
-                folders.insert(folder.to_owned());
+                directories.insert(directory.to_owned());
             }
         }
     }
-    folders
+    directories
 }
 
 #[cfg(test)]
@@ -51,9 +51,10 @@ mod tests {
 
     #[test]
     fn open_mark_is_found_only_while_it_is_held() {
-        let folder = tempfile::tempdir().unwrap();
-        let is_found = || folders("test-mark", "").contains(&fs::canonicalize(&folder).unwrap());
-        let mark = hold(&folder.path().join("test-mark")).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let is_found =
+            || directories("test-mark", "").contains(&fs::canonicalize(&directory).unwrap());
+        let mark = hold(&directory.path().join("test-mark")).unwrap();
         assert!(is_found());
         mark.unlock().unwrap();
         assert!(!is_found());

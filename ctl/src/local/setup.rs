@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use crate::error::file_error;
 use crate::error::{Error, Result};
-use crate::files::{create_folder, folder_error};
+use crate::files::{create_writable_dir, dir_error};
 use crate::local::{Spec, highest_base_port, ports};
 use crate::ui::Ui;
 
@@ -90,12 +90,12 @@ pub fn warn_of_ports(spec: &Spec, ui: &Ui) {
 /// Returns the directory for this account's servers: `dir`, or `dir-UID` if `dir` belongs to
 /// another user. Server data is private, so this account could neither use nor remove the other
 /// user's.
-pub fn folder_of_this_account(dir: &Path) -> PathBuf {
+pub fn per_account_dir(dir: &Path) -> PathBuf {
     let user = rustix::process::geteuid().as_raw();
     let mut name = dir.file_name().unwrap_or_default().to_owned();
     name.push(format!("-{user}"));
     let separate = dir.with_file_name(name);
-    let is_taken = dir.metadata().is_ok_and(|folder| folder.uid() != user);
+    let is_taken = dir.metadata().is_ok_and(|directory| directory.uid() != user);
     // Keep using the separate directory even after the other user removes `dir`, so that `--keep`
     // finds the data.
     if is_taken || separate.exists() { separate } else { dir.to_owned() }
@@ -111,7 +111,7 @@ pub fn prepare(spec: &Spec, keep: bool) -> Result<bool> {
     }
     check_ports(&spec.addresses())?;
     if keep {
-        create_folder(&spec.dir)?;
+        create_writable_dir(&spec.dir)?;
         return Ok(false);
     }
     remove_old_data(&spec.dir, &["members.toml", "n1/node.toml"])
@@ -121,7 +121,7 @@ pub fn prepare(spec: &Spec, keep: bool) -> Result<bool> {
 /// every run creates there; a non-empty directory with none of them is an error. Returns false if
 /// there was nothing to remove.
 pub fn remove_old_data(dir: &Path, marks: &[&str]) -> Result<bool> {
-    create_folder(dir)?;
+    create_writable_dir(dir)?;
     let mut entries = fs::read_dir(dir).map_err(file_error("read the directory", dir))?;
     if entries.next().is_none() {
         return Ok(false);
@@ -133,8 +133,8 @@ pub fn remove_old_data(dir: &Path, marks: &[&str]) -> Result<bool> {
         ))
         .hint("move the directory elsewhere, or choose another one with `--dir`"));
     }
-    fs::remove_dir_all(dir).map_err(folder_error(dir))?;
-    create_folder(dir)?;
+    fs::remove_dir_all(dir).map_err(dir_error(dir))?;
+    create_writable_dir(dir)?;
     Ok(true)
 }
 
@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn named_program_is_a_file_in_the_current_folder() {
+    fn bare_binary_name_resolves_to_the_current_directory() {
         let program = NodeProgram { binary: Some("paxos-node".into()) }.path().unwrap();
         assert_eq!(program, std::env::current_dir().unwrap().join("paxos-node"));
     }
@@ -171,9 +171,9 @@ mod tests {
     }
 
     #[test]
-    fn only_folders_of_a_previous_run_are_removed() {
-        let folder = tempfile::tempdir().unwrap();
-        let dir = folder.path().join("redis");
+    fn only_directories_of_a_previous_run_are_removed() {
+        let directory = tempfile::tempdir().unwrap();
+        let dir = directory.path().join("redis");
         let remove = || remove_old_data(&dir, &["0/redis.log"]);
         remove().unwrap();
         fs::create_dir_all(dir.join("0")).unwrap();
@@ -186,8 +186,8 @@ mod tests {
     }
 
     #[test]
-    fn empty_folder_can_be_used() {
-        let folder = tempfile::tempdir().unwrap();
-        remove_old_data(folder.path(), &["members.toml"]).unwrap();
+    fn empty_directory_can_be_used() {
+        let directory = tempfile::tempdir().unwrap();
+        remove_old_data(directory.path(), &["members.toml"]).unwrap();
     }
 }

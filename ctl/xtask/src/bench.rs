@@ -103,7 +103,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     sessions.retain(|session| versions.contains_key(session.server.name));
     proof::speed::allow_many_connections();
     let doing = format!("measure fsync latency in {} and round-trip time", args.dir.display());
-    files::create_folder(&args.dir)?;
+    files::create_writable_dir(&args.dir)?;
     let floor = floor::measure(&args.dir).map_err(internal(&doing))?;
     let began = SystemTime::now();
     let results = session::run_all(sessions, &args, context).await?;

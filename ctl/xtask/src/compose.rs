@@ -17,7 +17,7 @@ use rustix::process::{getgid, getuid};
 
 use ctl::error::{Error, Result};
 use ctl::error::{file_error, internal};
-use ctl::files::{create_folder, write_atomically};
+use ctl::files::{create_writable_dir, write_atomically};
 use ctl::job::Context;
 use ctl::local::setup::{self, NodeProgram};
 use ctl::local::{self, former_members, ports, random_uuid, run_node_program};
@@ -69,7 +69,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     };
     let inventory = compose::inventory(&project)?;
     let out = std::path::absolute(&args.out).map_err(file_error("find", &args.out))?;
-    create_folder(&out)?;
+    create_writable_dir(&out)?;
     keep_packets(&project.subnet(), context);
     write_nodes(&inventory, &out, &node)?;
     write_image(&out, &node, &dev)?;
@@ -121,8 +121,8 @@ fn write_nodes(inventory: &Inventory, out: &Path, program: &Path) -> Result<()> 
     let uuid = former.as_ref().map_or_else(random_uuid, |members| members.cluster_uuid.clone());
     let mut identities = BTreeMap::new();
     for host in &inventory.hosts {
-        let folder = out.join(&host.name);
-        let data = folder.join("data");
+        let directory = out.join(&host.name);
+        let data = directory.join("data");
         // Only the owner may read this directory, because it will contain the node's private key.
         let create = fs::DirBuilder::new().recursive(true).mode(0o700).create(&data);
         create.map_err(file_error("create", &data))?;
@@ -131,10 +131,10 @@ fn write_nodes(inventory: &Inventory, out: &Path, program: &Path) -> Result<()> 
             .map_err(|problems| Error::usage("cannot write node.toml").because(problems))?;
         // Write the log to stderr too, so that `docker logs` shows it.
         node.trace.stderr = true;
-        write_atomically(&folder.join("node.toml"), node.to_toml())?;
+        write_atomically(&directory.join("node.toml"), node.to_toml())?;
         // `format` and `identity` run outside the container, so they need the host path of the data
         // directory.
-        let outside = folder.join("node.outside.toml");
+        let outside = directory.join("node.outside.toml");
         node.data_dir.clone_from(&data);
         write_atomically(&outside, node.to_toml())?;
         if fs::read_dir(&data).map_err(file_error("read", &data))?.next().is_none() {

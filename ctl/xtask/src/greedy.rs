@@ -61,7 +61,7 @@ pub struct Args {
 impl Args {
     /// Removes the previous cluster's data and returns the spec of a new cluster.
     fn prepare_cluster(&self) -> Result<Spec> {
-        let dir = setup::folder_of_this_account(&self.dir);
+        let dir = setup::per_account_dir(&self.dir);
         let spec =
             Spec { base_port: self.base_port, ..Spec::new(MEMBERS, &dir, self.program.path()?) };
         setup::prepare(&spec, false)?;

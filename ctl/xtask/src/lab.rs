@@ -6,7 +6,7 @@ use serde_json::json;
 
 use ctl::error::internal;
 use ctl::error::{Error, Kind, Result};
-use ctl::files::create_folder;
+use ctl::files::create_writable_dir;
 use ctl::job::Context;
 use ctl::ui::{Cell, Style};
 
@@ -49,7 +49,7 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
     match action {
         Action::Up { hosts, systemd, place } => {
             ::lab::requirements().map_err(of_lab)?;
-            create_folder(&place.dir)?;
+            create_writable_dir(&place.dir)?;
             let settings = LabSettings { name: place.name, dir: place.dir, hosts, systemd };
             let lab = blocking(move || Lab::up(&settings)).await?;
             show_up(&lab, context)?;

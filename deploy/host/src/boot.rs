@@ -83,12 +83,12 @@ pub(crate) fn limits_memory(site: &Site, boot: Boot) -> bool {
 
 /// Returns the symlink that makes systemd start the unit at boot. `None` without systemd.
 pub(crate) fn link(site: &Site, setup: &Setup, boot: Boot) -> Option<PathBuf> {
-    let folder = match boot {
+    let directory = match boot {
         Boot::System => "multi-user.target.wants",
         Boot::User => "default.target.wants",
         Boot::Cron | Boot::None => return None,
     };
-    Some(units_dir(site, boot).join(folder).join(&setup.unit))
+    Some(units_dir(site, boot).join(directory).join(&setup.unit))
 }
 
 /// Returns whether the unit or crontab line is still as [`enable`] wrote it.
@@ -264,11 +264,11 @@ fn replace_cron_line(site: &Site, new_line: Option<String>) -> Result<()> {
 
 /// Renders the systemd unit that runs the agent.
 pub(crate) fn unit(deploy_dir: &Path, account: &str, setup: &Setup, boot: Boot) -> String {
-    let folders = [deploy_dir, Path::new(&setup.data_dir)];
+    let directories = [deploy_dir, Path::new(&setup.data_dir)];
     // ProtectHome hides /home, and PrivateTmp hides /tmp. Disable them if the node has directories
     // there.
     let yes_unless_below = |roots: &[&str]| {
-        let is_below = folders.iter().any(|it| roots.iter().any(|root| it.starts_with(root)));
+        let is_below = directories.iter().any(|it| roots.iter().any(|root| it.starts_with(root)));
         if is_below { "no" } else { "yes" }
     };
     let memory = setup.memory_max.map(|bytes| format!("MemoryMax={bytes}\n")).unwrap_or_default();
@@ -292,7 +292,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unit_lets_the_node_write_only_to_its_data_folder() {
+    fn unit_lets_the_node_write_only_to_its_data_directory() {
         let setup = Setup {
             data_dir: "/var/lib/paxos".to_owned(),
             memory_max: Some(1 << 30),
@@ -332,8 +332,8 @@ mod tests {
 
     #[test]
     fn systemd_understands_the_unit_and_finds_it_hardened() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("paxos-demo-n1.service");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("paxos-demo-n1.service");
         let setup = Setup { data_dir: "/var/lib/paxos".to_owned(), ..Setup::default() };
         // `systemd-analyze verify` fails if the account or the binary does not exist on this
         // machine.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::failure::{Context, Result, fail};
 use crate::files::{Dir, Readers};
 use crate::layout::{self, IDENTITY, RECOVERY, SET_ASIDE_PREFIX, TOMBSTONE, UNFINISHED_BACKUP};
-use crate::protocol::{Data, DataFolder, Failure, Identity, Output, Retire, Wipe};
+use crate::protocol::{Data, DataDirectory, Failure, Identity, Output, Retire, Wipe};
 use crate::site::Site;
 use crate::state::data_dir_in;
 use crate::{diagnosis, install, node, process, supervisor, volume};
@@ -32,23 +32,24 @@ pub(crate) struct Readable<'a> {
 
 /// Determines what the data directory contains, and whether data was left behind in a previous data
 /// directory.
-pub(crate) fn examine(site: &Site, readable: &Readable<'_>) -> Result<DataFolder> {
+pub(crate) fn examine(site: &Site, readable: &Readable<'_>) -> Result<DataDirectory> {
     let is_blank = site.data.path.symlink_metadata().is_err() || diagnosis::is_new_disk(site);
-    let mut folder = DataFolder { is_missing: !site.data.path.exists(), ..DataFolder::default() };
+    let mut directory =
+        DataDirectory { is_missing: !site.data.path.exists(), ..DataDirectory::default() };
     if site.node.is_none() {
         if !is_blank {
-            folder.content =
+            directory.content =
                 Data::NotNow { why: "the account for paxos-node does not exist".to_owned() };
         }
-        return Ok(folder);
+        return Ok(directory);
     }
     site.as_node(|| {
         let data_dir_of_settings = readable.settings.as_deref().and_then(data_dir_in);
         let has_data = |path: &String| Dir::at(Path::new(path)).has(IDENTITY);
-        folder.left_in =
+        directory.left_in =
             data_dir_of_settings.filter(|path| Path::new(path) != site.data.path).filter(has_data);
         match site.data.list("") {
-            Ok(names) => describe(site, readable, &names, &mut folder),
+            Ok(names) => describe(site, readable, &names, &mut directory),
             // A parent of the data directory may be inaccessible, in which case only root can tell
             // that it is blank.
             Err(_) if is_blank && site.is_root() => {}
@@ -57,35 +58,35 @@ pub(crate) fn examine(site: &Site, readable: &Readable<'_>) -> Result<DataFolder
                     "the user {} is not allowed to read the data directory",
                     site.account()?.name
                 );
-                folder.content = Data::NotNow { why };
+                directory.content = Data::NotNow { why };
             }
         }
-        Ok(folder)
+        Ok(directory)
     })
 }
 
-/// Fills in `folder` from the data directory's entries (`names`): backups, old data and the
+/// Fills in `directory` from the data directory's entries (`names`): backups, old data and the
 /// identity.
-fn describe(site: &Site, readable: &Readable<'_>, names: &[String], folder: &mut DataFolder) {
+fn describe(site: &Site, readable: &Readable<'_>, names: &[String], directory: &mut DataDirectory) {
     let data = &site.data;
     let first_line = |name: &str| Some(data.read(name).ok()??.lines().next()?.to_owned());
     // Prefer files written by `restore` over the operator's. `UNFINISHED_BACKUP` sorts last.
     let backups = names.iter().filter(|name| name.starts_with(layout::BACKUP_PREFIX));
-    folder.backup = backups.max_by_key(|name| layout::is_of_restore(name)).cloned();
-    folder.missing_backup = first_line(UNFINISHED_BACKUP);
-    folder.has_tombstone = data.has(TOMBSTONE);
+    directory.backup = backups.max_by_key(|name| layout::is_of_restore(name)).cloned();
+    directory.missing_backup = first_line(UNFINISHED_BACKUP);
+    directory.has_tombstone = data.has(TOMBSTONE);
     for name in old_data(data, names) {
-        folder.old_data.push(data.path.join(name).display().to_string());
-        folder.replaced_by.extend(first_line(&format!("{name}/{}", layout::REPLACED_BY)));
+        directory.old_data.push(data.path.join(name).display().to_string());
+        directory.replaced_by.extend(first_line(&format!("{name}/{}", layout::REPLACED_BY)));
     }
     let holds_node =
         |name: &&String| layout::is_data(name) && data.has(&format!("{name}/{IDENTITY}"));
-    folder.nested_node = names.iter().find(holds_node).cloned();
+    directory.nested_node = names.iter().find(holds_node).cloned();
     let files = names.iter().filter(|name| layout::is_data(name)).count() as u64;
     if files == 0 {
         return;
     }
-    folder.content = ask_program(site, readable).unwrap_or_else(|| {
+    directory.content = ask_program(site, readable).unwrap_or_else(|| {
         let is_of_this_cluster = |identity: &Identity| {
             readable.settings.as_ref().is_none_or(|text| text.contains(&identity.cluster_uuid))
         };
@@ -210,20 +211,16 @@ pub(crate) fn set_aside(site: &Site, backup: Option<&str>) -> Result<String> {
     supervisor::keep_stopped(site)?;
     install::create_data_dir(site)?;
     let data = &site.data;
-    let aside_folder =
+    let aside_dir =
         format!("{SET_ASIDE_PREFIX}{}", jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ"));
     let move_away = |name: &str| {
-        fs::rename(data.join(name), data.join(&aside_folder).join(name))
+        fs::rename(data.join(name), data.join(&aside_dir).join(name))
             .cannot(data.doing("move", name))
     };
     site.as_node(|| {
-        data.create(&aside_folder, 0o700)?;
+        data.create(&aside_dir, 0o700)?;
         if let Some(line) = backup.map(|name| format!("{name}\n")) {
-            data.write(
-                &format!("{aside_folder}/{}", layout::REPLACED_BY),
-                Readers::OwnerOnly,
-                &line,
-            )?;
+            data.write(&format!("{aside_dir}/{}", layout::REPLACED_BY), Readers::OwnerOnly, &line)?;
             data.write(UNFINISHED_BACKUP, Readers::OwnerOnly, &line)?;
         }
         for name in &data.list("")? {
@@ -240,12 +237,12 @@ pub(crate) fn set_aside(site: &Site, backup: Option<&str>) -> Result<String> {
         if data.has(IDENTITY) {
             move_away(IDENTITY)?;
         }
-        data.sync(&aside_folder)?;
+        data.sync(&aside_dir)?;
         data.sync("")
     })?;
     install::forget_node(site)?;
     site.deploy.remove(layout::WIPING)?;
-    Ok(data.path.join(aside_folder).display().to_string())
+    Ok(data.path.join(aside_dir).display().to_string())
 }
 
 /// Stores the backup that a new node will load, and verifies it with the node binary.
@@ -294,10 +291,10 @@ pub(crate) fn put_log(
     })
 }
 
-pub(crate) fn clear_recovery(site: &Site, keeps_folder: bool) -> Result<()> {
+pub(crate) fn clear_recovery(site: &Site, keeps_dir: bool) -> Result<()> {
     site.as_node(|| {
         site.data.remove(RECOVERY)?;
-        if keeps_folder { site.data.create(RECOVERY, 0o700) } else { Ok(()) }
+        if keeps_dir { site.data.create(RECOVERY, 0o700) } else { Ok(()) }
     })
 }
 

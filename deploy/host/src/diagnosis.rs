@@ -10,91 +10,92 @@ use rustix::fs::{Access, access, statvfs};
 
 use crate::failure::Result;
 use crate::files::{nearest, real_path, system_text};
-use crate::protocol::{Cause, Disk, Failure, Folder, Trouble};
+use crate::protocol::{Cause, Directory, Disk, Failure, Trouble};
 use crate::site::Site;
 use crate::storage::{self, Mount};
 
 /// Returns the first problem found for each directory. Writes nothing.
 pub(crate) fn troubles(site: &Site) -> Vec<Trouble> {
-    let first = |folder| mount_trouble(site, folder).or_else(|| owner_trouble(site, folder));
-    [Folder::Deploy, Folder::Data].into_iter().filter_map(first).collect()
+    let first =
+        |directory| mount_trouble(site, directory).or_else(|| owner_trouble(site, directory));
+    [Directory::Deploy, Directory::Data].into_iter().filter_map(first).collect()
 }
 
-/// Fails if it is unsafe or impossible to create files in `folder`.
-pub(crate) fn refuse(site: &Site, folder: Folder) -> Result<()> {
-    let trouble = mount_trouble(site, folder).or_else(|| owner_trouble(site, folder));
+/// Fails if it is unsafe or impossible to create files in `directory`.
+pub(crate) fn refuse(site: &Site, directory: Directory) -> Result<()> {
+    let trouble = mount_trouble(site, directory).or_else(|| owner_trouble(site, directory));
     trouble.map_or(Ok(()), |trouble| Err(Failure::Trouble(trouble)))
 }
 
-fn trouble_at(folder: Folder, place: &Path, cause: Cause) -> Option<Trouble> {
-    Some(Trouble { folder, place: place.display().to_string(), cause })
+fn trouble_at(directory: Directory, place: &Path, cause: Cause) -> Option<Trouble> {
+    Some(Trouble { directory, place: place.display().to_string(), cause })
 }
 
-fn mount_trouble(site: &Site, folder: Folder) -> Option<Trouble> {
+fn mount_trouble(site: &Site, directory: Directory) -> Option<Trouble> {
     let (mounts, fstab) = (system_text("/proc/self/mounts"), system_text("/etc/fstab"));
-    judge_mounts(folder, &real_path(site.path_of(folder)), &mounts, &fstab)
+    judge_mounts(directory, &real_path(site.path_of(directory)), &mounts, &fstab)
 }
 
 /// Returns a problem if the file system of `path` is not mounted, is read-only, or is mounted
 /// `noexec` (deploy directory only). `mounts` and `fstab` are the contents of the two mount tables.
-fn judge_mounts(folder: Folder, path: &Path, mounts: &str, fstab: &str) -> Option<Trouble> {
+fn judge_mounts(directory: Directory, path: &Path, mounts: &str, fstab: &str) -> Option<Trouble> {
     let mounted = storage::mounts(mounts);
     for Mount { place, options, .. } in storage::mounts(fstab) {
         let is_expected = path.starts_with(place) && !options.contains(&"noauto");
         if is_expected && mounted.iter().all(|other| other.place != place) {
-            return trouble_at(folder, place, Cause::Unmounted);
+            return trouble_at(directory, place, Cause::Unmounted);
         }
     }
     let Mount { place, options, .. } = storage::holder(path, &mounted)?;
     // After a disk error, ext4 on newer kernels keeps `rw` and adds `emergency_ro`.
     if options.contains(&"ro") || options.contains(&"emergency_ro") {
-        return trouble_at(folder, place, Cause::ReadOnly);
+        return trouble_at(directory, place, Cause::ReadOnly);
     }
-    if folder == Folder::Deploy && options.contains(&"noexec") {
-        return trouble_at(folder, place, Cause::NoExec);
+    if directory == Directory::Deploy && options.contains(&"noexec") {
+        return trouble_at(directory, place, Cause::NoExec);
     }
     None
 }
 
 /// Returns a problem if ownership or permissions prevent this account from using or creating the
 /// directory.
-fn owner_trouble(site: &Site, folder: Folder) -> Option<Trouble> {
-    let path = site.path_of(folder);
+fn owner_trouble(site: &Site, directory: Directory) -> Option<Trouble> {
+    let path = site.path_of(directory);
     let place = nearest(path);
     if !place.is_dir() {
-        return trouble_at(folder, place, Cause::NotAFolder);
+        return trouble_at(directory, place, Cause::NotADirectory);
     }
     if site.is_root() {
-        return owner_trouble_for_root(site, folder);
+        return owner_trouble_for_root(site, directory);
     }
     let is_writable = access(place, Access::WRITE_OK | Access::EXEC_OK).is_ok();
-    if is_writable { None } else { trouble_at(folder, place, Cause::Unwritable) }
+    if is_writable { None } else { trouble_at(directory, place, Cause::Unwritable) }
 }
 
 /// Returns a problem if another account could replace the directory, or if the node could not use
 /// it.
-fn owner_trouble_for_root(site: &Site, folder: Folder) -> Option<Trouble> {
-    let path = site.path_of(folder);
+fn owner_trouble_for_root(site: &Site, directory: Directory) -> Option<Trouble> {
+    let path = site.path_of(directory);
     // The owner of a symlink could point it at another node's data.
     let is_data_dir = |place: &Path| {
-        folder == Folder::Data && !place.is_symlink() && real_path(place) == real_path(path)
+        directory == Directory::Data && !place.is_symlink() && real_path(place) == real_path(path)
     };
     match obstacle(path) {
-        Some((place, Obstacle::Open)) => return trouble_at(folder, &place, Cause::Open),
+        Some((place, Obstacle::Open)) => return trouble_at(directory, &place, Cause::Open),
         Some((place, _)) if !is_data_dir(&place) => {
-            return trouble_at(folder, &place, Cause::Foreign);
+            return trouble_at(directory, &place, Cause::Foreign);
         }
         _ => {}
     }
-    if let Some(place) = closed_to_node(site, folder) {
-        return trouble_at(folder, &place, Cause::Closed);
+    if let Some(place) = closed_to_node(site, directory) {
+        return trouble_at(directory, &place, Cause::Closed);
     }
     let found = path.metadata().ok()?;
     let is_of_node = site.node.as_ref().is_some_and(|node| node.uid == found.uid());
-    match folder {
-        Folder::Deploy if is_open(&found) => trouble_at(folder, path, Cause::Open),
-        Folder::Data if !is_of_node && !is_new_disk(site) => {
-            trouble_at(folder, path, Cause::DataOfOtherAccount)
+    match directory {
+        Directory::Deploy if is_open(&found) => trouble_at(directory, path, Cause::Open),
+        Directory::Data if !is_of_node && !is_new_disk(site) => {
+            trouble_at(directory, path, Cause::DataOfOtherAccount)
         }
         _ => None,
     }
@@ -102,12 +103,12 @@ fn owner_trouble_for_root(site: &Site, folder: Folder) -> Option<Trouble> {
 
 /// Returns the first directory on the path that the node's account cannot enter. The data directory
 /// itself is excluded, because the account will own it.
-fn closed_to_node(site: &Site, folder: Folder) -> Option<PathBuf> {
-    let path = site.path_of(folder);
+fn closed_to_node(site: &Site, directory: Directory) -> Option<PathBuf> {
+    let path = site.path_of(directory);
     // A symlink may resolve through other directories.
     let mut on_path = Vec::new();
     for path in [path, &real_path(path)] {
-        let above = path.ancestors().skip(usize::from(folder == Folder::Data));
+        let above = path.ancestors().skip(usize::from(directory == Directory::Data));
         on_path.extend(above.filter(|above| above.is_dir()).map(Path::to_owned));
     }
     let mut on_path = on_path.into_iter().rev();
@@ -126,14 +127,14 @@ pub(crate) fn is_new_disk(site: &Site) -> bool {
         && site.data.list("").is_ok_and(is_empty)
 }
 
-/// Writes an anonymous temporary file to the file system of `folder` and passes it to `work`. Only
-/// an actual write reveals quotas, a full disk, or restrictions imposed by a security module.
+/// Writes an anonymous temporary file to the file system of `directory` and passes it to `work`.
+/// Only an actual write reveals quotas, a full disk, or restrictions imposed by a security module.
 pub(crate) fn try_to_write<T: Send>(
     site: &Site,
-    folder: Folder,
+    directory: Directory,
     work: impl FnOnce(std::fs::File) -> io::Result<T> + Send,
 ) -> Result<T> {
-    let place = nearest(site.path_of(folder));
+    let place = nearest(site.path_of(directory));
     let write = || {
         let written = tempfile::tempfile_in(place).and_then(|mut file| {
             file.write_all(&[0; 4096])?;
@@ -144,14 +145,14 @@ pub(crate) fn try_to_write<T: Send>(
                 ErrorKind::StorageFull => Cause::NoSpace,
                 ErrorKind::QuotaExceeded => Cause::Quota,
                 ErrorKind::ReadOnlyFilesystem => Cause::ReadOnly,
-                ErrorKind::NotADirectory | ErrorKind::NotFound => Cause::NotAFolder,
+                ErrorKind::NotADirectory | ErrorKind::NotFound => Cause::NotADirectory,
                 _ if error.raw_os_error() == Some(libc::EPERM) => Cause::Immutable,
                 ErrorKind::PermissionDenied => Cause::Unwritable,
                 _ => {
                     return Failure::Other(format!("cannot write to {}: {error}", place.display()));
                 }
             };
-            crate::site::trouble(folder, place, cause)
+            crate::site::trouble(directory, place, cause)
         })
     };
     let is_of_root = place.metadata().is_ok_and(|found| found.uid() == 0);
@@ -171,19 +172,25 @@ mod tests {
 
     #[test]
     fn mount_option_that_stops_a_node_is_reported() {
-        let judge = |folder, mounts: &str, fstab: &str| {
+        let judge = |directory, mounts: &str, fstab: &str| {
             let mounts = format!("/dev/a / ext4 rw 0 0\n/dev/b /op ext4 ro 0 0\n{mounts}");
-            let trouble = judge_mounts(folder, Path::new("/opt/paxos"), &mounts, fstab)?;
+            let trouble = judge_mounts(directory, Path::new("/opt/paxos"), &mounts, fstab)?;
             Some((trouble.place, trouble.cause))
         };
         let found = |cause| Some(("/opt".to_owned(), cause));
-        assert_eq!(judge(Folder::Deploy, "", "# /dev/c /opt ext4 rw\n/dev/a / ext4 rw"), None);
-        assert_eq!(judge(Folder::Data, "x /opt ext4 ro,relatime", ""), found(Cause::ReadOnly));
-        assert_eq!(judge(Folder::Data, "x /opt ext4 ro\nx /opt ext4 errors=remount-ro", ""), None);
-        assert_eq!(judge(Folder::Data, "x /opt ext4 rw,emergency_ro", ""), found(Cause::ReadOnly));
-        assert_eq!(judge(Folder::Deploy, "x /opt ext4 rw,noexec", ""), found(Cause::NoExec));
-        assert_eq!(judge(Folder::Data, "x /opt ext4 rw,noexec", ""), None);
-        assert_eq!(judge(Folder::Data, "", "x /opt ext4 defaults"), found(Cause::Unmounted));
-        assert_eq!(judge(Folder::Data, "", "x /opt ext4 noauto"), None);
+        assert_eq!(judge(Directory::Deploy, "", "# /dev/c /opt ext4 rw\n/dev/a / ext4 rw"), None);
+        assert_eq!(judge(Directory::Data, "x /opt ext4 ro,relatime", ""), found(Cause::ReadOnly));
+        assert_eq!(
+            judge(Directory::Data, "x /opt ext4 ro\nx /opt ext4 errors=remount-ro", ""),
+            None
+        );
+        assert_eq!(
+            judge(Directory::Data, "x /opt ext4 rw,emergency_ro", ""),
+            found(Cause::ReadOnly)
+        );
+        assert_eq!(judge(Directory::Deploy, "x /opt ext4 rw,noexec", ""), found(Cause::NoExec));
+        assert_eq!(judge(Directory::Data, "x /opt ext4 rw,noexec", ""), None);
+        assert_eq!(judge(Directory::Data, "", "x /opt ext4 defaults"), found(Cause::Unmounted));
+        assert_eq!(judge(Directory::Data, "", "x /opt ext4 noauto"), None);
     }
 }

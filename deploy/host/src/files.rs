@@ -151,14 +151,14 @@ impl Dir {
 
     /// Returns the sorted entries of a subdirectory, or of this directory for `""`. A missing
     /// directory counts as empty.
-    pub(crate) fn list(&self, folder: &str) -> Result<Vec<String>> {
-        let entries = match fs::read_dir(self.join(folder)) {
+    pub(crate) fn list(&self, directory: &str) -> Result<Vec<String>> {
+        let entries = match fs::read_dir(self.join(directory)) {
             Err(error) if is_missing(&error) => return Ok(Vec::new()),
-            entries => entries.cannot(self.doing("read", folder))?,
+            entries => entries.cannot(self.doing("read", directory))?,
         };
         let mut names = Vec::new();
         for entry in entries {
-            let name = entry.cannot(self.doing("read", folder))?.file_name();
+            let name = entry.cannot(self.doing("read", directory))?.file_name();
             names.push(name.to_string_lossy().into_owned());
         }
         names.sort();
@@ -179,10 +179,10 @@ impl Dir {
         expected: &str,
     ) -> Result<()> {
         let doing = self.doing("write", name);
-        let folder = name.rsplit_once('/').map_or("", |(folder, _)| folder);
-        self.remove_partial_files(folder)?;
+        let directory = name.rsplit_once('/').map_or("", |(directory, _)| directory);
+        self.remove_partial_files(directory)?;
         let random = digest::random(6).cannot(&doing)?;
-        let partial = self.join(folder).join(format!("{PARTIAL_PREFIX}{random}"));
+        let partial = self.join(directory).join(format!("{PARTIAL_PREFIX}{random}"));
         let mut file = create_private(&partial).cannot(&doing)?;
         let written = match copy_and_digest(source, &mut file, readers).cannot(&doing) {
             Ok(found) if found == expected => {
@@ -197,14 +197,14 @@ impl Dir {
             let _ = fs::remove_file(&partial);
             return Err(failure);
         }
-        self.sync(folder)
+        self.sync(directory)
     }
 
     /// Only the holder of the operator lock writes files, so any partial file is left over from a
     /// power failure.
-    fn remove_partial_files(&self, folder: &str) -> Result<()> {
-        for partial in self.list(folder)?.iter().filter(|it| it.starts_with(PARTIAL_PREFIX)) {
-            let _ = fs::remove_file(self.join(folder).join(partial));
+    fn remove_partial_files(&self, directory: &str) -> Result<()> {
+        for partial in self.list(directory)?.iter().filter(|it| it.starts_with(PARTIAL_PREFIX)) {
+            let _ = fs::remove_file(self.join(directory).join(partial));
         }
         Ok(())
     }
@@ -223,14 +223,14 @@ impl Dir {
     }
 
     /// Creates a subdirectory and any missing parents.
-    pub(crate) fn create(&self, folder: &str, mode: u32) -> Result<()> {
-        let created = fs::DirBuilder::new().recursive(true).mode(mode).create(self.join(folder));
-        created.cannot(self.doing("create", folder))
+    pub(crate) fn create(&self, directory: &str, mode: u32) -> Result<()> {
+        let created = fs::DirBuilder::new().recursive(true).mode(mode).create(self.join(directory));
+        created.cannot(self.doing("create", directory))
     }
 
-    pub(crate) fn sync(&self, folder: &str) -> Result<()> {
-        let opened = File::open(self.join(folder));
-        opened.and_then(|folder| folder.sync_all()).cannot(self.doing("sync", folder))
+    pub(crate) fn sync(&self, directory: &str) -> Result<()> {
+        let opened = File::open(self.join(directory));
+        opened.and_then(|directory| directory.sync_all()).cannot(self.doing("sync", directory))
     }
 }
 

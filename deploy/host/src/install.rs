@@ -13,7 +13,7 @@ use crate::account::Account;
 use crate::failure::{Context, Result, fail};
 use crate::files::{Dir, Readers, real_path};
 use crate::protocol::{BackupEnvironment, Secret, WriteBackupJob};
-use crate::protocol::{Boot, Bootstrap, Cause, Deployment, Folder, Setup, TextFile};
+use crate::protocol::{Boot, Bootstrap, Cause, Deployment, Directory, Setup, TextFile};
 use crate::site::{Site, trouble};
 use crate::state::State;
 use crate::watcher::link::Order;
@@ -25,25 +25,25 @@ const NODE_ANSWERS_WITHIN: Duration = Duration::from_secs(15);
 
 /// Creates one of the node's directories if it does not exist. In a shared directory such as /tmp,
 /// another account could create it first, so ownership is checked both before and after.
-fn create(site: &Site, folder: Folder) -> Result<()> {
-    diagnosis::refuse(site, folder)?;
-    Dir::at(site.path_of(folder)).create("", 0o755)?;
-    diagnosis::refuse(site, folder)
+fn create(site: &Site, directory: Directory) -> Result<()> {
+    diagnosis::refuse(site, directory)?;
+    Dir::at(site.path_of(directory)).create("", 0o755)?;
+    diagnosis::refuse(site, directory)
 }
 
 pub(crate) fn create_deploy_dir(site: &mut Site) -> Result<()> {
     if site.deploy.is_missing() {
-        create(site, Folder::Deploy)?;
+        create(site, Directory::Deploy)?;
     }
     site.pin()
 }
 
 /// Ensures that the data directory exists and that only the node's account can enter it.
 pub(crate) fn create_data_dir(site: &Site) -> Result<()> {
-    create(site, Folder::Data)?;
+    create(site, Directory::Data)?;
     let path = &site.data.path;
     if site.is_root() {
-        give(Folder::Data, path, site.account()?)?;
+        give(Directory::Data, path, site.account()?)?;
     }
     let private = Permissions::from_mode(0o700);
     site.as_node(|| {
@@ -53,7 +53,7 @@ pub(crate) fn create_data_dir(site: &Site) -> Result<()> {
 
 /// Changes the owner of a root-owned directory and its files to `account`. A data directory must be
 /// empty. Only root can replace its parent directories.
-fn give(folder: Folder, path: &Path, account: &Account) -> Result<()> {
+fn give(directory: Directory, path: &Path, account: &Account) -> Result<()> {
     let doing = format!("change the owner of {} to {}", path.display(), account.name);
     if !is_of_root(path) {
         // Usually the account already owns it. If not, the account's next operation on it fails.
@@ -65,8 +65,8 @@ fn give(folder: Folder, path: &Path, account: &Account) -> Result<()> {
     opened.set_permissions(Permissions::from_mode(0o755)).cannot(&doing)?;
     let dir = Dir::at(path);
     for name in dir.list("")?.iter().filter(|name| !config::is_name_of_disk(name)) {
-        if folder == Folder::Data {
-            return Err(trouble(folder, path, Cause::DataOfOtherAccount));
+        if directory == Directory::Data {
+            return Err(trouble(directory, path, Cause::DataOfOtherAccount));
         }
         lchown(dir.join(name), Some(account.uid), Some(account.gid)).cannot(&doing)?;
     }
@@ -79,18 +79,19 @@ pub(crate) fn bootstrap(site: &Site, Bootstrap { account: name, keys }: &Bootstr
     if !site.is_root() {
         return fail(format!("{} is not root and cannot prepare the host", site.owner.name));
     }
-    let folders = [(Folder::Deploy, 0o755), (Folder::Data, 0o700)];
-    let check_folders =
-        |uid| folders.iter().try_for_each(|(folder, _)| may_give(site, *folder, name, uid));
-    check_folders(Account::find(name).map(|account| account.uid))?;
+    let directories = [(Directory::Deploy, 0o755), (Directory::Data, 0o700)];
+    let check_dirs = |uid| {
+        directories.iter().try_for_each(|(directory, _)| may_give(site, *directory, name, uid))
+    };
+    check_dirs(Account::find(name).map(|account| account.uid))?;
     let logs_in = true;
     let account = Account::create(name, logs_in)?;
-    for (folder, mode) in folders {
-        let path = site.path_of(folder);
+    for (directory, mode) in directories {
+        let path = site.path_of(directory);
         if obstacle(path).is_none() {
             Dir::at(path).create("", 0o755)?;
-            check_folders(Some(account.uid))?;
-            give(folder, path, &account)?;
+            check_dirs(Some(account.uid))?;
+            give(directory, path, &account)?;
         }
         account.run(|| {
             let dir = Dir::at(path);
@@ -111,8 +112,8 @@ pub(crate) fn bootstrap(site: &Site, Bootstrap { account: name, keys }: &Bootstr
 
 /// Fails unless the directory is already owned by `uid`, or is unused and can be replaced only by
 /// root.
-fn may_give(site: &Site, folder: Folder, name: &str, uid: Option<u32>) -> Result<()> {
-    let path = site.path_of(folder);
+fn may_give(site: &Site, directory: Directory, name: &str, uid: Option<u32>) -> Result<()> {
+    let path = site.path_of(directory);
     let refuse_foreign = |place: &Path| {
         fail(format!(
             "{} belongs to an account other than {name}: correct ssh.user in the inventory, or \
@@ -121,7 +122,7 @@ fn may_give(site: &Site, folder: Folder, name: &str, uid: Option<u32>) -> Result
         ))
     };
     match obstacle(path) {
-        Some((place, Obstacle::Open)) => return Err(trouble(folder, &place, Cause::Open)),
+        Some((place, Obstacle::Open)) => return Err(trouble(directory, &place, Cause::Open)),
         Some((place, _)) if place.symlink_metadata().ok().map(|it| it.uid()) == uid => {
             return Ok(());
         }
@@ -132,7 +133,7 @@ fn may_give(site: &Site, folder: Folder, name: &str, uid: Option<u32>) -> Result
     let is_closed = path.metadata().is_ok_and(|found| !is_open(&found));
     let is_unused = |name: &String| {
         config::is_name_of_disk(name)
-            || folder == Folder::Deploy
+            || directory == Directory::Deploy
                 && is_closed
                 && [layout::LOCK, layout::AUDIT].contains(&&**name)
     };
@@ -161,7 +162,7 @@ fn add_ssh_keys(account: &Account, keys: &[String]) -> Result<()> {
 /// Creates the node's account before its binary first runs. Fails if the deploy directory is
 /// unsafe.
 fn prepare(site: &mut Site) -> Result<()> {
-    diagnosis::refuse(site, Folder::Deploy)?;
+    diagnosis::refuse(site, Directory::Deploy)?;
     if site.node.is_none() {
         let logs_in = false;
         site.node = Some(Account::create(site.account_name, logs_in)?);
@@ -190,8 +191,8 @@ pub(crate) fn set_up(site: &mut Site, setup: Setup) -> Result<Boot> {
         ));
     }
     let names = site.deploy.list(layout::WATCHERS)?.into_iter().filter(|it| digest::is_name(it));
-    let folder = |name: &str| format!("{}/{name}", layout::WATCHERS);
-    remove_old(site, names.collect(), folder, |deployment| &deployment.watcher)?;
+    let directory = |name: &str| format!("{}/{name}", layout::WATCHERS);
+    remove_old(site, names.collect(), directory, |deployment| &deployment.watcher)?;
     let own_watcher = installation::store_own(site, setup)?;
     // This binary must go through an unconfirmed deployment first, unless the host has no agent to
     // roll back to.
@@ -240,17 +241,17 @@ pub(crate) fn forget_node(site: &Site) -> Result<()> {
 pub(crate) fn put_release(site: &mut Site, source: &mut dyn Read, digest: &str) -> Result<()> {
     prepare(site)?;
     let name = digest::name(digest);
-    let folder = |name: &str| format!("{}/{name}", layout::RELEASES);
+    let directory = |name: &str| format!("{}/{name}", layout::RELEASES);
     let names = site.deploy.list(layout::RELEASES)?.into_iter().filter(|it| digest::is_name(it));
-    remove_old(site, names.collect(), folder, |deployment| &deployment.release)?;
-    site.deploy.create(&folder(name), 0o755)?;
+    remove_old(site, names.collect(), directory, |deployment| &deployment.release)?;
+    site.deploy.create(&directory(name), 0o755)?;
     site.deploy.receive(&layout::release(name), Readers::AllAsProgram, source, digest)?;
     site.deploy.sync(layout::RELEASES)?;
     let mut test = site.account()?.command(site.deploy.path.join(layout::release(name)));
     let tested = site.as_node(|| process::tool(test.arg("--version"), ""));
     if tested.is_err() {
         // Otherwise the next `up` would skip this check and stop a node to deploy this release.
-        site.deploy.remove(&folder(name))?;
+        site.deploy.remove(&directory(name))?;
     }
     tested.map(drop)
 }

@@ -112,68 +112,80 @@ mod tests {
 
     use super::*;
 
-    fn folder_with(files: &[(&str, &str)]) -> tempfile::TempDir {
-        let folder = tempfile::tempdir().unwrap();
-        fs::create_dir(folder.path().join(TRACE)).unwrap();
+    fn dir_with(files: &[(&str, &str)]) -> tempfile::TempDir {
+        let directory = tempfile::tempdir().unwrap();
+        fs::create_dir(directory.path().join(TRACE)).unwrap();
         for (name, text) in files {
-            fs::write(folder.path().join(TRACE).join(name), text).unwrap();
+            fs::write(directory.path().join(TRACE).join(name), text).unwrap();
         }
-        folder
+        directory
     }
 
-    fn read(folder: &tempfile::TempDir, request: ReadLogs, has_ended: impl Fn() -> bool) -> String {
+    fn read(
+        directory: &tempfile::TempDir,
+        request: ReadLogs,
+        has_ended: impl Fn() -> bool,
+    ) -> String {
         let mut text = Vec::new();
         let mut collect = |bytes: &[u8], _| {
             text.extend_from_slice(bytes);
             Ok(())
         };
-        send(&Dir::at(folder.path()), &request, &mut collect, has_ended).unwrap();
+        send(&Dir::at(directory.path()), &request, &mut collect, has_ended).unwrap();
         String::from_utf8(text).unwrap()
     }
 
-    fn newest(folder: &tempfile::TempDir, lines: usize, grep: &str) -> String {
-        read(folder, ReadLogs { lines, grep: Some(grep.to_owned()), ..ReadLogs::default() }, || {
-            true
-        })
+    fn newest(directory: &tempfile::TempDir, lines: usize, grep: &str) -> String {
+        read(
+            directory,
+            ReadLogs { lines, grep: Some(grep.to_owned()), ..ReadLogs::default() },
+            || true,
+        )
     }
 
     #[test]
     fn newest_lines_can_come_from_several_files() {
-        let folder = folder_with(&[("1.log", "a\n"), ("2.log", "b\nc\n"), ("3.log", "d\nunfinis")]);
-        assert_eq!(newest(&folder, 2, ""), "c\nd\n");
-        assert_eq!(newest(&folder, 50, ""), "a\nb\nc\nd\n");
+        let directory = dir_with(&[("1.log", "a\n"), ("2.log", "b\nc\n"), ("3.log", "d\nunfinis")]);
+        assert_eq!(newest(&directory, 2, ""), "c\nd\n");
+        assert_eq!(newest(&directory, 50, ""), "a\nb\nc\nd\n");
     }
 
     /// The host restarts the node after a crash, but `logs` must still show why it crashed.
     #[test]
     fn output_before_the_last_start_is_shown() {
-        let folder = folder_with(&[("node.out", "started again\n"), ("node.out.1", "a panic\n")]);
-        assert_eq!(newest(&folder, 50, ""), "a panic\nstarted again\n");
+        let directory = dir_with(&[("node.out", "started again\n"), ("node.out.1", "a panic\n")]);
+        assert_eq!(newest(&directory, 50, ""), "a panic\nstarted again\n");
     }
 
     #[test]
     fn grep_searches_all_files() {
         let others = "x\n".repeat(200);
         let [old, new] = ["long ago", "lately"].map(|when| format!("the disk, {when}\n{others}"));
-        let folder = folder_with(&[("node.out", "the disk\n"), ("1.log", &old), ("2.log", &new)]);
-        assert_eq!(newest(&folder, 50, "disk"), "the disk\nthe disk, long ago\nthe disk, lately\n");
-        assert_eq!(newest(&folder, 1, "disk"), "the disk\nthe disk, lately\n");
+        let directory = dir_with(&[("node.out", "the disk\n"), ("1.log", &old), ("2.log", &new)]);
+        assert_eq!(
+            newest(&directory, 50, "disk"),
+            "the disk\nthe disk, long ago\nthe disk, lately\n"
+        );
+        assert_eq!(newest(&directory, 1, "disk"), "the disk\nthe disk, lately\n");
     }
 
     #[test]
     fn since_selects_across_files_and_reports_missing_lines() {
         let time = |second| UNIX_EPOCH + Duration::from_secs(second);
         let [a, b, c, d] = [10, 20, 30, 40].map(|it| format!("1970-01-01T00:00:{it}.000000Z x\n"));
-        let folder = folder_with(&[
+        let directory = dir_with(&[
             ("node.out.1", "old panic\n"),
             ("node.out", "panic\n"),
             ("1.log", &format!("{a}of a\n{b}{c}of c\n")),
             ("2.log", &d),
         ]);
-        fs::File::open(folder.path().join(FORMER_OUTPUT)).unwrap().set_modified(time(1)).unwrap();
+        fs::File::open(directory.path().join(FORMER_OUTPUT))
+            .unwrap()
+            .set_modified(time(1))
+            .unwrap();
         let since = |second, lines| {
             let request = ReadLogs { lines, since: Some(time(second)), ..ReadLogs::default() };
-            read(&folder, request, || true)
+            read(&directory, request, || true)
         };
         assert_eq!(since(30, 3), format!("panic\n{c}of c\n{d}"));
         assert_eq!(since(30, 1), format!("panic\n{d}{}\n", line_of(LogGap::OverLimit)));
@@ -183,18 +195,18 @@ mod tests {
 
     #[test]
     fn follow_reports_the_lines_that_it_drops() {
-        let folder = folder_with(&[]);
-        let path = folder.path().join(OUTPUT);
+        let directory = dir_with(&[]);
+        let path = directory.path().join(OUTPUT);
         let flood_once =
             || path.exists() || fs::write(&path, "x\n".repeat(NEW_LINES_MAX + 1)).is_err();
-        let text = read(&folder, ReadLogs { follows: true, ..ReadLogs::default() }, flood_once);
+        let text = read(&directory, ReadLogs { follows: true, ..ReadLogs::default() }, flood_once);
         assert_eq!(text.lines().last(), Some(&*line_of(LogGap::Flood)));
     }
 
     #[test]
     fn follow_shows_each_new_line_once_although_files_are_added_and_renamed() {
-        let folder = folder_with(&[("node.out", "old\n"), ("1.log", "a\n"), ("2.log", "b\nhal")]);
-        let trace = folder.path().join(TRACE);
+        let directory = dir_with(&[("node.out", "old\n"), ("1.log", "a\n"), ("2.log", "b\nhal")]);
+        let trace = directory.path().join(TRACE);
         let is_changed = Mutex::new(false);
         let change_once = || {
             if std::mem::replace(&mut *is_changed.lock().unwrap(), true) {
@@ -207,6 +219,6 @@ mod tests {
             false
         };
         let request = ReadLogs { lines: 1, follows: true, ..ReadLogs::default() };
-        assert_eq!(read(&folder, request, change_once), "old\nb\nnew\nhalf\nc\n");
+        assert_eq!(read(&directory, request, change_once), "old\nb\nnew\nhalf\nc\n");
     }
 }

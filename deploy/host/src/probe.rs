@@ -12,7 +12,7 @@ use rustix::process::{Resource, getrlimit};
 
 use crate::failure::Result;
 use crate::files::system_text;
-use crate::protocol::{Failure, Folder, PortUse, Probe, RunProbe};
+use crate::protocol::{Directory, Failure, PortUse, Probe, RunProbe};
 use crate::site::Site;
 use crate::{boot, diagnosis, network, node, process, storage};
 
@@ -43,14 +43,14 @@ pub(crate) fn run(site: &Site, RunProbe { listen, ports, syncs }: &RunProbe) -> 
         ..Probe::default()
     };
     let known_troubles = diagnosis::troubles(site);
-    for (folder, syncs) in [(Folder::Deploy, 0), (Folder::Data, *syncs)] {
-        if storage::is_mounted_by_hand(site.path_of(folder)) {
-            probe.mounted_by_hand.push(folder);
+    for (directory, syncs) in [(Directory::Deploy, 0), (Directory::Data, *syncs)] {
+        if storage::is_mounted_by_hand(site.path_of(directory)) {
+            probe.mounted_by_hand.push(directory);
         }
-        if known_troubles.iter().any(|trouble| trouble.folder == folder) {
+        if known_troubles.iter().any(|trouble| trouble.directory == directory) {
             continue;
         }
-        match diagnosis::try_to_write(site, folder, |file| measure_syncs(&file, syncs)) {
+        match diagnosis::try_to_write(site, directory, |file| measure_syncs(&file, syncs)) {
             Ok(syncs_us) => probe.syncs_us.extend(syncs_us),
             Err(Failure::Trouble(trouble)) => probe.troubles.push(trouble),
             Err(failure) => return Err(failure),
@@ -65,7 +65,9 @@ pub(crate) fn finds_program(site: &Site, program: &str) -> Result<bool> {
     let can_run = |path: PathBuf| path.is_file() && access(&path, Access::EXEC_OK).is_ok();
     // `join` leaves an absolute path unchanged.
     let search = || {
-        Ok(process::SYSTEM_PATH.split(':').any(|folder| can_run(Path::new(folder).join(program))))
+        Ok(process::SYSTEM_PATH
+            .split(':')
+            .any(|directory| can_run(Path::new(directory).join(program))))
     };
     if site.node.is_some() { site.as_node(search) } else { search() }
 }

@@ -46,8 +46,8 @@ pub(crate) fn command(program: impl AsRef<std::ffi::OsStr>) -> Command {
 /// ones.
 pub(crate) fn search_path() -> String {
     let inherited = std::env::var("PATH").unwrap_or_default();
-    let folders = inherited.split(':').filter(|folder| folder.starts_with('/'));
-    folders.chain([SYSTEM_PATH]).collect::<Vec<_>>().join(":")
+    let directories = inherited.split(':').filter(|directory| directory.starts_with('/'));
+    directories.chain([SYSTEM_PATH]).collect::<Vec<_>>().join(":")
 }
 
 pub(crate) fn has_systemd() -> bool {
@@ -55,7 +55,7 @@ pub(crate) fn has_systemd() -> bool {
 }
 
 pub(crate) fn is_installed(program: &str) -> bool {
-    search_path().split(':').any(|folder| fs::metadata(format!("{folder}/{program}")).is_ok())
+    search_path().split(':').any(|directory| fs::metadata(format!("{directory}/{program}")).is_ok())
 }
 
 /// Runs a system tool and returns its stdout. Fails on a nonzero exit status.

@@ -16,7 +16,7 @@ use crate::failure::{Context, Result};
 use crate::files::{is_missing, last_lines};
 use crate::lock::{self, Lock};
 use crate::protocol::{
-    AnyRequest, Exec, Failure, Folder, Frame, GREETING, Output, PIECE_BYTES, Place, Put, Reach,
+    AnyRequest, Directory, Exec, Failure, Frame, GREETING, Output, PIECE_BYTES, Place, Put, Reach,
     Request, SILENCE_MAX, VERSION,
 };
 use crate::site::{Rights, Site};
@@ -198,7 +198,7 @@ fn answer(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send))
         AnyRequest::SkipRequest(it) => done(it, |it| data::skip_request(site, &it.position)),
         AnyRequest::Retire(it) => done(it, |it| data::retire(site, &it)),
         AnyRequest::SetAside(it) => done(it, |it| data::set_aside(site, it.backup.as_deref())),
-        AnyRequest::ClearRecovery(it) => done(it, |it| data::clear_recovery(site, it.keeps_folder)),
+        AnyRequest::ClearRecovery(it) => done(it, |it| data::clear_recovery(site, it.keeps_dir)),
         AnyRequest::Wipe(it) => done(it, |it| data::wipe(site, &it)),
     }
 }
@@ -242,14 +242,14 @@ fn test_lock(site: &Site) -> Result<()> {
     match lock::open(&site.deploy, creates) {
         Ok(_) => Ok(()),
         Err(error) if is_missing(&error) && !site.deploy.is_missing() => {
-            diagnosis::try_to_write(site, Folder::Deploy, |_| Ok(()))
+            diagnosis::try_to_write(site, Directory::Deploy, |_| Ok(()))
         }
         Err(error) => {
-            diagnosis::refuse(site, Folder::Deploy)?;
+            diagnosis::refuse(site, Directory::Deploy)?;
             if !is_missing(&error) {
                 return Err(error).cannot(site.deploy.doing("write", layout::LOCK));
             }
-            diagnosis::try_to_write(site, Folder::Deploy, |_| Ok(()))
+            diagnosis::try_to_write(site, Directory::Deploy, |_| Ok(()))
         }
     }
 }

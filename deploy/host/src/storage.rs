@@ -39,13 +39,13 @@ pub(crate) fn holder<'a>(path: &Path, mounts: &'a [Mount<'a>]) -> Option<&'a Mou
     above.max_by_key(|mount| mount.place.components().count())
 }
 
-/// Returns why the files in `folder` could be lost even on a healthy host.
-pub(crate) fn volatile(folder: &Path) -> Option<Volatile> {
+/// Returns why the files in `directory` could be lost even on a healthy host.
+pub(crate) fn volatile(directory: &Path) -> Option<Volatile> {
     let table = system_text("/proc/self/mounts");
     let mounts = mounts(&table);
     // A symlink to persistent storage can itself be on volatile storage.
-    let links = folder.ancestors().filter(|place| place.is_symlink()).filter_map(Path::parent);
-    links.chain([folder]).find_map(|place| why_volatile(&real_path(place), &mounts))
+    let links = directory.ancestors().filter(|place| place.is_symlink()).filter_map(Path::parent);
+    links.chain([directory]).find_map(|place| why_volatile(&real_path(place), &mounts))
 }
 
 /// Returns why a reboot or power failure can lose the files in `path`, or `None` if they are safe.
@@ -68,24 +68,24 @@ fn is_in_memory(mount: &Mount<'_>) -> bool {
     TYPES_IN_MEMORY.contains(&mount.kind) || DEVICES_IN_MEMORY.contains(&device)
 }
 
-/// Returns whether the file system of `folder` needs free space to overwrite a file.
-pub(crate) fn is_copy_on_write(folder: &Path) -> bool {
+/// Returns whether the file system of `directory` needs free space to overwrite a file.
+pub(crate) fn is_copy_on_write(directory: &Path) -> bool {
     let table = system_text("/proc/self/mounts");
     let mounts = mounts(&table);
-    holder(&real_path(folder), &mounts)
+    holder(&real_path(directory), &mounts)
         .is_some_and(|it| TYPES_WITH_COPY_ON_WRITE.contains(&it.kind))
 }
 
-/// Returns whether `folder` is on a disk that is listed neither in `/etc/fstab` nor in a mount
+/// Returns whether `directory` is on a disk that is listed neither in `/etc/fstab` nor in a mount
 /// unit.
-pub(crate) fn is_mounted_by_hand(folder: &Path) -> bool {
+pub(crate) fn is_mounted_by_hand(directory: &Path) -> bool {
     let files = fs::read_dir("/etc/systemd/system").into_iter().flatten().flatten();
     let units = files.map(|file| file.path()).filter(|it| it.extension() == Some("mount".as_ref()));
     let units = String::from_iter(units.map(|unit| system_text(unit) + "\n"));
     let (table, fstab) = (system_text("/proc/self/mounts"), system_text("/etc/fstab"));
     let mut at_boot = Vec::from_iter(mounts(&fstab).iter().map(|mount| mount.place));
     at_boot.extend(units.lines().filter_map(|line| line.strip_prefix("Where=")).map(Path::new));
-    is_unlisted(&real_path(folder), &mounts(&table), &at_boot)
+    is_unlisted(&real_path(directory), &mounts(&table), &at_boot)
 }
 
 /// Returns whether `path` is on a disk that would not be mounted at the next boot. `at_boot` lists
@@ -125,10 +125,10 @@ mod tests {
     }
 
     #[test]
-    fn link_in_a_temporary_folder_is_volatile_too() {
-        let folder = tempfile::tempdir_in("/tmp").unwrap();
-        std::os::unix::fs::symlink("/usr", folder.path().join("link")).unwrap();
-        assert!(volatile(&folder.path().join("link/paxos")).is_some());
+    fn symlink_in_a_temporary_directory_is_volatile() {
+        let directory = tempfile::tempdir_in("/tmp").unwrap();
+        std::os::unix::fs::symlink("/usr", directory.path().join("link")).unwrap();
+        assert!(volatile(&directory.path().join("link/paxos")).is_some());
     }
 
     #[test]

@@ -94,10 +94,10 @@ fn await_node(site: &Site, order: &Order) -> Result<Running> {
     loop {
         match latest {
             Some(Report { node: Some(node), .. }) if !node.is_ending => return Ok(node),
-            Some(Report { waits_for: Some(folder), .. }) => {
+            Some(Report { waits_for: Some(directory), .. }) => {
                 return fail(format!(
-                    "the host is waiting for the disk of {folder}, because that directory contains \
-                     no node data: mount the disk, then run this command again"
+                    "the host is waiting for the disk of {directory}, because that directory \
+                     contains no node data: mount the disk, then run this command again"
                 ));
             }
             // The previous process is still stopping, so reset the timeout.

@@ -489,13 +489,13 @@ impl Watcher {
     fn report(&self) -> Report {
         // The next start waits for this process to exit.
         let ending = self.formers.all().find(|node| node.kill_at.is_some());
-        let awaited_folder = self.data.as_ref().filter(|_| self.waits_for_disk_since.is_some());
+        let awaited_dir = self.data.as_ref().filter(|_| self.waits_for_disk_since.is_some());
         Report {
             node: self.node.as_ref().or(ending).map(Node::describe),
             formers: self.formers.all().map(Node::describe).collect(),
             can_start_beside: self.runs_gateway(),
             failed: self.failed.clone(),
-            waits_for: awaited_folder.map(|data| data.path.display().to_string()),
+            waits_for: awaited_dir.map(|data| data.path.display().to_string()),
         }
     }
 }

@@ -58,7 +58,7 @@ impl Carried {
     /// Extracts the node binary to the user's cache directory, unless an intact copy is already
     /// there.
     pub fn unpack(&self) -> Result<PathBuf> {
-        let cache = cache_folder().ok_or_else(|| {
+        let cache = cache_dir().ok_or_else(|| {
             Error::usage("cannot extract the node binary that is embedded in `paxosctl`")
                 .because("neither HOME nor XDG_CACHE_HOME is set")
                 .hint(
@@ -106,16 +106,17 @@ impl Carried {
 
 /// Removes cached binaries that have not been used for [`KEPT_UNUSED`]. Ignores errors.
 fn remove_unused(cache: &Path) {
-    for folder in fs::read_dir(cache).into_iter().flatten().flatten() {
-        let folder = folder.path();
-        let name = folder.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+    for directory in fs::read_dir(cache).into_iter().flatten().flatten() {
+        let directory = directory.path();
+        let name = directory.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         let is_release = digest::is_name(name);
         // An interrupted extraction leaves a directory without a binary. Use the directory's age in
         // that case.
-        let metadata = fs::metadata(folder.join("paxos-node")).or_else(|_| fs::metadata(&folder));
+        let metadata =
+            fs::metadata(directory.join("paxos-node")).or_else(|_| fs::metadata(&directory));
         let age = metadata.and_then(|file| file.modified()).map(|time| time.elapsed());
         if is_release && matches!(age, Ok(Ok(age)) if age > KEPT_UNUSED) {
-            let _ = fs::remove_dir_all(&folder);
+            let _ = fs::remove_dir_all(&directory);
         }
     }
 }
@@ -151,9 +152,10 @@ fn read_trailer(file: &File, end: u64) -> Option<(String, Carried)> {
     Some((name, Carried { arch, digest, bytes, release, commit, offset }))
 }
 
-fn cache_folder() -> Option<PathBuf> {
-    let folder = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
-    folder("XDG_CACHE_HOME").or_else(|| Some(folder("HOME")?.join(".cache")))
+fn cache_dir() -> Option<PathBuf> {
+    let directory =
+        |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
+    directory("XDG_CACHE_HOME").or_else(|| Some(directory("HOME")?.join(".cache")))
 }
 
 #[cfg(test)]
@@ -163,54 +165,55 @@ mod tests {
     /// Creates a directory with a fake `paxosctl` that embeds the binary `node`. Returns the
     /// directory and the parsed trailer.
     fn packed(node: &[u8], digest: &str) -> (tempfile::TempDir, Carried) {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let trailer =
             format!("paxos-node x86_64 {digest} {} 0123456789ab 169ae893f0c1", node.len());
         let bytes = [b"\x7fELF paxosctl", node, format!("{trailer:<160}").as_bytes()].concat();
-        fs::write(folder.path().join("paxosctl"), bytes).unwrap();
-        let carried = builds_in(&open(&folder), NODE).pop().expect("a trailer");
-        (folder, carried)
+        fs::write(directory.path().join("paxosctl"), bytes).unwrap();
+        let carried = builds_in(&open(&directory), NODE).pop().expect("a trailer");
+        (directory, carried)
     }
 
-    fn open(folder: &tempfile::TempDir) -> File {
-        File::open(folder.path().join("paxosctl")).unwrap()
+    fn open(directory: &tempfile::TempDir) -> File {
+        File::open(directory.path().join("paxosctl")).unwrap()
     }
 
     #[test]
     fn carried_program_is_written_once_and_again_if_damaged() {
         let node = b"\x7fELF node\n\0\xff";
-        let (folder, carried) = packed(node, &digest::of_bytes(node));
+        let (directory, carried) = packed(node, &digest::of_bytes(node));
         assert_eq!((carried.bytes, &*carried.commit), (12, "169ae893f0c1"));
-        let path = folder.path().join("cache/paxos-node");
+        let path = directory.path().join("cache/paxos-node");
         for _ in 0..2 {
-            assert!(carried.write(open(&folder), &path).unwrap());
+            assert!(carried.write(open(&directory), &path).unwrap());
             assert_eq!(fs::read(&path).unwrap(), node);
             fs::write(&path, "changed").unwrap();
         }
-        assert_eq!(fs::read_dir(folder.path().join("cache")).unwrap().count(), 1);
+        assert_eq!(fs::read_dir(directory.path().join("cache")).unwrap().count(), 1);
     }
 
     #[test]
     fn builds_for_all_processors_are_found_among_other_programs() {
-        let (folder, node) = packed(b"node", &digest::of_bytes(b"node"));
-        let mut file = File::options().append(true).open(folder.path().join("paxosctl")).unwrap();
+        let (directory, node) = packed(b"node", &digest::of_bytes(b"node"));
+        let mut file =
+            File::options().append(true).open(directory.path().join("paxosctl")).unwrap();
         for name in ["paxos-host", NODE] {
             let trailer =
                 format!("{name} aarch64 {} 2 0123456789ab unknown", digest::of_bytes(b"hi"));
             io::Write::write_all(&mut file, format!("hi{trailer:<160}").as_bytes()).unwrap();
         }
-        let [arm, intel] = builds_in(&open(&folder), NODE).try_into().unwrap();
+        let [arm, intel] = builds_in(&open(&directory), NODE).try_into().unwrap();
         assert_eq!((&*arm.arch, arm.bytes), ("aarch64", 2));
         assert_eq!(intel, node);
-        assert_eq!(builds_in(&open(&folder), "other"), []);
+        assert_eq!(builds_in(&open(&directory), "other"), []);
     }
 
     #[test]
     fn a_damaged_program_is_not_written() {
-        let (folder, carried) = packed(b"damaged", &digest::of_bytes(b"intact"));
-        let path = folder.path().join("cache/paxos-node");
-        assert!(!carried.write(open(&folder), &path).unwrap());
-        assert_eq!(fs::read_dir(folder.path().join("cache")).unwrap().count(), 0);
+        let (directory, carried) = packed(b"damaged", &digest::of_bytes(b"intact"));
+        let path = directory.path().join("cache/paxos-node");
+        assert!(!carried.write(open(&directory), &path).unwrap());
+        assert_eq!(fs::read_dir(directory.path().join("cache")).unwrap().count(), 0);
     }
 
     #[test]

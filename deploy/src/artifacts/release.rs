@@ -174,8 +174,8 @@ mod tests {
 
     #[test]
     fn only_linux_programs_are_accepted_as_releases() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("paxos-node");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("paxos-node");
         let missing = read(&path, "a hint").unwrap_err();
         assert_eq!(missing.hints, ["a hint".into()]);
         std::fs::write(&path, "#!/bin/sh\necho this is a script\n").unwrap();

@@ -221,13 +221,13 @@ impl Facts {
     }
 
     /// Describes each of the host's directories that can lose files even without a disk failure.
-    pub(crate) fn volatile_folders(&self, host: &hosts::Host) -> Vec<String> {
-        let folders = [
+    pub(crate) fn volatile_dirs(&self, host: &hosts::Host) -> Vec<String> {
+        let directories = [
             ("data_dir", &host.data_dir, self.volatile_data_dir),
             ("deploy_dir", &host.deploy_dir, self.volatile_deploy_dir),
         ];
         let mut found = Vec::new();
-        for (key, path, volatile) in folders {
+        for (key, path, volatile) in directories {
             let why = match volatile {
                 Some(Volatile::InMemory) => "is in memory, so a reboot deletes its files",
                 Some(Volatile::NeverSynced) => {
@@ -414,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn name_of_a_release_leads_to_no_other_folder() {
+    fn release_name_cannot_escape_its_directory() {
         for place in [
             "/current/release",
             "/current/settings",

@@ -113,7 +113,7 @@ mod tests {
         let ports = "client_port = 8379\npeer_port = 8380\nhttp_port = 8381\n";
         let same = ["b1 net:1 mnt:1", "b1 net:1 mnt:1"];
         check(ports, same, Some("directory /opt/paxos"));
-        let folders = "deploy_dir = \"/opt/two\"\ndata_dir = \"/var/lib/two\"\n";
-        check(&format!("{ports}{folders}"), same, None);
+        let directories = "deploy_dir = \"/opt/two\"\ndata_dir = \"/var/lib/two\"\n";
+        check(&format!("{ports}{directories}"), same, None);
     }
 }

@@ -9,7 +9,7 @@ use api::messages::{Command, Message, Verb, message};
 use api::start_error::{Reason, StartError};
 use hosts::Host;
 use paxos_host::layout;
-use paxos_host::protocol::{Cause, Folder, NODE_ACCOUNT, Trouble, Volume};
+use paxos_host::protocol::{Cause, Directory, NODE_ACCOUNT, Trouble, Volume};
 
 use crate::error::{Error, Kind};
 use crate::learn::facts::{Data, Facts};
@@ -220,7 +220,7 @@ fn of_location(facts: &Facts) -> Option<StartFailure> {
 /// its files.
 fn of_owner(facts: &Facts) -> Option<StartFailure> {
     let is_about_owner = |trouble: &Trouble| {
-        trouble.folder == Folder::Data
+        trouble.directory == Directory::Data
             && matches!(trouble.cause, Cause::DataOfOtherAccount | Cause::Unwritable)
     };
     let is_usable = facts.identity().is_some() && facts.start_error.is_none();

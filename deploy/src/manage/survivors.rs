@@ -81,14 +81,14 @@ pub async fn merge(
 ) -> Result<(Copied, Merged)> {
     let newest = found.iter().max_by_key(|(_, survey)| (survey.snapshot_below, survey.last_slot));
     let (base, survey) = newest.expect("the caller found at least one disk with data");
-    base.ask("create a temporary directory", ClearRecovery { keeps_folder: true }).await?;
+    base.ask("create a temporary directory", ClearRecovery { keeps_dir: true }).await?;
     let merged = merge_on((base, survey), found, local, out, progress).await;
     // The directory holds client data, so remove it even after an error.
     if let Err(error) =
-        base.ask("remove the temporary directory", ClearRecovery { keeps_folder: false }).await
+        base.ask("remove the temporary directory", ClearRecovery { keeps_dir: false }).await
     {
-        let folder = base.host.data_dir.join(layout::RECOVERY).display().to_string();
-        let text = format!("delete {folder} manually, because it holds client data: {error}");
+        let directory = base.host.data_dir.join(layout::RECOVERY).display().to_string();
+        let text = format!("delete {directory} manually, because it holds client data: {error}");
         progress.step(&base.host.name, text);
     }
     merged

@@ -286,7 +286,7 @@ pub(super) fn plan(
         let is_member = membership_of(host.id, facts) == Membership::Member;
         let is_selected = is_member && selected.iter().any(|other| other.id == host.id);
         let steps = if is_selected {
-            preconditions::usable_folders(&[host], facts).map_err(|error| {
+            preconditions::usable_dirs(&[host], facts).map_err(|error| {
                 error.and_hint("to start the other nodes now, select them with `-n`")
             })?;
             steps(host, found).map_err(|error| lost_cluster::explain(error, inventory, facts))?

@@ -20,8 +20,8 @@ use hosts::Host;
 use serde::Serialize;
 
 use super::preconditions::{
-    OTHER_FOLDER, TRY_LATER, free_id, move_data_away, repair_of_empty_disk, separate_machines,
-    unknown_files, usable_folders,
+    OTHER_DIR_HINT, TRY_LATER, free_id, move_data_away, repair_of_empty_disk, separate_machines,
+    unknown_files, usable_dirs,
 };
 use super::up::{Cluster, host_plan, lacks_copy};
 use super::{
@@ -290,7 +290,7 @@ impl<'a> MembershipPlanner<'a> {
             .ok_or_else(|| self.error(Kind::Ssh, &host.name, "the host is unreachable over ssh"))?;
         let is_member = self.live.member(host.id).is_some();
         separate_machines(self.desired.inventory, self.facts)?;
-        usable_folders(&[host], self.facts)?;
+        usable_dirs(&[host], self.facts)?;
         self.refuse_spent_id(host)?;
         self.refuse_data(host, facts, is_member)?;
         let former_pid = self.former_process(host, facts)?;
@@ -392,14 +392,14 @@ impl<'a> MembershipPlanner<'a> {
                 let is_ours = identity.cluster_uuid == *uuid;
                 let hint = match self.live.member(identity.id).filter(|_| is_ours) {
                     Some(former) => format!(
-                        "this data belongs to {0}, a member of this cluster: {OTHER_FOLDER}. To \
+                        "this data belongs to {0}, a member of this cluster: {OTHER_DIR_HINT}. To \
                          replace {0} with the new node, first run `paxosctl member remove {0}`",
                         former.name
                     ),
                     None if is_ours && self.live.removed.contains(&identity.id) => {
                         move_data_away(host)
                     }
-                    None => OTHER_FOLDER.to_owned(),
+                    None => OTHER_DIR_HINT.to_owned(),
                 };
                 let found = identity.id;
                 let cause = format!(
@@ -409,12 +409,12 @@ impl<'a> MembershipPlanner<'a> {
             }
             (Data::Identity(Identity { cluster_uuid, .. }), _) if cluster_uuid != uuid => (
                 format!("{data_dir} belongs to cluster {cluster_uuid}, but this is cluster {uuid}"),
-                OTHER_FOLDER.to_owned(),
+                OTHER_DIR_HINT.to_owned(),
             ),
             (Data::Blank | Data::Identity(_), _) => return Ok(()),
             (Data::Unread { files }, _) => (unknown_files(*files, host), move_data_away(host)),
             (Data::NotNow { why }, _) => (why.clone(), TRY_LATER.to_owned()),
-            (Data::Broken { said }, _) => (said.clone(), OTHER_FOLDER.to_owned()),
+            (Data::Broken { said }, _) => (said.clone(), OTHER_DIR_HINT.to_owned()),
         };
         Err(self.error(Kind::Guard, name, cause).hint(hint))
     }

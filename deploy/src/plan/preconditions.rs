@@ -30,7 +30,7 @@ pub(super) fn separate_machines(inventory: &Inventory, facts: &AllFacts) -> Resu
 
 /// Fails if a node is down and a disk that holds its directories is unusable, for example because
 /// it is mounted read-only.
-pub(super) fn usable_folders(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
+pub(super) fn usable_dirs(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
     for host in hosts {
         let Some(found) = facts.get(&host.id).filter(|facts| facts.process.is_none()) else {
             continue;
@@ -169,7 +169,8 @@ pub(super) const TRY_LATER: &str = "nothing was changed. Another command may be 
      finished";
 
 /// The hint for data that may belong to another node and must stay where it is.
-pub(super) const OTHER_FOLDER: &str = "choose a different data_dir for this node in the inventory";
+pub(super) const OTHER_DIR_HINT: &str =
+    "choose a different data_dir for this node in the inventory";
 
 /// The hint for files that no node needs. Never use it for a member's data.
 pub(super) fn move_data_away(host: &Host) -> String {
@@ -209,7 +210,7 @@ pub(super) fn own_data(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
              both are on one machine",
             swapped_with.name, host.name
         ),
-        (true, None) => OTHER_FOLDER.to_owned(),
+        (true, None) => OTHER_DIR_HINT.to_owned(),
         // This host was formatted for another node because of a wrong address in the inventory.
         (false, _) => "no node of this cluster has started yet, so no data can be lost. Run \
                        `paxosctl destroy` to remove what the interrupted `up` left behind, then \
@@ -241,7 +242,7 @@ pub(super) fn one_cluster(hosts: &[&Host], facts: &AllFacts) -> Result<Option<St
             "the data belongs to cluster {}, but the data of {} belongs to cluster {cluster_uuid}",
             identity.cluster_uuid, host.name
         );
-        return Err(unusable(other, cause).hint(OTHER_FOLDER));
+        return Err(unusable(other, cause).hint(OTHER_DIR_HINT));
     }
     let proves_ownership = |facts: &Facts| {
         let is_installed =
@@ -259,7 +260,7 @@ pub(super) fn one_cluster(hosts: &[&Host], facts: &AllFacts) -> Result<Option<St
     Err(unusable(host, cause).hint(format!(
         "if this data belongs to {name}, confirm it with `paxosctl exec -n {name} -- 'mkdir -p \
          {deploy_dir} && touch {deploy_dir}/inventory.toml'`, with sudo if your login needs it. \
-         Then run the command again. Otherwise, {OTHER_FOLDER}"
+         Then run the command again. Otherwise, {OTHER_DIR_HINT}"
     )))
 }
 

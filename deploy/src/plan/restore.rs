@@ -73,9 +73,9 @@ pub fn restore(
         // True if an interrupted run already copied the same backup.
         let has_backup = found.backup == Some(file.name());
         if set_aside && (has_node_state || has_leftovers) {
-            if let Some(folder) = &found.data_left_in {
+            if let Some(directory) = &found.data_left_in {
                 let name = &host.name;
-                notes.push(message!("the old data of {name} stays in {folder}").about(name));
+                notes.push(message!("the old data of {name} stays in {directory}").about(name));
             }
             set_aside_ids.push(host.id);
             *found = without_data(found);
@@ -215,8 +215,8 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
         if is_prepared(found) {
             continue;
         }
-        if let Some(folder) = &found.data_left_in {
-            let cause = format!("its data is in {folder}, not in {}", host.data_dir.display());
+        if let Some(directory) = &found.data_left_in {
+            let cause = format!("its data is in {directory}, not in {}", host.data_dir.display());
             return Err(refused(&cause).hint(
                 "nothing was changed. Restore this host's previous data_dir in the inventory, then \
                  run `paxosctl recover` again",

@@ -195,10 +195,10 @@ fn storage_risks(inventory: &Inventory, plan: &HostPlan, facts: &AllFacts) -> Ve
     } else {
         return Vec::new();
     };
-    let risk = |folder| {
-        RiskKind::VolatileStorage.risk(format!("{verb} {}, whose {folder}", host.name), remedy)
+    let risk = |directory| {
+        RiskKind::VolatileStorage.risk(format!("{verb} {}, whose {directory}", host.name), remedy)
     };
-    found.volatile_folders(host).into_iter().map(risk).collect()
+    found.volatile_dirs(host).into_iter().map(risk).collect()
 }
 
 /// Returns the risks of the release and settings that the plan installs on one host.

@@ -26,7 +26,7 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
     let is_member = |host: &Host| membership_of(host.id, facts) == Membership::Member;
     let members: Vec<&Host> = inventory.hosts.iter().filter(|host| is_member(host)).collect();
     preconditions::separate_machines(inventory, facts)?;
-    preconditions::usable_folders(&members, facts)?;
+    preconditions::usable_dirs(&members, facts)?;
     preconditions::no_unfinished_wipe(inventory, facts)?;
     preconditions::no_unfinished_restore(inventory, facts)?;
     preconditions::all_hosts_for_new_cluster(inventory, facts)?;

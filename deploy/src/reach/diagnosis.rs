@@ -6,7 +6,7 @@ use std::path::Path;
 use api::format::harmless;
 use api::messages::{Message, Verb, message};
 use hosts::Host;
-use paxos_host::protocol::{Cause, Folder, NODE_ACCOUNT, Trouble};
+use paxos_host::protocol::{Cause, Directory, NODE_ACCOUNT, Trouble};
 
 use crate::error::{Error, Kind};
 
@@ -14,20 +14,21 @@ use crate::error::{Error, Kind};
 pub struct Diagnosis {
     /// The name of the host.
     name: String,
-    folder: String,
+    directory: String,
     pub cause: String,
     pub remedy: Message,
 }
 
 pub fn of(host: &Host, trouble: &Trouble) -> Diagnosis {
-    let folder = if trouble.folder == Folder::Deploy { &host.deploy_dir } else { &host.data_dir };
-    explain(&host.name, folder, trouble)
+    let directory =
+        if trouble.directory == Directory::Deploy { &host.deploy_dir } else { &host.data_dir };
+    explain(&host.name, directory, trouble)
 }
 
 /// Returns the cause of a directory problem and how to fix it. `name` is the host's name, and
 /// `path` is the directory as specified in the inventory.
 pub(crate) fn explain(name: &str, path: &Path, trouble: &Trouble) -> Diagnosis {
-    let (folder, place) =
+    let (directory, place) =
         (path.display().to_string(), harmless(&format!("{:.200}", trouble.place)));
     // A host must not be able to influence a command that root will run, so a suggested command
     // names only the configured directory or one of its ancestors.
@@ -37,11 +38,13 @@ pub(crate) fn explain(name: &str, path: &Path, trouble: &Trouble) -> Diagnosis {
     let or_move = ", or choose another directory in the inventory";
     let (cause, remedy) = match trouble.cause {
         Cause::Unmounted => (
-            format!("the disk for {folder} is not mounted at {place}, where /etc/fstab expects it"),
+            format!(
+                "the disk for {directory} is not mounted at {place}, where /etc/fstab expects it"
+            ),
             as_root("mount -a".to_owned()),
         ),
         Cause::ReadOnly => (
-            format!("{folder} is read-only: {place} is mounted with the option `ro`"),
+            format!("{directory} is read-only: {place} is mounted with the option `ro`"),
             message!(
                 as_root(format!("mount -o remount,rw {safe_place}")),
                 ". If `dmesg` shows disk errors, the kernel remounted the disk read-only: replace \
@@ -50,7 +53,7 @@ pub(crate) fn explain(name: &str, path: &Path, trouble: &Trouble) -> Diagnosis {
         ),
         Cause::NoExec => (
             format!(
-                "binaries in {folder} cannot be executed: {place} is mounted with the option \
+                "binaries in {directory} cannot be executed: {place} is mounted with the option \
                  `noexec`"
             ),
             as_root(format!("mount -o remount,exec {safe_place}"))
@@ -60,14 +63,14 @@ pub(crate) fn explain(name: &str, path: &Path, trouble: &Trouble) -> Diagnosis {
         Cause::Open => (
             format!(
                 "accounts other than root can write to {place}, so they could replace the files in \
-                 {folder}"
+                 {directory}"
             ),
             as_root(format!("chmod go-w {safe_place}")).and(or_move),
         ),
         Cause::Foreign => (
             format!(
                 "{place} is owned by an account other than root, which could replace the files in \
-                 {folder}"
+                 {directory}"
             ),
             message!(
                 "check its files, then ",
@@ -78,20 +81,20 @@ pub(crate) fn explain(name: &str, path: &Path, trouble: &Trouble) -> Diagnosis {
         Cause::Closed => (
             format!(
                 "the account {NODE_ACCOUNT} has no permission to enter {place}, so it cannot use \
-                 {folder}"
+                 {directory}"
             ),
             as_root(format!("chmod o+x {safe_place}")).and(or_move),
         ),
         Cause::DataOfOtherAccount => (
-            format!("{folder} is in use, but is not owned by the account {NODE_ACCOUNT}"),
+            format!("{directory} is in use, but is not owned by the account {NODE_ACCOUNT}"),
             message!(
                 "if it holds the data of {name}, ",
-                as_root(format!("chown -hR {NODE_ACCOUNT}: {folder}")),
+                as_root(format!("chown -hR {NODE_ACCOUNT}: {directory}")),
                 ". Otherwise, choose another data_dir in the inventory"
             ),
         ),
         Cause::NotOfLogin => (
-            format!("{folder} is not owned by the ssh user, and that user is not using sudo"),
+            format!("{directory} is not owned by the ssh user, and that user is not using sudo"),
             message!(
                 "log in as its owner or as root, or enable `ssh.sudo` in the inventory{or_move}"
             ),
@@ -100,7 +103,7 @@ pub(crate) fn explain(name: &str, path: &Path, trouble: &Trouble) -> Diagnosis {
             format!("the account that runs {name} has no permission to write to {place}"),
             message!("fix its permissions, or prepare the host with ", Verb::Bootstrap.on(name)),
         ),
-        Cause::NotAFolder => {
+        Cause::NotADirectory => {
             (format!("{place} is a file or a broken symlink"), message!("remove it{or_move}"))
         }
         Cause::NoSpace => (
@@ -116,7 +119,7 @@ pub(crate) fn explain(name: &str, path: &Path, trouble: &Trouble) -> Diagnosis {
             message!("run `lsattr -d {safe_place}` to see whether the directory is immutable"),
         ),
     };
-    Diagnosis { name: name.to_owned(), folder, cause, remedy }
+    Diagnosis { name: name.to_owned(), directory, cause, remedy }
 }
 
 /// Returns whether this problem prevents a stopped node from starting. The other problems only
@@ -146,7 +149,7 @@ pub(crate) fn allow_services(host: &Host) -> Message {
 
 impl Diagnosis {
     pub(crate) fn refusal(self) -> Error {
-        Error::new(Kind::Remote, format!("cannot use {}", self.folder))
+        Error::new(Kind::Remote, format!("cannot use {}", self.directory))
             .on(self.name)
             .because(self.cause)
             .hint(self.remedy.and("; nothing was changed"))
@@ -163,10 +166,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn remedy_names_only_the_folders_of_the_inventory() {
+    fn remedy_names_only_directories_from_the_inventory() {
         let remedy = |place: &str| {
-            let trouble =
-                Trouble { folder: Folder::Deploy, place: place.to_owned(), cause: Cause::Open };
+            let trouble = Trouble {
+                directory: Directory::Deploy,
+                place: place.to_owned(),
+                cause: Cause::Open,
+            };
             explain("n1", Path::new("/opt/paxos"), &trouble).remedy.to_string()
         };
         assert!(remedy("/opt").contains("`chmod go-w /opt`"));

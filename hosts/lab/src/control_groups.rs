@@ -14,8 +14,8 @@ pub(crate) fn remove(host: &str) -> Result<(), LabError> {
     let mounts = fs::read_to_string("/proc/mounts").unwrap_or_default();
     for mount in mounts.lines() {
         let words: Vec<&str> = mount.split(' ').collect();
-        if let [_, folder, "cgroup" | "cgroup2", ..] = words[..] {
-            let group = PathBuf::from(folder).join(host);
+        if let [_, directory, "cgroup" | "cgroup2", ..] = words[..] {
+            let group = PathBuf::from(directory).join(host);
             while let Err(error) = remove_group(&group) {
                 if error.kind() == std::io::ErrorKind::NotFound {
                     break;

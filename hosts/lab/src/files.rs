@@ -67,8 +67,8 @@ pub(crate) fn write_ssh_files(lab: &Lab) -> Result<(), LabError> {
         lab.known_hosts().display(),
         network::switch_of(lab.index)
     );
-    for Machine { name, address, folder, .. } in lab.machines() {
-        let key = read(&folder.join("etc/ssh_host_ed25519_key.pub"))?;
+    for Machine { name, address, dir, .. } in lab.machines() {
+        let key = read(&dir.join("etc/ssh_host_ed25519_key.pub"))?;
         let key: Vec<&str> = key.split_whitespace().take(2).collect();
         let _ = writeln!(known_hosts, "{address} {}", key.join(" "));
         let _ = write!(ssh_config, "Host {name}\n    HostName {address}\n");

@@ -77,7 +77,7 @@ struct Machine {
     number: usize,
     name: String,
     address: Ipv4Addr,
-    folder: PathBuf,
+    dir: PathBuf,
     namespace: String,
 }
 
@@ -96,7 +96,8 @@ pub struct Removed {
     pub hosts: usize,
     pub processes: usize,
     pub network: bool,
-    pub folder: bool,
+    #[serde(rename = "folder")]
+    pub dir: bool,
 }
 
 impl Lab {
@@ -119,7 +120,7 @@ impl Lab {
             return Err(LabError::new(message));
         }
         let _lock = tools::lock()?;
-        let (name, dir) = (&settings.name, folder(&settings.dir, &settings.name)?);
+        let (name, dir) = (&settings.name, directory(&settings.dir, &settings.name)?);
         let former = files::read_marker(&dir)?;
         if let Some(Lab { hosts, systemd, .. }) = former {
             let refused = |message: String| {
@@ -175,7 +176,7 @@ impl Lab {
             homes.push(owned.dir);
         }
         for home in homes {
-            removed.folder |= files::remove(&home, name)?;
+            removed.dir |= files::remove(&home, name)?;
         }
         Ok(removed)
     }
@@ -276,7 +277,7 @@ impl Lab {
             Machine {
                 number,
                 address: Ipv4Addr::new(10, 231, self.index, last),
-                folder: self.dir.join("hosts").join(&name),
+                dir: self.dir.join("hosts").join(&name),
                 namespace: format!("{}-{name}", network::switch_of(self.index)),
                 name,
             }
@@ -286,7 +287,7 @@ impl Lab {
 }
 
 /// Returns the absolute path of a lab's directory, which need not exist yet.
-fn folder(dir: &Path, name: &str) -> Result<PathBuf, LabError> {
+fn directory(dir: &Path, name: &str) -> Result<PathBuf, LabError> {
     let absolute = std::path::absolute(dir).attempt(|| format!("resolve {}", dir.display()))?;
     // Resolve symlinks, so that later calls get the same path.
     let absolute = match fs::canonicalize(&absolute) {

@@ -86,39 +86,39 @@ const DISK: [(&str, u32); 7] = [
 impl Machine {
     /// Creates this host's directory. Preserves an existing disk or key.
     pub(crate) fn make(&self, lab: &Lab) -> Result<(), LabError> {
-        for (folder, mode) in DISK {
-            make_folder(&self.folder.join("disk").join(folder), mode)?;
+        for (directory, mode) in DISK {
+            make_dir(&self.dir.join("disk").join(directory), mode)?;
         }
-        let etc = self.folder.join("etc");
-        make_folder(&etc, 0o755)?;
-        make_folder(&self.folder.join("disk/root/.ssh"), 0o700)?;
+        let etc = self.dir.join("etc");
+        make_dir(&etc, 0o755)?;
+        make_dir(&self.dir.join("disk/root/.ssh"), 0o700)?;
         make_key(&etc.join("ssh_host_ed25519_key"), &self.name)?;
         let operator = lab.identity_file().with_extension("pub");
-        let authorized = self.folder.join("disk/root/.ssh/authorized_keys");
+        let authorized = self.dir.join("disk/root/.ssh/authorized_keys");
         fs::copy(&operator, &authorized).attempt(|| format!("write {}", authorized.display()))?;
         write(&etc.join("sshd_config"), SSHD_CONFIG)?;
         write(&etc.join("hostname"), &format!("{}\n", self.name))?;
         let line = |host: Machine| format!("{} {}\n", host.address, host.name);
         let hosts: String = lab.machines().into_iter().map(line).collect();
         write(&etc.join("hosts"), &format!("127.0.0.1 localhost\n{hosts}"))?;
-        make_accounts(&self.folder)?;
+        make_accounts(&self.dir)?;
         if !etc.join("machine-id").exists() {
             let id = read(Path::new("/proc/sys/kernel/random/uuid"))?;
             write(&etc.join("machine-id"), &id.replace('-', ""))?;
         }
-        make_folder(&self.folder.join("bin"), 0o755)?;
-        make_folder(&self.folder.join("cron"), 0o1777)?;
+        make_dir(&self.dir.join("bin"), 0o755)?;
+        make_dir(&self.dir.join("cron"), 0o1777)?;
         for (name, text) in [("cron", CRON), ("crontab", CRONTAB), ("reboot", REBOOT)] {
-            let path = self.folder.join("bin").join(name);
+            let path = self.dir.join("bin").join(name);
             write(&path, text)?;
             let mode = fs::Permissions::from_mode(0o755);
             fs::set_permissions(&path, mode).attempt(|| format!("write {}", path.display()))?;
         }
         if lab.systemd {
-            make_systemd(&self.folder)?;
+            make_systemd(&self.dir)?;
         }
-        write(&self.folder.join("power.sh"), POWER)?;
-        write(&self.folder.join("boot.sh"), BOOT)
+        write(&self.dir.join("power.sh"), POWER)?;
+        write(&self.dir.join("boot.sh"), BOOT)
     }
 
     /// Starts this host's init process, detached from the calling process, unless it is already
@@ -136,10 +136,10 @@ impl Machine {
         let sshd = find("sshd").expect("`requirements` found sshd");
         let status = tool("setsid")
             .args(["--fork", "ip", "netns", "exec", namespace, "/bin/sh"])
-            .args([&self.folder.join("power.sh"), &self.folder])
+            .args([&self.dir.join("power.sh"), &self.dir])
             .args(["unshare", "--mount", "--uts", "--pid", "--fork", "--kill-child", "/bin/sh"])
-            .arg(self.folder.join("boot.sh"))
-            .arg(&self.folder)
+            .arg(self.dir.join("boot.sh"))
+            .arg(&self.dir)
             .arg(name)
             .arg(sshd)
             .args(systemd.then_some(namespace))
@@ -215,15 +215,15 @@ impl Machine {
     }
 
     fn console(&self) -> PathBuf {
-        self.folder.join("console.log")
+        self.dir.join("console.log")
     }
 }
 
 /// Writes the systemd units. Keeps units that a user has added.
-fn make_systemd(host_folder: &Path) -> Result<(), LabError> {
-    write(&host_folder.join("systemd.sh"), SYSTEMD)?;
-    let units = host_folder.join("units");
-    make_folder(&units.join("multi-user.target.wants"), 0o755)?;
+fn make_systemd(host_dir: &Path) -> Result<(), LabError> {
+    write(&host_dir.join("systemd.sh"), SYSTEMD)?;
+    let units = host_dir.join("units");
+    make_dir(&units.join("multi-user.target.wants"), 0o755)?;
     write(&units.join("sshd.service"), SSHD_UNIT)?;
     write(&units.join("cron.service"), CRON_UNIT)?;
     let links = MASKED.iter().map(|unit| ("/dev/null", units.join(unit)));
@@ -241,9 +241,9 @@ fn make_systemd(host_folder: &Path) -> Result<(), LabError> {
 
 /// Writes a test host's account files and creates the home directories of [`ACCOUNTS`]. The
 /// `shadow` file hides the real machine's password hashes.
-fn make_accounts(host_folder: &Path) -> Result<(), LabError> {
-    let etc = host_folder.join("etc");
-    let operator = host_folder.join("disk/root/.ssh/authorized_keys");
+fn make_accounts(host_dir: &Path) -> Result<(), LabError> {
+    let etc = host_dir.join("etc");
+    let operator = host_dir.join("disk/root/.ssh/authorized_keys");
     let mut passwd = without_lab_accounts(&read(Path::new("/etc/passwd"))?);
     let mut group = without_lab_accounts(&read(Path::new("/etc/group"))?);
     let mut shadow = "root:*:20000:0:99999:7:::\n".to_owned();
@@ -251,16 +251,16 @@ fn make_accounts(host_folder: &Path) -> Result<(), LabError> {
         passwd += &format!("{name}:x:{id}:{id}::/home/{name}:/bin/sh\n");
         group += &format!("{name}:x:{id}:\n");
         shadow += &format!("{name}:{password_hash}:20000:0:99999:7:::\n");
-        let home = host_folder.join("disk/home").join(name);
+        let home = host_dir.join("disk/home").join(name);
         // Never touch a home directory once the account owns it, because it may contain symlinks.
         if home.metadata().is_ok_and(|home| home.uid() == id) {
             continue;
         }
-        make_folder(&home, 0o755)?;
+        make_dir(&home, 0o755)?;
         let mut owned = vec![home.clone()];
         if is_login {
             let (ssh, keys) = (home.join(".ssh"), home.join(".ssh/authorized_keys"));
-            make_folder(&ssh, 0o700)?;
+            make_dir(&ssh, 0o700)?;
             fs::copy(&operator, &keys).attempt(|| format!("write {}", keys.display()))?;
             owned.extend([ssh, keys]);
         }
@@ -310,7 +310,7 @@ fn last_lines(console: &Path) -> String {
     lines[lines.len().saturating_sub(5)..].join("\n")
 }
 
-fn make_folder(path: &Path, mode: u32) -> Result<(), LabError> {
+fn make_dir(path: &Path, mode: u32) -> Result<(), LabError> {
     let doing = || format!("create {}", path.display());
     fs::DirBuilder::new().recursive(true).mode(0o755).create(path).attempt(doing)?;
     fs::set_permissions(path, fs::Permissions::from_mode(mode)).attempt(doing)
@@ -331,8 +331,8 @@ mod tests {
             return eprintln!("skipped: this test needs root");
         }
         let path = |name: &str| host.path().join(name);
-        for folder in ["etc", "disk/root/.ssh", "victim"] {
-            make_folder(&path(folder), 0o700).unwrap();
+        for directory in ["etc", "disk/root/.ssh", "victim"] {
+            make_dir(&path(directory), 0o700).unwrap();
         }
         write(&path("disk/root/.ssh/authorized_keys"), "key").unwrap();
         make_accounts(host.path()).unwrap();

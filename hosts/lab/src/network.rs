@@ -130,11 +130,11 @@ pub(crate) fn labs() -> Result<Vec<Owned>, LabError> {
 }
 
 /// Returns the names of a directory's entries, or an empty list if it does not exist.
-fn names_in(folder: &str) -> Result<Vec<String>, LabError> {
-    if !Path::new(folder).exists() {
+fn names_in(directory: &str) -> Result<Vec<String>, LabError> {
+    if !Path::new(directory).exists() {
         return Ok(Vec::new());
     }
-    let entries = fs::read_dir(folder).attempt(|| format!("read {folder}"))?;
+    let entries = fs::read_dir(directory).attempt(|| format!("read {directory}"))?;
     Ok(entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect())
 }
 

@@ -92,7 +92,7 @@ pub(crate) fn find(tool: &str) -> Option<PathBuf> {
     let system = ["/usr/local/sbin", "/usr/sbin", "/sbin", "/usr/bin", "/bin"];
     std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default())
         .chain(system.iter().map(PathBuf::from))
-        .map(|folder| folder.join(tool))
+        .map(|directory| directory.join(tool))
         .find(|file| file.is_file())
 }
 

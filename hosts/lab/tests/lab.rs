@@ -224,7 +224,7 @@ fn up_may_be_repeated_and_add_hosts_and_down_leaves_nothing() {
     assert_eq!(larger.host_names(), ["n1", "n2", "n3"]);
     assert!(!traces(lab).is_empty());
     let removed = Lab::down(dir, lab.name()).unwrap();
-    assert_eq!((removed.hosts, removed.network, removed.folder), (3, true, true));
+    assert_eq!((removed.hosts, removed.network, removed.dir), (3, true, true));
     assert!(removed.processes >= 3, "{removed:?}");
     assert_eq!(traces(lab), Vec::<String>::new());
     assert!(!lab.dir().exists());
@@ -261,7 +261,7 @@ fn concurrent_commands_on_one_lab_wait_for_each_other() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_lab_without_its_folder_is_still_taken_down() {
+fn down_removes_a_lab_whose_directory_is_missing() {
     let Some(throwaway) = Throwaway::up("lost", 1) else { return };
     std::fs::remove_dir_all(throwaway.lab.dir()).unwrap();
     assert!(Lab::down(Path::new("/nowhere"), throwaway.lab.name()).unwrap().network);

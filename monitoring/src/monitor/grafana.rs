@@ -55,28 +55,28 @@ const MESSAGE_CHARS_MAX: usize = 200;
 
 /// The directories of a Grafana installation.
 #[derive(Debug, PartialEq, Eq)]
-struct Folders {
+struct InstallDirs {
     /// Holds the default settings and the web assets.
     home: PathBuf,
     /// Need not exist before Grafana 13.2.
     bundled_plugins: PathBuf,
 }
 
-impl Folders {
-    fn of_this_machine() -> Folders {
-        Folders::find(Path::new("/"), monitor::find_program(PROGRAMS).as_deref())
+impl InstallDirs {
+    fn of_this_machine() -> InstallDirs {
+        InstallDirs::find(Path::new("/"), monitor::find_program(PROGRAMS).as_deref())
     }
 
     /// Returns the directories that belong to `program`, in the file system rooted at `root`.
-    fn find(root: &Path, program: Option<&Path>) -> Folders {
+    fn find(root: &Path, program: Option<&Path>) -> InstallDirs {
         let package_home = root.join("usr/share/grafana");
         let home = program.and_then(home_around).unwrap_or_else(|| package_home.clone());
         let shipped = home.join("data/plugins-bundled");
         // Some packages move the plugins to this directory during installation.
         let moved = root.join("var/lib/grafana/plugins-bundled");
-        let has_plugin = |folder: &Path| folder.join("prometheus/plugin.json").is_file();
+        let has_plugin = |directory: &Path| directory.join("prometheus/plugin.json").is_file();
         let is_moved = home == package_home && !has_plugin(&shipped) && has_plugin(&moved);
-        Folders { home, bundled_plugins: if is_moved { moved } else { shipped } }
+        InstallDirs { home, bundled_plugins: if is_moved { moved } else { shipped } }
     }
 }
 
@@ -90,11 +90,11 @@ fn home_around(program: &Path) -> Option<PathBuf> {
 
 /// Returns the files for the Grafana installed on this machine.
 pub(crate) fn files(dir: &Path, settings: &ProgramSettings) -> Vec<File> {
-    files_for(&Folders::of_this_machine(), dir, settings)
+    files_for(&InstallDirs::of_this_machine(), dir, settings)
 }
 
 /// Returns Grafana's files, with the real addresses and directories in place of the shipped ones.
-fn files_for(folders: &Folders, dir: &Path, settings: &ProgramSettings) -> Vec<File> {
+fn files_for(dirs: &InstallDirs, dir: &Path, settings: &ProgramSettings) -> Vec<File> {
     let (ip, port) = (settings.grafana.ip(), settings.grafana.port());
     let replacements = [
         ("http://127.0.0.1:9090", format!("http://{}", monitor::local(settings.prometheus))),
@@ -105,7 +105,7 @@ fn files_for(folders: &Folders, dir: &Path, settings: &ProgramSettings) -> Vec<F
         // defaults.
         (
             "bundled_plugins = data/plugins-bundled",
-            format!("bundled_plugins = {}", folders.bundled_plugins.display()),
+            format!("bundled_plugins = {}", dirs.bundled_plugins.display()),
         ),
         (
             "http_addr = 127.0.0.1\nhttp_port = 3000",
@@ -129,7 +129,7 @@ pub fn command(dir: &Path, settings: &ProgramSettings) -> CommandLine {
         programs: PROGRAMS,
         args: vec![
             "server".to_owned(),
-            format!("--homepath={}", Folders::of_this_machine().home.display()),
+            format!("--homepath={}", InstallDirs::of_this_machine().home.display()),
             format!("--config={}", dir.join("grafana/grafana.ini").display()),
         ],
         environment,

@@ -107,10 +107,11 @@ fn first_call_after_a_pause_suspects_no_other_node() {
 /// `ENTRIES` must list each of them.
 #[test]
 fn entries_list_all_functions_that_get_the_time() {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/src");
-    let rooms = std::fs::read_dir(format!("{folder}/replica")).expect("read the replica directory");
+    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/src");
+    let rooms =
+        std::fs::read_dir(format!("{directory}/replica")).expect("read the replica directory");
     let rooms = rooms.map(|entry| entry.expect("a file").path());
-    let files = rooms.chain([format!("{folder}/replica.rs").into()]);
+    let files = rooms.chain([format!("{directory}/replica.rs").into()]);
     let mut found = BTreeSet::new();
     for file in files {
         let text = std::fs::read_to_string(&file).expect("a source file");

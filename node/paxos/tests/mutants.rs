@@ -343,8 +343,8 @@ fn hunt_broken(broken: Broken) -> Catch {
 /// Runs the scripts whose names `is_wanted` accepts. Returns the scripts with a violation, and
 /// those whose output changed. Stops at the first violation unless `plays_all` is set.
 fn play_scripts(foul: Option<Foul>, plays_all: bool, is_wanted: impl Fn(&str) -> bool) -> Scripts {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts");
-    let mut recorded: Vec<(String, String)> = std::fs::read_dir(folder)
+    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts");
+    let mut recorded: Vec<(String, String)> = std::fs::read_dir(directory)
         .expect("read the scripts directory")
         .map(|entry| {
             let path = entry.expect("read a directory entry").path();

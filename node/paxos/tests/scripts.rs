@@ -20,8 +20,8 @@ fn every_schedule_has_a_script() {
 
 #[test]
 fn every_script_gives_its_recorded_output() {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts");
-    let mut paths: Vec<_> = std::fs::read_dir(folder)
+    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts");
+    let mut paths: Vec<_> = std::fs::read_dir(directory)
         .expect("read the scripts directory")
         .map(|entry| entry.expect("read a directory entry").path())
         .filter(|path| path.extension().is_some_and(|extension| extension == "txt"))

@@ -36,7 +36,7 @@ use gateway::{Options, Pages, Running, StartError, Update};
 use monitoring::http::server::Answer;
 use tokio::sync::watch;
 
-use self::siblings::{Folder, Offer, Ports, Report};
+use self::siblings::{DataDir, Offer, Ports, Report};
 use self::totals::Totals;
 use crate::service::{Service, listen_for_http};
 
@@ -46,7 +46,7 @@ const LAST_READING_WITHIN: Duration = Duration::from_secs(1);
 
 pub(crate) struct GatewayService {
     running: Running,
-    folder: Folder,
+    dir: DataDir,
     offer: watch::Sender<Offer>,
     /// The process whose ports this one shares, until that process starts draining or exits.
     predecessor: Option<u32>,
@@ -97,12 +97,11 @@ impl GatewayService {
         access: &Access,
     ) -> Result<GatewayService> {
         let Update { seeds, tls } = update_for(access)?;
-        let folder = Folder::open(&settings.data_dir)?;
+        let dir = DataDir::open(&settings.data_dir)?;
         let (mut ports, predecessor) = match open_ports(own.listen, settings.http) {
             Ok(ports) => (ports, None),
             Err(error) => {
-                let (ports, pid) =
-                    folder.copy_ports(own.listen, settings.http).await.ok_or(error)?;
+                let (ports, pid) = dir.copy_ports(own.listen, settings.http).await.ok_or(error)?;
                 tracing::info!("process {} shares the ports of process {pid}", std::process::id());
                 (ports, Some(pid))
             }
@@ -134,21 +133,14 @@ impl GatewayService {
             watch::channel(Offer { status: Status::default(), ports: Some(ports) });
         let pages = running.pages();
         // A gateway must be able to start on a full disk.
-        if let Err(error) = folder.serve(offered, move || pages("/metrics").body).await {
+        if let Err(error) = dir.serve(offered, move || pages("/metrics").body).await {
             tracing::warn!(
                 "cannot create a socket in data_dir: {error}; the next upgrade will require a \
                  restart"
             );
         }
         let totals = watch::Sender::new(Totals::default());
-        Ok(GatewayService {
-            running,
-            folder,
-            offer,
-            predecessor,
-            siblings: BTreeMap::new(),
-            totals,
-        })
+        Ok(GatewayService { running, dir, offer, predecessor, siblings: BTreeMap::new(), totals })
     }
 
     fn is_retired(&self) -> bool {
@@ -157,9 +149,9 @@ impl GatewayService {
 
     async fn read_siblings(&mut self) {
         let mut former = std::mem::take(&mut self.siblings);
-        for pid in self.folder.other_pids() {
+        for pid in self.dir.other_pids() {
             let before = former.remove(&pid).unwrap_or_default();
-            let report = match tokio::time::timeout(Self::LOOK_EVERY, self.folder.read(pid)).await {
+            let report = match tokio::time::timeout(Self::LOOK_EVERY, self.dir.read(pid)).await {
                 Ok(Ok(report)) => report,
                 Ok(Err(error)) if siblings::has_ended(&error) => continue,
                 _ => Report { is_stale: true, ..before.clone() },
@@ -232,7 +224,7 @@ impl Service for GatewayService {
             nodes: health.nodes,
             lossy_nodes: health.lossy_nodes,
             client_count: health.client_count,
-            can_share_ports: self.folder.has_own_socket(),
+            can_share_ports: self.dir.has_own_socket(),
             siblings: self.describe_siblings(),
             ..Status::default()
         })
@@ -277,7 +269,7 @@ impl Service for GatewayService {
             tokio::time::sleep(LAST_READING_WITHIN).await;
         }
         self.offer.send_modify(|offer| offer.ports = None);
-        self.folder.remove_socket(std::process::id());
+        self.dir.remove_socket(std::process::id());
         self.running.stop().map_err(|mistakes| {
             let texts = Vec::from_iter(mistakes.into_iter().map(|it| it.text)).join("; ");
             anyhow!("{texts}. `paxosctl up` sends the current members and their CA")

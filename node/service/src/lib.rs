@@ -134,7 +134,7 @@ impl Runner {
     /// Reads the status of one specific gateway process. While a deployment is unconfirmed, the
     /// predecessor still serves the HTTP port, and its response must not confirm the deployment.
     async fn read_status_of(&self, pid: u32) -> Result<Status> {
-        let status = match siblings::Folder::open(&self.settings.data_dir)?.read(pid).await {
+        let status = match siblings::DataDir::open(&self.settings.data_dir)?.read(pid).await {
             Ok(report) => report.status,
             Err(_) => self.read_status().await?,
         };

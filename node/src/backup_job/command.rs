@@ -146,15 +146,15 @@ mod tests {
     use super::*;
 
     fn send(words: &[&str], within: Duration) -> Result<(), Failure> {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("snapshot");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("snapshot");
         fs::write(&path, "0123456789").unwrap();
         let variables =
             [("KEY", "hunter2"), ("LONG", "hunter2-b"), ("URL", "rest:http://a:sesame@b")];
         let sender = Sender {
             words: words.iter().map(|word| (*word).to_owned()).collect(),
             environment: variables.map(|(name, value)| (name.into(), value.into())).into(),
-            home: folder.path().join("home"),
+            home: dir.path().join("home"),
             within,
         };
         sender.send(&File::open(path).unwrap(), 10)
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn command_gets_a_file_that_cannot_end_early_and_its_own_folders() {
+    fn command_gets_a_regular_file_on_stdin_and_private_directories() {
         let line = "test -f /dev/stdin && cat > $TMPDIR/copy && grep -x 0123456789 ~/tmp/copy";
         assert_eq!(script(line), Ok(()));
     }

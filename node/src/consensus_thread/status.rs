@@ -41,7 +41,7 @@ impl ConsensusThread {
         let peers = self.peer_statuses(now, chosen_slot);
         let highest_acked_slot = peers.iter().map(|peer| peer.acked_slot).max().unwrap_or(0);
         let has_lost_data =
-            disk::is_lost(&self.setup.config.data_dir) || !self.setup.scrubber.has_journal_folder();
+            disk::is_lost(&self.setup.config.data_dir) || !self.setup.scrubber.has_journal_dir();
         let can_accept_reason = self.cannot_accept_reason(now, has_lost_data);
         let ballot = replica.leading().unwrap_or_else(|| replica.promised());
         let Setup { config, identity, .. } = &self.setup;

@@ -19,7 +19,7 @@ const NAME_DIGITS: usize = 12;
 /// Identifies this build: a prefix of the binary's digest if `paxosctl` installed it, otherwise the
 /// git commit.
 pub static BUILD: LazyLock<String> = LazyLock::new(|| {
-    if DEPLOY_FOLDER.get().is_some() { RELEASE.clone() } else { crate::GIT_SHA.to_owned() }
+    if DEPLOY_DIR.get().is_some() { RELEASE.clone() } else { crate::GIT_SHA.to_owned() }
 });
 
 /// A prefix of this binary's digest. The first access reads the entire binary.
@@ -28,29 +28,29 @@ pub static RELEASE: LazyLock<String> = LazyLock::new(|| {
 });
 
 /// The deploy directory. Set only if `paxosctl` installed this node.
-static DEPLOY_FOLDER: OnceLock<PathBuf> = OnceLock::new();
+static DEPLOY_DIR: OnceLock<PathBuf> = OnceLock::new();
 static SETTINGS_FILE: OnceLock<PathBuf> = OnceLock::new();
-static DATA_FOLDER: OnceLock<PathBuf> = OnceLock::new();
+static DATA_DIR: OnceLock<PathBuf> = OnceLock::new();
 
 /// Detects whether `paxosctl` installed this node. Call this before the first use of [`BUILD`].
 /// Detection is based on the path of the settings file, because a modified binary can run from any
 /// directory.
 pub(crate) fn find_installation(config_path: &Path, data_dir: &Path) {
     SETTINGS_FILE.get_or_init(|| config_path.to_owned());
-    DATA_FOLDER.get_or_init(|| data_dir.to_owned());
-    if let Some(folder) = deploy_folder(config_path) {
-        DEPLOY_FOLDER.get_or_init(|| folder);
+    DATA_DIR.get_or_init(|| data_dir.to_owned());
+    if let Some(directory) = deploy_dir(config_path) {
+        DEPLOY_DIR.get_or_init(|| directory);
     }
 }
 
 /// Returns the deploy and data directories, if `paxosctl` installed this node.
-pub(crate) fn installed_folders() -> Option<(&'static Path, &'static Path)> {
-    Some((DEPLOY_FOLDER.get()?, DATA_FOLDER.get()?))
+pub(crate) fn installed_dirs() -> Option<(&'static Path, &'static Path)> {
+    Some((DEPLOY_DIR.get()?, DATA_DIR.get()?))
 }
 
-fn deploy_folder(config_path: &Path) -> Option<PathBuf> {
-    let folder = std::path::absolute(config_path).ok()?.with_file_name("");
-    folder.join("releases").exists().then_some(folder)
+fn deploy_dir(config_path: &Path) -> Option<PathBuf> {
+    let directory = std::path::absolute(config_path).ok()?.with_file_name("");
+    directory.join("releases").exists().then_some(directory)
 }
 
 fn release_name(program: &Path) -> Option<String> {
@@ -70,41 +70,43 @@ fn sha256(bytes: &mut dyn Read) -> std::io::Result<String> {
 
 /// Returns true if the installed release named [`BUILD`] is missing or contains a different binary.
 pub(crate) fn is_changed() -> bool {
-    DEPLOY_FOLDER.get().is_some_and(|folder| {
-        let installed = folder.join("releases").join(&*BUILD).join("paxos-node");
+    DEPLOY_DIR.get().is_some_and(|directory| {
+        let installed = directory.join("releases").join(&*BUILD).join("paxos-node");
         name_of_installed(&installed).as_ref() != Some(&*BUILD)
     })
 }
 
 /// Returns true if the installation is insecure, or if this node might not start after a reboot.
 pub(crate) fn needs_host_check() -> bool {
-    let (Some((folder, data_dir)), Some(settings)) = (installed_folders(), SETTINGS_FILE.get())
+    let (Some((directory, data_dir)), Some(settings)) = (installed_dirs(), SETTINGS_FILE.get())
     else {
         return false;
     };
-    has_open_folder(folder, data_dir)
+    has_insecure_dir(directory, data_dir)
         || !data_dir.exists()
-        || !has_boot_files(folder)
+        || !has_boot_files(directory)
         || NodeConfig::load(settings).is_err()
 }
 
 /// Returns whether `paxos-host`'s `state.json` is readable and the files it lists are unchanged.
-fn has_boot_files(folder: &Path) -> bool {
+fn has_boot_files(directory: &Path) -> bool {
     #[derive(Deserialize)]
     struct State {
         boot_files: BTreeMap<PathBuf, String>,
     }
-    let json = std::fs::read(folder.join("state.json")).unwrap_or_default();
+    let json = std::fs::read(directory.join("state.json")).unwrap_or_default();
     let Ok(State { boot_files }) = serde_json::from_slice(&json) else { return false };
     !boot_files.is_empty()
         && boot_files.into_iter().all(|(file, name)| name_of_installed(&file) == Some(name))
 }
 
 /// Returns true if root installed this node but other users could replace its directories.
-fn has_open_folder(folder: &Path, data_dir: &Path) -> bool {
-    let Some(found) = folder.metadata().ok().filter(|found| found.uid() == 0) else { return false };
+fn has_insecure_dir(directory: &Path, data_dir: &Path) -> bool {
+    let Some(found) = directory.metadata().ok().filter(|found| found.uid() == 0) else {
+        return false;
+    };
     is_open(&found)
-        || obstacle(folder).is_some()
+        || obstacle(directory).is_some()
         || matches!(obstacle(data_dir), Some((_, Obstacle::Open)))
 }
 

@@ -114,11 +114,11 @@ impl Files {
         // The files may come from a stale copy. Peers detect that by the old `starts` file, so it
         // must stay until the journal is intact.
         let may_rewrite = found.is_empty();
-        let folder = self.data_dir.path().join(SNAPSHOT_DIR);
-        if !folder.exists()
-            && let Err(error) = create_durably(&folder)
+        let dir = self.data_dir.path().join(SNAPSHOT_DIR);
+        if !dir.exists()
+            && let Err(error) = create_durably(&dir)
         {
-            tracing::error!(%error, "cannot recreate {}", folder.display());
+            tracing::error!(%error, "cannot recreate {}", dir.display());
         }
         for name in snapshot_names {
             let verify = || Ok(verify_checksums(&*self.snapshots, &name, &mut pace)?);

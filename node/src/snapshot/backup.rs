@@ -55,8 +55,8 @@ impl Snapshots {
 pub fn check(path: &Path) -> Result<CheckedBackup> {
     let name = path.file_name().and_then(|name| name.to_str());
     let name = name.ok_or_else(|| anyhow!("cannot check {}: it is not a file", path.display()))?;
-    let folder = path.parent().filter(|folder| *folder != Path::new(""));
-    let disk = RealDisk::open_to_read(folder.unwrap_or(Path::new(".")))?;
+    let dir = path.parent().filter(|dir| *dir != Path::new(""));
+    let disk = RealDisk::open_to_read(dir.unwrap_or(Path::new(".")))?;
     let store_version_newest = store_versions().newest;
     let facts = facts(&disk, name)?;
     let (_, _, configuration, _) = file::open(&disk, name)?;
@@ -254,7 +254,7 @@ mod tests {
     const CHUNK: ChunkId = ChunkId { session: SessionId(7), number: 1 };
 
     /// Writes a snapshot with `keys` keys that covers the slots below 40, and returns its path.
-    fn backup(folder: &Path, keys: u64) -> std::path::PathBuf {
+    fn backup(dir: &Path, keys: u64) -> std::path::PathBuf {
         let disk: Arc<dyn Disk> = Arc::new(FaultyDisk::new(1));
         let mut store = Store::new();
         let applying = Applying { slot: 39, time_ms: 1_000, seed: 0 };
@@ -268,7 +268,7 @@ mod tests {
         let mut writer = Writer::create(&disk, Slot(40), &head, &former, None).expect("create");
         store.snapshot_chunks(|chunk| writer.chunk(chunk)).expect("write");
         writer.finish().expect("finish");
-        let (path, name) = (folder.join("backup-1"), name_of(Slot(40)));
+        let (path, name) = (dir.join("backup-1"), name_of(Slot(40)));
         let file = disk.open(&name).expect("open");
         let mut bytes = vec![0; file.len().expect("its length") as usize];
         file.read_at(0, &mut bytes).expect("read");
@@ -280,8 +280,8 @@ mod tests {
     /// members and without sessions.
     #[test]
     fn new_node_begins_with_the_backup_and_its_own_members() {
-        let folder = tempfile::tempdir().expect("temporary directory");
-        let path = backup(folder.path(), 300);
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let path = backup(dir.path(), 300);
         let facts = check(&path).expect("a valid backup").facts;
         let disk: Arc<dyn Disk> = Arc::new(FaultyDisk::new(2));
         let members = [(NodeId(5), Member::default())].into();
@@ -289,7 +289,7 @@ mod tests {
         let journal: Arc<dyn Disk> = Arc::new(FaultyDisk::new(3));
         let journal =
             (&journal, Options { segment_bytes: 16 << 10, reserve_bytes: 0, ..Options::default() });
-        install(folder.path(), journal, &disk, &initial).expect("install");
+        install(dir.path(), journal, &disk, &initial).expect("install");
         assert!(!path.exists(), "the backup is removed once it is installed");
         let mut loaded = load_newest(&*disk).expect("readable").newest.expect("a snapshot");
         assert_eq!((loaded.below, loaded.store.len() as u64), (Slot(40), facts.keys));
@@ -300,23 +300,23 @@ mod tests {
             (loaded.configuration.number, &loaded.configuration.members),
             (0, &initial.members)
         );
-        install(folder.path(), journal, &disk, &initial).expect("nothing is left to do");
+        install(dir.path(), journal, &disk, &initial).expect("nothing is left to do");
 
         // The process may exit after writing the first snapshot but before removing the backup. The
         // next startup must then reinstall the backup and remove it.
-        backup(folder.path(), 300);
-        install(folder.path(), journal, &disk, &initial).expect("reinstall");
+        backup(dir.path(), 300);
+        install(dir.path(), journal, &disk, &initial).expect("reinstall");
         assert!(!path.exists());
 
-        backup(folder.path(), 300);
-        let error = refuse(folder.path()).expect_err("the node has run before");
+        backup(dir.path(), 300);
+        let error = refuse(dir.path()).expect_err("the node has run before");
         assert!(error.to_string().contains("data of its own"), "{error}");
     }
 
     #[test]
     fn truncated_and_damaged_backups_are_refused() {
-        let folder = tempfile::tempdir().expect("temporary directory");
-        let path = backup(folder.path(), 300);
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let path = backup(dir.path(), 300);
         let good = fs::read(&path).expect("read");
         let said = |bytes: &[u8]| {
             fs::write(&path, bytes).expect("write");
@@ -342,12 +342,12 @@ mod tests {
     /// space.
     #[test]
     fn snapshot_that_is_read_for_a_backup_is_not_reused() {
-        let folder = tempfile::tempdir().expect("temporary directory");
-        let disk = RealDisk::create(folder.path()).expect("a disk");
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let disk = RealDisk::create(dir.path()).expect("a disk");
         for below in [Slot(1), Slot(2)] {
-            fs::write(folder.path().join(name_of(below)), "content").expect("write");
+            fs::write(dir.path().join(name_of(below)), "content").expect("write");
         }
-        let reader = File::open(folder.path().join(name_of(Slot(1)))).expect("open");
+        let reader = File::open(dir.path().join(name_of(Slot(1)))).expect("open");
         flock(&reader, FlockOperation::LockShared).expect("lock");
         for below in [Slot(1), Slot(2)] {
             file::retire(&disk, below, 3).expect("recycle");
@@ -355,7 +355,7 @@ mod tests {
         let mut text = String::new();
         (&reader).read_to_string(&mut text).expect("read");
         assert_eq!(text, "content");
-        let spare = fs::read(folder.path().join("spare.part")).expect("the file of slot 2");
+        let spare = fs::read(dir.path().join("spare.part")).expect("the file of slot 2");
         assert_eq!(spare, b"con");
     }
 

@@ -144,16 +144,16 @@ pub(crate) fn restored_cluster_can_write() {
     let client = old.client(follower);
     assert_eq!(old.ask(follower, client, "INCR n"), ":1");
 
-    let folder = tempfile::tempdir().expect("a temporary directory");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let source: Arc<dyn Disk> =
-        Arc::new(RealDisk::open(folder.path()).expect("the directory can be opened"));
+        Arc::new(RealDisk::open(dir.path()).expect("the directory can be opened"));
     let below = backup::write(&mut old.nodes[follower], &source).expect("a snapshot");
-    let written = folder.path().join(format!("snapshot-{:020}", below.0));
-    std::fs::rename(written, folder.path().join("backup-1")).expect("rename");
+    let written = dir.path().join(format!("snapshot-{:020}", below.0));
+    std::fs::rename(written, dir.path().join("backup-1")).expect("rename");
     let disk: Arc<dyn Disk> = Arc::new(FaultyDisk::new(1));
     let journal: Arc<dyn Disk> = Arc::new(FaultyDisk::new(2));
     backup::install(
-        folder.path(),
+        dir.path(),
         (&journal, crate::rules::follower::OPTIONS),
         &disk,
         &configuration(3),

@@ -105,12 +105,12 @@ fn write_sample(store_version: u32) {
 
 /// Restores a backup, and returns the store that a node in the new cluster starts with.
 fn restore(name: &str, store_version: u32) -> Store {
-    let folder = tempfile::tempdir().unwrap();
-    fs::copy(golden::path(name), folder.path().join(name)).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    fs::copy(golden::path(name), directory.path().join(name)).unwrap();
     let initial = Configuration { cluster_uuid: [2; 16], store_version, ..a_configuration() };
     let disk: Arc<dyn Disk> = Arc::new(FaultyDisk::new(1));
     let journal: Arc<dyn Disk> = Arc::new(FaultyDisk::new(2));
-    backup::install(folder.path(), (&journal, crate::rules::follower::OPTIONS), &disk, &initial)
+    backup::install(directory.path(), (&journal, crate::rules::follower::OPTIONS), &disk, &initial)
         .expect(ADVICE);
     let state = load_newest(&*disk).unwrap().newest.unwrap();
     assert_eq!(state.configuration, initial);

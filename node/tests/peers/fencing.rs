@@ -97,7 +97,7 @@ pub(crate) fn removed_member_and_key_of_another_member_fence_nobody() {
 /// n1 does not know enough to reject the copy. Another witness fences the copy, so it sends only
 /// handshakes.
 #[test]
-pub(crate) fn right_folder_is_welcome_after_a_copy_that_only_asked() {
+pub(crate) fn original_directory_is_accepted_after_a_copy_that_only_sent_handshakes() {
     run(async {
         let ([one, two], listed) = format_cluster();
         let _end_one = one.start(&listed, PeerSecurity::Tls);

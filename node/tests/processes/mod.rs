@@ -116,7 +116,7 @@ impl Site {
         let copy = tempfile::tempdir().unwrap();
         process.signal("STOP");
         until("all threads to pause", || process.is_paused());
-        copy_folder(&self.configs[id as usize - 1].data_dir, &copy.path().join("data"));
+        copy_dir(&self.configs[id as usize - 1].data_dir, &copy.path().join("data"));
         process.signal("CONT");
         copy
     }
@@ -153,7 +153,7 @@ impl Site {
     pub(crate) fn put_back(&self, copy: &tempfile::TempDir, id: u32) {
         let data_dir = &self.configs[id as usize - 1].data_dir;
         std::fs::remove_dir_all(data_dir).unwrap();
-        copy_folder(&copy.path().join("data"), data_dir);
+        copy_dir(&copy.path().join("data"), data_dir);
     }
 
     fn file(&self, id: u32, name: &str) -> PathBuf {
@@ -262,14 +262,14 @@ impl Drop for Process {
     }
 }
 
-fn copy_folder(from: &Path, to: &Path) {
+fn copy_dir(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     std::fs::set_permissions(to, std::fs::metadata(from).unwrap().permissions()).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
         let (kind, target) = (entry.file_type().unwrap(), to.join(entry.file_name()));
         if kind.is_dir() {
-            copy_folder(&entry.path(), &target);
+            copy_dir(&entry.path(), &target);
         } else if kind.is_file() {
             std::fs::copy(entry.path(), target).unwrap();
         }

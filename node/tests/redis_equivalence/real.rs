@@ -28,8 +28,8 @@ impl Real {
     /// message to stderr and returns `None`.
     #[expect(clippy::print_stderr, reason = "the developer must see which tests were skipped")]
     pub(crate) fn start_named(name: &str) -> Option<Real> {
-        let mut folders = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
-        let root = folders.find(|folder| folder.join("Cargo.lock").exists()).unwrap();
+        let mut directories = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
+        let root = directories.find(|directory| directory.join("Cargo.lock").exists()).unwrap();
         let address = SocketAddr::from((own_address(), 7378));
         let dir = tempfile::tempdir().unwrap();
         let child = Command::new(root.join(format!("target/servers/{name}/bin/redis-server")))

@@ -108,7 +108,7 @@ pub(crate) fn no_flipped_bit_undoes_a_start() {
 }
 
 #[test]
-pub(crate) fn fenced_folder_never_starts_but_can_be_recovered() {
+pub(crate) fn fenced_directory_never_starts_but_can_be_recovered() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("outvoted");
     retired::fence(dir.path(), "n1", "n2 has newer state");

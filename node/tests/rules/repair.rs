@@ -245,11 +245,11 @@ fn node_without_a_readable_snapshot_fetches_the_trimmed_slots() {
 /// consider them empty.
 #[test]
 pub(crate) fn restored_node_that_loses_its_snapshot_does_not_vote_in_its_slots() {
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("backup-1"), super::file_of(b"restored").1).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("backup-1"), super::file_of(b"restored").1).unwrap();
     let journal = FaultyDisk::new(1);
     let disks: [Arc<dyn Disk>; 2] = [Arc::new(journal.clone()), Arc::new(FaultyDisk::new(2))];
-    backup::install(folder.path(), (&disks[0], OPTIONS), &disks[1], &members()).unwrap();
+    backup::install(directory.path(), (&disks[0], OPTIONS), &disks[1], &members()).unwrap();
     journal.crash_keeping_nothing();
     Follower::start(journal, FaultyDisk::new(3)).assert_no_vote_in(1);
 }

@@ -80,7 +80,7 @@ impl Simulation {
         self.paused_until_us.clear();
         self.suspended.clear();
         for id in self.ids() {
-            self.put_right_folder_back(id);
+            self.restore_current_dir(id);
             // Some faults make a disk fail only after a few more operations. If such a failure is
             // still pending, cut the node's power now, so that nothing fails during recovery.
             let machine = &self.machines[&id];

@@ -15,14 +15,14 @@ const ASK_EVERY_US: u64 = 5 * MS;
 /// The ways in which a disk can become stale.
 #[derive(Clone, Copy, Debug)]
 enum Loss {
-    OlderFolder,
+    StaleDirectory,
     OlderJournal,
     OlderStarts,
     ErasedEnd,
 }
 
 const LOSSES: [Loss; 4] =
-    [Loss::OlderFolder, Loss::OlderJournal, Loss::OlderStarts, Loss::ErasedEnd];
+    [Loss::StaleDirectory, Loss::OlderJournal, Loss::OlderStarts, Loss::ErasedEnd];
 
 impl Simulation {
     /// Performs a new process's handshakes with the members that it can reach. The process then
@@ -46,7 +46,7 @@ impl Simulation {
         if fence.wait_us(self.now(node).mono_us).is_some() {
             return self.after(ASK_EVERY_US, Event::Ask { node, nonce });
         }
-        if self.right_folders.contains_key(&node) {
+        if self.current_dirs.contains_key(&node) {
             return self.judge_forgetful(node, fence.reason().is_some());
         }
         let machine = self.machines.get_mut(&node).expect("the machine exists");
@@ -95,15 +95,15 @@ impl Simulation {
             (1, 5) => self.coverage.count(Rare::OnlyWitnessOfFive),
             _ => {}
         }
-        self.put_right_folder_back(node);
+        self.restore_current_dir(node);
         if is_fenced && self.chance.one_in(2) {
             self.machines.get_mut(&node).expect("the machine exists").refused =
                 Some("it is fenced".to_owned());
         }
     }
 
-    pub(super) fn put_right_folder_back(&mut self, node: NodeId) {
-        let Some(right) = self.right_folders.remove(&node) else { return };
+    pub(super) fn restore_current_dir(&mut self, node: NodeId) {
+        let Some(right) = self.current_dirs.remove(&node) else { return };
         let machine = self.machines.get_mut(&node).expect("the machine exists");
         machine.kill();
         machine.restore(right);
@@ -128,9 +128,9 @@ impl Simulation {
         self.trace(|| format!("{node}: {loss:?}"));
         self.coverage.count(Rare::OlderCopy);
         let machine = self.machines.get_mut(&node).expect("the machine exists");
-        self.right_folders.insert(node, machine.backup());
+        self.current_dirs.insert(node, machine.backup());
         match loss {
-            Loss::OlderFolder => machine.restore(older),
+            Loss::StaleDirectory => machine.restore(older),
             Loss::OlderJournal => machine.journal = older.journal.fork(),
             Loss::OlderStarts => machine.started = older.started,
             Loss::ErasedEnd => {

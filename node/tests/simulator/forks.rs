@@ -262,7 +262,7 @@ fn witness_that_only_lags_saves_its_state_and_keeps_the_cluster_available() {
         let copy = simulation.lag();
         simulation.take_down(STALE);
         let right = simulation.machines[&STALE].backup();
-        simulation.right_folders.insert(STALE, right);
+        simulation.current_dirs.insert(STALE, right);
         simulation.machine(STALE).restore(copy);
         // Otherwise the third node could fence the stale one before the witness sees it.
         simulation.set_cut(STALE, THIRD);
@@ -270,7 +270,7 @@ fn witness_that_only_lags_saves_its_state_and_keeps_the_cluster_available() {
             simulation.machine(node).refused = None;
             simulation.start(node);
         }
-        simulation.until("the stale node is fenced", |it| it.right_folders.is_empty());
+        simulation.until("the stale node is fenced", |it| it.current_dirs.is_empty());
         simulation.take_down(STALE);
         simulation.until("the witness is running", |it| it.process(WITNESS).is_some());
         simulation.await_install();

@@ -220,7 +220,7 @@ impl Simulation {
         }
         let fence = &mut self.listening(from).links.fence;
         fence.on_refusal(to, &refusal);
-        if fence.reason().is_some() && !self.right_folders.contains_key(&from) {
+        if fence.reason().is_some() && !self.current_dirs.contains_key(&from) {
             self.checker
                 .fail(format!("{from} was fenced although its disk is not stale: {refusal}"));
         }

@@ -34,9 +34,9 @@ impl Simulation {
         let nonce = self.chance.next() | 1;
         let machine = self.machines.get_mut(&node).expect("the machine exists");
         let initial = self.configuration.clone();
-        if self.right_folders.contains_key(&node) {
+        if self.current_dirs.contains_key(&node) {
             if machine.start(self.time_us, nonce, initial, self.broken).is_err() {
-                return self.put_right_folder_back(node);
+                return self.restore_current_dir(node);
             }
             self.delay_answers(node);
             return self.ask_witnesses(node, nonce);

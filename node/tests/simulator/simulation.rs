@@ -220,7 +220,7 @@ pub struct Simulation {
     /// and the coverage event to count if it is chosen.
     pub(super) asked: Vec<(Configuration, Option<Rare>)>,
     /// The nodes whose disks have lost their newest records, each with its disks from before the loss.
-    pub(super) right_folders: BTreeMap<NodeId, Backup>,
+    pub(super) current_dirs: BTreeMap<NodeId, Backup>,
     /// For each pair of nodes: when the second starts replying to handshakes from the first node's
     /// new process.
     pub(super) answers_from_us: BTreeMap<(NodeId, NodeId), u64>,
@@ -337,7 +337,7 @@ impl Simulation {
             spoiled: BTreeSet::new(),
             damaged: BTreeSet::new(),
             asked: Vec::new(),
-            right_folders: BTreeMap::new(),
+            current_dirs: BTreeMap::new(),
             answers_from_us: BTreeMap::new(),
             refused_until_us: BTreeMap::new(),
             cut_next_install: false,

@@ -14,7 +14,7 @@ struct Operator {
 impl Operator {
     fn new(sshd: Sshd) -> Operator {
         let ssh = sshd.trusted().ssh;
-        let folder = sshd.folder.path();
+        let directory = sshd.directory.path();
         let mut text = format!(
             "schema = 1\n[cluster]\nname = \"demo\"\n[security]\nclients = \"open\"\n\
              [defaults.ssh]\nport = {}\nidentity_file = {:?}\nknown_hosts = {:?}\nsudo = false\n",
@@ -23,16 +23,16 @@ impl Operator {
             ssh.known_hosts
         );
         for id in 1..=3 {
-            sshd.give_folders_away(&format!("n{id}"));
+            sshd.create_node_dirs(&format!("n{id}"));
             let [client, peer, http] = [(); 3].map(|()| free_port());
-            let deploy_dir = folder.join(format!("n{id}")).display().to_string();
+            let deploy_dir = directory.join(format!("n{id}")).display().to_string();
             text += &format!(
                 "[[host]]\nname = \"n{id}\"\nid = {id}\naddress = \"127.0.0.1\"\n\
                  supervisor = \"process\"\nclient_port = {client}\npeer_port = {peer}\n\
                  http_port = {http}\ndeploy_dir = \"{deploy_dir}\"\ndata_dir = \"{deploy_dir}-data\"\n"
             );
         }
-        let inventory = folder.join("demo.toml");
+        let inventory = directory.join("demo.toml");
         std::fs::write(&inventory, text).unwrap();
         Operator { sshd, inventory }
     }
@@ -41,7 +41,8 @@ impl Operator {
     fn run(&self, words: &str) -> (Option<i32>, String) {
         let mut paxosctl = Command::new(e2e::binaries::paxosctl_binary());
         paxosctl.arg("-i").arg(&self.inventory).args(words.split(' '));
-        let output = paxosctl.current_dir(&self.sshd.folder).stdin(Stdio::null()).output().unwrap();
+        let output =
+            paxosctl.current_dir(&self.sshd.directory).stdin(Stdio::null()).output().unwrap();
         let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         (output.status.code(), said)
     }

@@ -123,14 +123,14 @@ fn errors_keep_their_exit_codes_and_words() {
 
 #[test]
 fn released_inventories_and_settings_stay_valid() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("file");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("file");
     fs::write(&file, "").unwrap();
     fs::set_permissions(&file, fs::Permissions::from_mode(0o700)).unwrap();
-    fs::copy(path("settings.toml"), folder.path().join("settings.toml")).unwrap();
+    fs::copy(path("settings.toml"), directory.path().join("settings.toml")).unwrap();
     for name in ["inventory.toml", "other-choices.toml"] {
         let text = fs::read_to_string(path(name)).unwrap();
-        hosts::parse(&text, name, folder.path())
+        hosts::parse(&text, name, directory.path())
             .unwrap_or_else(|found| panic!("{found}\n{ADVICE}"));
     }
     for name in ["default", "highest-id", "wan", path("settings.toml").to_str().unwrap()] {

@@ -6,7 +6,7 @@
 
 mod btrfs;
 mod cell;
-pub(crate) mod folder;
+pub(crate) mod data_dir;
 mod keys;
 mod table;
 
@@ -22,7 +22,7 @@ use tempfile::TempDir;
 use test_support::wait::until;
 
 use self::btrfs::Btrfs;
-use self::folder::{Kind, flip_bit, offset_of};
+use self::data_dir::{Kind, flip_bit, offset_of};
 use self::keys::{Keys, client_of};
 use crate::skipped;
 use e2e::local_cluster::{
@@ -56,7 +56,7 @@ async fn stop_node(cluster: &mut TestCluster, id: u32) {
 fn file_of(cluster: &TestCluster, id: u32, kind: Kind) -> PathBuf {
     let data_dir = cluster.nodes[id as usize - 1].data_dir();
     test_support::wait::blocking::eventually(&format!("{kind:?} of n{id}"), || {
-        folder::list(&data_dir).remove(&kind)
+        data_dir::list(&data_dir).remove(&kind)
     })
 }
 

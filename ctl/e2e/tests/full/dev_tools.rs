@@ -24,8 +24,8 @@ fn tools_for_developers_are_not_shipped() {
 
 #[test]
 fn invalid_compose_project_is_refused_before_anything_is_written() {
-    let folder = tempfile::tempdir().unwrap();
-    let out = folder.path().join("compose");
+    let directory = tempfile::tempdir().unwrap();
+    let out = directory.path().join("compose");
     let refuse = |args: &[&str]| {
         let answer = xtask(&[&["compose", "--out", out.to_str().unwrap()], args].concat());
         assert_eq!(answer.code, 2, "{}", answer.stderr);
@@ -55,9 +55,9 @@ fn a_lab_is_made_listed_and_removed() {
     if let Err(missing) = lab::requirements() {
         return skipped(&missing.to_string());
     }
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let name = format!("c{}", std::process::id());
-    let place = ["--name", &name, "--dir", folder.path().to_str().unwrap()];
+    let place = ["--name", &name, "--dir", directory.path().to_str().unwrap()];
     let up = xtask(&[&["lab", "up", "--hosts", "2", "-o", "json"], &place[..]].concat());
     let down = || xtask(&[&["lab", "down"], &place[..]].concat());
     if up.code != 0 {

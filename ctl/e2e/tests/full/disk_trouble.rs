@@ -30,8 +30,8 @@ struct FailingSyncs {
 }
 
 impl FailingSyncs {
-    fn of(process: u32, folder: &Path) -> std::io::Result<FailingSyncs> {
-        let calls = folder.join("syncs");
+    fn of(process: u32, directory: &Path) -> std::io::Result<FailingSyncs> {
+        let calls = directory.join("syncs");
         let mut strace = Command::new("strace");
         strace.args(["-f", "-qq", "-e", "trace=fdatasync,fsync", "-o"]).arg(&calls);
         strace.args(["-e", "inject=fdatasync,fsync:error=EIO:when=1"]);

@@ -90,14 +90,15 @@ const CRATES: [(&str, &str, &[&str]); 27] = [
 fn crates_import_each_other_as_the_floor_plan_says() {
     for Package { name, manifest_path, dependencies, .. } in Package::all() {
         let row = CRATES.iter().find(|(_, listed, _)| *listed == name);
-        let (folder, _, allowed) = row.unwrap_or_else(|| panic!("`CRATES` does not list {name}"));
-        assert_eq!(manifest_path, checkout().join(folder).join("Cargo.toml"));
+        let (directory, _, allowed) =
+            row.unwrap_or_else(|| panic!("`CRATES` does not list {name}"));
+        assert_eq!(manifest_path, checkout().join(directory).join("Cargo.toml"));
         for used in dependencies {
             if used.path.is_some() && used.kind.as_deref() != Some("dev") {
                 assert!(allowed.contains(&&*used.name), "{name} must not use {}", used.name);
             }
             let is_in_ctl = used.path.is_some_and(|path| path.starts_with(checkout().join("ctl")));
-            assert!(!is_in_ctl || folder.starts_with("ctl"), "{name} uses {}", used.name);
+            assert!(!is_in_ctl || directory.starts_with("ctl"), "{name} uses {}", used.name);
         }
     }
 }

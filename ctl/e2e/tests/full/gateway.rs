@@ -183,8 +183,8 @@ async fn clients_beyond_the_limit_of_open_files_are_refused_and_the_others_get_l
 
 #[tokio::test]
 async fn gateway_listens_at_a_name_and_at_a_socket_that_a_crash_has_left() {
-    let (cluster, folder) = (start(1, |_| {}).await, tempfile::tempdir().unwrap());
-    let (node, path) = (&cluster.client_addresses()[0], folder.path().join("redis.sock"));
+    let (cluster, directory) = (start(1, |_| {}).await, tempfile::tempdir().unwrap());
+    let (node, path) = (&cluster.client_addresses()[0], directory.path().join("redis.sock"));
     drop(UnixListener::bind(&path).unwrap());
     let arguments = format!("{node} --listen localhost:0 --socket {}", path.display());
     let mut gateway = Gateway::start_with(&[], &arguments);

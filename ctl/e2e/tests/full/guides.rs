@@ -9,7 +9,7 @@ use crate::make_target::{checkout, make};
 use e2e::binaries::paxosctl_binary;
 
 /// The directories whose Markdown files are guides.
-const FOLDERS: [&str; 6] = ["", "ctl/xtask", "deploy", "monitoring", "node", "node/paxos"];
+const DIRECTORIES: [&str; 6] = ["", "ctl/xtask", "deploy", "monitoring", "node", "node/paxos"];
 
 /// Multi-page guides: the index file and the directory of its pages.
 const INDEXES: [(&str, &str); 3] = [
@@ -33,18 +33,19 @@ impl Guide {
         Guide { path, text }
     }
 
-    fn in_folder(folder: &str) -> Vec<Guide> {
-        let entries = std::fs::read_dir(checkout().join(folder)).expect("read a guide directory");
+    fn in_dir(directory: &str) -> Vec<Guide> {
+        let entries =
+            std::fs::read_dir(checkout().join(directory)).expect("read a guide directory");
         let paths = entries.map(|entry| entry.expect("read a guide directory").path());
         let guides: Vec<Guide> =
             paths.filter(|path| path.extension() == Some("md".as_ref())).map(Guide::read).collect();
-        assert!(!guides.is_empty(), "the directory `{folder}` has no guides");
+        assert!(!guides.is_empty(), "the directory `{directory}` has no guides");
         guides
     }
 
     fn all() -> Vec<Guide> {
-        let folders = FOLDERS.into_iter().chain(INDEXES.map(|(_, pages)| pages));
-        folders.flat_map(Guide::in_folder).collect()
+        let directories = DIRECTORIES.into_iter().chain(INDEXES.map(|(_, pages)| pages));
+        directories.flat_map(Guide::in_dir).collect()
     }
 
     fn blocks(&self) -> impl Iterator<Item = &str> {
@@ -64,13 +65,13 @@ impl Guide {
 
     /// Returns the file and the anchor of each link within the repository. An anchor may be empty.
     fn links(&self) -> Vec<(PathBuf, String)> {
-        let folder = self.path.parent().expect("a guide has a parent directory");
+        let directory = self.path.parent().expect("a guide has a parent directory");
         let prose = self.prose();
         let targets = prose.split("](").skip(1).filter_map(|rest| rest.split(')').next());
         let mut links = Vec::new();
         for target in targets.filter(|target| !target.starts_with("https://")) {
             let (file, anchor) = target.split_once('#').unwrap_or((target, ""));
-            let file = if file.is_empty() { self.path.clone() } else { folder.join(file) };
+            let file = if file.is_empty() { self.path.clone() } else { directory.join(file) };
             links.push((file, anchor.to_owned()));
         }
         links
@@ -278,7 +279,7 @@ fn links_lead_to_existing_files_and_sections() {
 #[test]
 fn design_names_existing_files() {
     let mut seen = 0;
-    for page in Guide::in_folder("node/design") {
+    for page in Guide::in_dir("node/design") {
         let prose = page.prose();
         let pieces: Vec<&str> = prose.split('`').collect();
         for pair in pieces.chunks_exact(2) {
@@ -298,17 +299,17 @@ fn design_names_existing_files() {
 /// The Paxos README for students links each function, type and scenario name to its file.
 #[test]
 fn page_for_students_names_existing_code_and_scenarios() {
-    let folder = checkout().join("node/paxos");
-    let prose = Guide::read(folder.join("README.md")).prose();
+    let directory = checkout().join("node/paxos");
+    let prose = Guide::read(directory.join("README.md")).prose();
     let mut seen = 0;
     for rest in prose.split("[`").skip(1) {
         let (name, rest) = rest.split_once("`](").expect("a link has a target");
         let link = rest.split(')').next().expect("a link has an end");
         if link.starts_with("tests/scripts/") {
             assert_eq!(link, format!("tests/scripts/{name}.txt"));
-            assert!(folder.join(link).exists(), "there is no scenario {name}");
+            assert!(directory.join(link).exists(), "there is no scenario {name}");
         } else if link.ends_with(".rs") && !link.ends_with(name) {
-            let source = std::fs::read_to_string(folder.join(link)).expect("read a source file");
+            let source = std::fs::read_to_string(directory.join(link)).expect("read a source file");
             let definitions = match name.split_once("::") {
                 Some((owner, method)) => {
                     assert!(
@@ -335,9 +336,9 @@ fn page_for_students_names_existing_code_and_scenarios() {
 
 #[test]
 fn indexes_list_all_their_pages() {
-    for (index, folder) in INDEXES {
+    for (index, directory) in INDEXES {
         let links = Guide::read(checkout().join(index)).links();
-        for page in Guide::in_folder(folder) {
+        for page in Guide::in_dir(directory) {
             let is_listed = links.iter().any(|(file, _)| *file == page.path);
             assert!(is_listed, "{index} does not list {}", page.path.display());
         }
@@ -348,7 +349,7 @@ fn indexes_list_all_their_pages() {
 /// contents.
 #[test]
 fn tables_of_contents_are_complete() {
-    let guides = FOLDERS.into_iter().flat_map(Guide::in_folder);
+    let guides = DIRECTORIES.into_iter().flat_map(Guide::in_dir);
     let mut seen = 0;
     for guide in guides.filter(|guide| guide.text.contains("](#")) {
         for title in guide.prose().lines().filter(|line| line.starts_with("## ")) {

@@ -16,13 +16,13 @@ pub(crate) fn paxosctl(args: &[&str]) -> Said {
 
 /// Creates an inventory of three machines in a new directory.
 fn initialised() -> (tempfile::TempDir, String) {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let answer = paxosctl(&["init", "10.0.0.11", "ops@10.0.0.12", "10.0.0.13:8022"]);
     assert_eq!(answer.code, 0, "{}", answer.stderr);
-    let path = folder.path().join("mine.toml");
+    let path = directory.path().join("mine.toml");
     std::fs::write(&path, answer.stdout).unwrap();
     let path = path.to_str().unwrap().to_owned();
-    (folder, path)
+    (directory, path)
 }
 
 fn read(path: &str) -> hosts::Inventory {
@@ -31,7 +31,7 @@ fn read(path: &str) -> hosts::Inventory {
 
 #[test]
 fn init_writes_an_inventory_for_a_closed_cluster() {
-    let (_folder, path) = initialised();
+    let (_directory, path) = initialised();
     let inventory = read(&path);
     assert_eq!(inventory.hosts.len(), 3);
     assert_eq!(inventory.hosts[2].ssh.port, Some(8022));
@@ -47,7 +47,7 @@ fn init_refuses_what_ssh_would_take_for_an_option() {
 
 #[test]
 fn invalid_inventory_shows_all_errors_and_exits_with_2() {
-    let (_folder, path) = initialised();
+    let (_directory, path) = initialised();
     let text = std::fs::read_to_string(&path).unwrap();
     let text = text.replace("id = 2", "id = 1").replace("max_lag_slots", "max_lag_slot");
     std::fs::write(&path, text).unwrap();
@@ -60,7 +60,7 @@ fn invalid_inventory_shows_all_errors_and_exits_with_2() {
 
 #[test]
 fn bootstrap_needs_an_account_and_a_public_key() {
-    let (_folder, path) = initialised();
+    let (_directory, path) = initialised();
     paxosctl(&["-i", &path, "bootstrap"])
         .expect(2)
         .says("does not specify an account for the node");
@@ -88,7 +88,7 @@ fn completions_and_the_man_page_are_generated() {
 }
 
 #[test]
-fn inventory_on_stdin_is_never_taken_for_a_folder() {
+fn inventory_on_stdin_is_never_taken_for_a_directory() {
     let current = tempfile::tempdir().unwrap();
     std::fs::create_dir(current.path().join("-")).unwrap();
     std::fs::write(current.path().join("-/members.toml"), "").unwrap();
@@ -100,17 +100,17 @@ fn inventory_on_stdin_is_never_taken_for_a_folder() {
 
 #[test]
 fn paths_that_other_programs_would_misread_are_refused() {
-    let (folder, path) = initialised();
+    let (directory, path) = initialised();
     let run = |current: &Path, line: &str| {
         let mut command = Command::new(paxosctl_binary());
         Said::of(command.args(line.split(' ')).current_dir(current).output().unwrap())
     };
-    let plain = |line: &str| run(folder.path(), &format!("-i mine.toml {line}"));
+    let plain = |line: &str| run(directory.path(), &format!("-i mine.toml {line}"));
     // Prometheus would treat the path as a glob, and also read the rules in `run1`.
     plain("monitor render --dir run[1]").expect(2).says("its path contains '['");
     // The ssh and Prometheus configurations would point to a different directory, with U+FFFD in
     // its name.
-    let latin = folder.path().join(OsStr::from_bytes(b"caf\xe9"));
+    let latin = directory.path().join(OsStr::from_bytes(b"caf\xe9"));
     std::fs::create_dir(&latin).unwrap();
     std::fs::copy(&path, latin.join("mine.toml")).unwrap();
     for line in ["-i mine.toml status", &format!("-i {path} monitor render")] {
@@ -120,10 +120,10 @@ fn paths_that_other_programs_would_misread_are_refused() {
 
 #[test]
 fn paxosctl_without_a_node_program_says_how_to_build_it() {
-    let folder = tempfile::tempdir().unwrap();
-    let alone = folder.path().join("paxosctl");
+    let directory = tempfile::tempdir().unwrap();
+    let alone = directory.path().join("paxosctl");
     std::fs::copy(paxosctl_binary(), &alone).unwrap();
-    let output = Command::new(alone).arg("run").current_dir(&folder).output();
+    let output = Command::new(alone).arg("run").current_dir(&directory).output();
     Said::of(output.unwrap()).expect(2).says("cannot find the node binary").says("make compile");
 }
 

@@ -23,7 +23,7 @@ pub(crate) const TABLE: &str = "inet cut";
 /// panic.
 pub(crate) struct Site {
     pub(crate) lab: Lab,
-    pub(crate) folder: tempfile::TempDir,
+    pub(crate) directory: tempfile::TempDir,
     name: String,
 }
 
@@ -48,9 +48,9 @@ impl Site {
             skipped(&reason.to_string());
             return None;
         }
-        let folder = folder_on_a_disk();
+        let directory = disk_backed_tempdir();
         let name = format!("{purpose}-{}", std::process::id());
-        let dir = folder.path().join("labs");
+        let dir = directory.path().join("labs");
         let settings = LabSettings { name: name.clone(), dir, hosts, systemd };
         let lab = match Lab::up(&settings) {
             Err(error) if systemd => {
@@ -62,11 +62,11 @@ impl Site {
             }
             lab => lab.unwrap(),
         };
-        Some(Site { lab, folder, name })
+        Some(Site { lab, directory, name })
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.directory.path().join(name)
     }
 
     pub(crate) fn address(&self, host: &str) -> String {
@@ -85,7 +85,7 @@ impl Site {
     pub(crate) fn command_of(&self, paxosctl: &str, inventory: &Path, args: &[&str]) -> Command {
         let mut command = Command::new(paxosctl);
         command
-            .current_dir(self.folder.path())
+            .current_dir(self.directory.path())
             .env_remove("PAXOS_INVENTORY")
             .env_remove("PAXOS_PASSWORD")
             .stdin(Stdio::null())
@@ -140,9 +140,9 @@ impl Site {
         let holder = serde_json::json!({
             "token": "abc", "who": "ann@desk", "what": "upgrade", "since": "2026-01-02T03:04:05Z",
         });
-        let folder = self.disk(host).join(deploy_dir);
-        fs::create_dir_all(&folder).unwrap();
-        let mut file = fs::File::create(folder.join("lock")).unwrap();
+        let directory = self.disk(host).join(deploy_dir);
+        fs::create_dir_all(&directory).unwrap();
+        let mut file = fs::File::create(directory.join("lock")).unwrap();
         file.lock().unwrap();
         writeln!(file, "{}", serde_json::json!({ "holder": holder, "is_ending": false })).unwrap();
         file
@@ -345,7 +345,7 @@ impl Site {
 }
 
 /// `up` prompts before using a host whose disk is in memory, and `/tmp` is a tmpfs on some systems.
-fn folder_on_a_disk() -> tempfile::TempDir {
+fn disk_backed_tempdir() -> tempfile::TempDir {
     const TMPFS: rustix::fs::FsWord = 0x0102_1994;
     let usual = std::env::temp_dir();
     let is_in_memory = rustix::fs::statfs(&usual).unwrap().f_type == TMPFS;
@@ -382,7 +382,7 @@ pub(crate) const START_WATCHER: &str = "setsid setpriv --reuid paxos --regid pax
 
 impl Drop for Site {
     fn drop(&mut self) {
-        let removed = Lab::down(&self.folder.path().join("labs"), &self.name);
+        let removed = Lab::down(&self.directory.path().join("labs"), &self.name);
         if !std::thread::panicking() {
             removed.unwrap();
         }

@@ -227,13 +227,14 @@ impl Gaps {
     /// without a snapshot as with one. A small store may take snapshots continuously, so the
     /// observation also has a time limit.
     async fn watch(cluster: &mut TestCluster, stats: &Stats) -> Gaps {
-        let folders: Vec<_> =
+        let directories: Vec<_> =
             cluster.nodes.iter().map(|node| node.data_dir().join("snapshots")).collect();
         let mut gaps = Gaps::default();
         let began = Instant::now();
-        let mut named: BTreeSet<_> = folders.iter().flat_map(|folder| files(folder).0).collect();
+        let mut named: BTreeSet<_> =
+            directories.iter().flat_map(|directory| files(directory).0).collect();
         // True if a snapshot was being written at any moment of the current window.
-        let mut is_taking = folders.iter().any(|folder| files(folder).1);
+        let mut is_taking = directories.iter().any(|directory| files(directory).1);
         // For a large store, observe at least ten periods with a snapshot and ten without one.
         let windows_min = if keys() >= 100_000 { 10 * WINDOWS } else { 0 };
         let is_few = |gaps: &Gaps| {
@@ -254,8 +255,8 @@ impl Gaps {
             stats.reset_gap();
             while window.elapsed() < WINDOW {
                 tokio::time::sleep(LOOK_EVERY).await;
-                for folder in &folders {
-                    let (complete, unfinished) = files(folder);
+                for directory in &directories {
+                    let (complete, unfinished) = files(directory);
                     let new = complete.into_iter().filter(|path| named.insert(path.clone()));
                     let new = new.count();
                     gaps.snapshots += new;
@@ -266,7 +267,7 @@ impl Gaps {
             let gap = stats.longest_gap();
             let kind = if is_taking { &mut gaps.taking } else { &mut gaps.quiet };
             kind.push(gap);
-            is_taking = folders.iter().any(|folder| files(folder).1);
+            is_taking = directories.iter().any(|directory| files(directory).1);
         }
         gaps
     }
@@ -315,8 +316,8 @@ fn gaps_are_compared_over_equal_times() {
 }
 
 /// Returns the complete snapshots in a directory, and whether another one is being written.
-fn files(folder: &Path) -> (Vec<std::path::PathBuf>, bool) {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+fn files(directory: &Path) -> (Vec<std::path::PathBuf>, bool) {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let (unfinished, complete): (Vec<_>, Vec<_>) = entries
         .filter(|entry| entry.file_name().as_encoded_bytes().starts_with(b"snapshot-"))
         .map(|entry| entry.path())
@@ -326,15 +327,15 @@ fn files(folder: &Path) -> (Vec<std::path::PathBuf>, bool) {
 
 /// Returns the number of bytes written to the journal's files. Does not count the zeros at the end
 /// of a file, because the node has not used this part yet.
-fn written_bytes(folder: &Path) -> u64 {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+fn written_bytes(directory: &Path) -> u64 {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let files = entries.filter_map(|entry| fs::read(entry.path()).ok());
     files.map(|bytes| bytes.iter().rposition(|byte| *byte != 0).map_or(0, |at| at as u64 + 1)).sum()
 }
 
 /// Returns the size of the newest snapshot in a directory. A restart reads this snapshot.
-fn newest_bytes(folder: &Path) -> u64 {
-    let newest = files(folder).0.into_iter().max();
+fn newest_bytes(directory: &Path) -> u64 {
+    let newest = files(directory).0.into_iter().max();
     newest.and_then(|path| fs::metadata(path).ok()).map_or(0, |data| data.len())
 }
 

@@ -241,19 +241,20 @@ fn missing_keys_come_back_from_another_cluster_and_no_other_key_changes() {
 #[test]
 fn rdb_file_is_recognised_and_the_hint_imports_it() {
     let cluster = Cluster::start(1);
-    let inventory = cluster.folder.path().join("mine.toml");
+    let inventory = cluster.directory.path().join("mine.toml");
     fs::write(&inventory, paxosctl(&["init", "127.0.0.1:1"]).expect(0).stdout).unwrap();
     for name in [INSTALLED, "valkey-9"] {
         let Some(redis) = Redis::start(name, "") else { continue };
         redis.call(&format!("SET from {name}\nSAVE"));
-        let folder = redis.folder.path().display();
-        let file = format!("{folder}/dump.rdb");
+        let directory = redis.directory.path().display();
+        let file = format!("{directory}/dump.rdb");
         let said = paxosctl(&["-i", inventory.to_str().unwrap(), "restore", &file]).expect(2);
         said.says("it is a Redis or Valkey RDB file")
             .says("--dir DIR --dbfilename NAME")
             .never_says("corrupt");
         cluster.ctl(&["import", &file]).expect(2).says("--dbfilename");
-        let loaded = Redis::start(name, &format!("--dir {folder} --dbfilename dump.rdb")).unwrap();
+        let loaded =
+            Redis::start(name, &format!("--dir {directory} --dbfilename dump.rdb")).unwrap();
         eventually("the file is loaded", || (loaded.call("DBSIZE") == "1").then_some(()));
         cluster.ctl(&["import", &loaded.url, "--replace"]).expect(0);
         assert_eq!(cluster.call("GET from"), name);

@@ -24,8 +24,8 @@ fn server(ip: &str, reply: &'static str) -> u16 {
 
 /// Runs `paxosctl` for a cluster whose two nodes have these client ports.
 fn paxosctl(ports: [u16; 2], args: &[&str]) -> Said {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("mine.toml");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("mine.toml");
     let mut text = "schema = 1\ncluster.name = \"demo\"\nsecurity.clients = \"open\"\n".to_owned();
     for (id, port) in (1..).zip(ports) {
         text += &format!(

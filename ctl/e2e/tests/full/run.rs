@@ -167,15 +167,15 @@ pub(crate) fn connect_as_in_readme(page: &str, gateway_port: u16) {
 #[test]
 fn run_survives_its_leader_as_readme_says() {
     let page = std::fs::read_to_string(checkout().join("README.md")).unwrap();
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join(".run");
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path().join(".run");
     let port = free_base_port();
     let mut child = start(&args(&dir, port, &["--clients", "4"]));
     let mut stdout = BufReader::new(child.stdout.take().unwrap());
     let mut stderr = BufReader::new(child.stderr.take().unwrap());
     let mut out: String = (0..3).map(|_| lines_until(&mut stdout, "leader n")).collect();
     connect_as_in_readme(&page, port + 3);
-    let terminal = other_terminal::Terminal { folder: folder.path(), port };
+    let terminal = other_terminal::Terminal { directory: directory.path(), port };
     let mut talk = lines_until(&mut stderr, "pkill");
     terminal.uses_the_cluster(&talk);
     let leader = terminal.leader();

@@ -15,7 +15,7 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use test_support::wait::until;
 
-use crate::damage::folder::used_offsets;
+use crate::damage::data_dir::used_offsets;
 use e2e::local_cluster::{SOON, TestCluster, scrub, start, wait_for_writes};
 
 /// Path prefixes of all files that a node needs at startup.
@@ -50,7 +50,7 @@ fn spoil(path: &Path, harm: &str, percent: usize, random: &mut SmallRng) {
     }
 }
 
-fn copy_folder(from: &Path, to: &Path) {
+fn copy_dir(from: &Path, to: &Path) {
     let _ = fs::remove_dir_all(to);
     assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
 }
@@ -108,13 +108,13 @@ impl Experiment {
         until("the node exits", async || self.cluster.node(id).has_ended()).await;
         let data_dir = self.cluster.node(id).data_dir();
         let copy = data_dir.with_extension("whole");
-        copy_folder(&data_dir, &copy);
+        copy_dir(&data_dir, &copy);
         let (kind, path) = self.choose_file(id, kind);
         spoil(&path, harm, 100, &mut self.random);
         let needs_rebuild = self.start_damaged(id).await;
         if needs_rebuild {
             self.cluster.node(id).kill();
-            copy_folder(&copy, &data_dir);
+            copy_dir(&copy, &data_dir);
             self.cluster.node(id).start().unwrap();
         }
         self.cluster.wait_until_close(SOON, 100).await.unwrap();

@@ -54,17 +54,17 @@ impl Package {
     }
 }
 
-/// Reads the file of `module`, and those of its submodules, which are in `folder`.
-fn read(file: &Path, folder: &Path, module: &str) -> Vec<Source> {
+/// Reads the file of `module`, and those of its submodules, which are in `directory`.
+fn read(file: &Path, directory: &Path, module: &str) -> Vec<Source> {
     let text = std::fs::read_to_string(file).unwrap_or_else(|error| panic!("{file:?}: {error}"));
     let source = Source::parse(module, &text);
     let mut sources = Vec::new();
     for item in &source.items {
         let Item::Mod(syn::ItemMod { ident, content: None, .. }) = item else { continue };
-        let folder = folder.join(ident.to_string());
-        let beside = folder.with_extension("rs");
-        let file = if beside.exists() { beside } else { folder.join("mod.rs") };
-        sources.extend(read(&file, &folder, &format!("{module}::{ident}")));
+        let directory = directory.join(ident.to_string());
+        let beside = directory.with_extension("rs");
+        let file = if beside.exists() { beside } else { directory.join("mod.rs") };
+        sources.extend(read(&file, &directory, &format!("{module}::{ident}")));
     }
     sources.push(source);
     sources

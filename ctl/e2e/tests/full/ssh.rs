@@ -49,13 +49,13 @@ async fn new_key_is_accepted_only_if_it_is_recorded() {
     let Some(sshd) = Sshd::start() else { return };
     let mut host = sshd.destination();
     host.ssh.host_keys = HostKeys::AcceptNew;
-    host.ssh.known_hosts = sshd.folder.path().join("missing/known_hosts");
+    host.ssh.known_hosts = sshd.directory.path().join("missing/known_hosts");
     Session::connect(&host).await.unwrap();
     assert!(fs::read_to_string(&host.ssh.known_hosts).unwrap().contains("ssh-"));
-    let other = fs::read_to_string(sshd.folder.path().join("user_key.pub")).unwrap();
+    let other = fs::read_to_string(sshd.directory.path().join("user_key.pub")).unwrap();
     fs::write(&host.ssh.known_hosts, format!("@revoked * {other}")).unwrap();
     Session::connect(&host).await.unwrap();
-    host.ssh.known_hosts = sshd.folder.path().join("user_key/known_hosts");
+    host.ssh.known_hosts = sshd.directory.path().join("user_key/known_hosts");
     assert!(Session::connect(&host).await.unwrap_err().doing.contains("cannot record"));
 }
 
@@ -65,7 +65,7 @@ async fn key_is_not_new_if_the_host_has_any_line() {
     let Some(sshd) = Sshd::start() else { return };
     let mut host = sshd.destination();
     host.ssh.host_keys = HostKeys::AcceptNew;
-    let other = fs::read_to_string(sshd.folder.path().join("user_key.pub")).unwrap();
+    let other = fs::read_to_string(sshd.directory.path().join("user_key.pub")).unwrap();
     let (address, port) = (&host.address, host.ssh.port.unwrap());
     for line in [
         format!("@cert-authority [{address}]:{port} {other}"),
@@ -96,7 +96,7 @@ async fn concurrent_requests_get_their_own_answers() {
 async fn answer_to_a_dropped_request_is_not_taken_for_the_next_one() {
     let Some(sshd) = Sshd::start() else { return };
     let session = Session::connect(&sshd.trusted()).await.unwrap();
-    let begun = sshd.folder.path().join("begun");
+    let begun = sshd.directory.path().join("begun");
     let line = format!("touch {}; sleep 2; echo first", begun.display());
     tokio::select! {
         _ = exec(&session, &line, 60) => {}
@@ -108,7 +108,7 @@ async fn answer_to_a_dropped_request_is_not_taken_for_the_next_one() {
 #[tokio::test]
 async fn silent_followed_log_does_not_keep_ssh_running() {
     let Some(sshd) = Sshd::start() else { return };
-    sshd.give_folders_away("n1");
+    sshd.create_node_dirs("n1");
     let session = Session::connect(&sshd.trusted()).await.unwrap();
     let request = ReadLogs { lines: 1, follows: true, ..ReadLogs::default() };
     let followed = session.follow("follow", request, |_| ());
@@ -176,7 +176,7 @@ async fn long_log_of_ssh_is_cut_in_the_error() {
 async fn pitfall_95_remote_command_ends_at_its_timeout() {
     let Some(sshd) = Sshd::start() else { return };
     let session = Session::connect(&sshd.trusted()).await.unwrap();
-    let pid_file = sshd.folder.path().join("sleeper");
+    let pid_file = sshd.directory.path().join("sleeper");
     let script = format!("echo $$ > {}; exec sleep 900", pid_file.display());
     let error = exec(&session, &script, 2).await.unwrap_err();
     assert_eq!(error.kind, Kind::Remote);
@@ -193,10 +193,10 @@ async fn pitfall_95_requests_of_a_killed_command_do_not_disturb_the_next_one() {
     let Some(sshd) = Sshd::start() else { return };
     let (inventory, killed) = sshd.hosts(&["deploy"]).await;
     let (_, next) = sshd.hosts(&["deploy"]).await;
-    let said = sshd.folder.path().join("said");
+    let said = sshd.directory.path().join("said");
     let say = |word: &str| format!("echo {word} >> {}", said.display());
     // The first request continues until the second command waits for it.
-    let waits = sshd.folder.path().join("waits");
+    let waits = sshd.directory.path().join("waits");
     let (begin, end, path) = (say("begin"), say("end"), waits.display());
     let line = format!("{begin}; until [ -e {path} ]; do sleep 0.05; done; {end}");
     let silent = Progress::new(|_| ());
@@ -226,9 +226,9 @@ async fn pitfall_95_requests_of_a_killed_command_do_not_disturb_the_next_one() {
 
 /// n2's disk is read-only. A command that skips n2 must be able to change n1.
 #[tokio::test]
-async fn host_without_a_writable_folder_can_be_skipped() {
+async fn host_without_a_writable_directory_can_be_skipped() {
     let Some(sshd) = Sshd::start() else { return };
-    let path = |name: &str| sshd.folder.path().join(name);
+    let path = |name: &str| sshd.directory.path().join(name);
     fs::create_dir(path("n1")).unwrap();
     let (inventory, _) = sshd.hosts(&["n1", "n2"]).await;
     let mut hosts = inventory.hosts.clone();
@@ -246,13 +246,13 @@ async fn host_without_a_writable_folder_can_be_skipped() {
 #[tokio::test]
 async fn files_arrive_whole_or_not_at_all() {
     let Some(sshd) = Sshd::start() else { return };
-    sshd.give_folders_away("n1");
+    sshd.create_node_dirs("n1");
     let session = Session::connect(&sshd.trusted()).await.unwrap();
     session.ask("take the lock", TakeLock(Default::default())).await.unwrap();
-    let clear = deploy::protocol::ClearRecovery { keeps_folder: true };
+    let clear = deploy::protocol::ClearRecovery { keeps_dir: true };
     session.ask("create the directory", clear).await.unwrap();
-    let source = sshd.folder.path().join("source");
-    let target = sshd.folder.path().join("n1-data").join(deploy::layout::recovered_log(2));
+    let source = sshd.directory.path().join("source");
+    let target = sshd.directory.path().join("n1-data").join(deploy::layout::recovered_log(2));
     let upload = async |bytes: &[u8], expected: &[u8]| {
         fs::write(&source, bytes).unwrap();
         let digest = deploy::digest::of_bytes(expected);
@@ -282,7 +282,7 @@ async fn pitfall_93_a_host_key_must_be_known() {
     Session::connect(&unknown).await.unwrap();
 
     // Record a different key, as if the host key had changed.
-    let other = sshd.folder.path().join("other_key");
+    let other = sshd.directory.path().join("other_key");
     keygen(&other);
     let text = fs::read_to_string(other.with_extension("pub")).unwrap();
     let key = text.split_whitespace().take(2).collect::<Vec<_>>().join(" ");
@@ -302,7 +302,7 @@ async fn pitfall_93_a_host_key_must_be_known() {
 async fn refused_connections_suggest_a_solution() {
     let Some(sshd) = Sshd::start() else { return };
     let mut outsider = sshd.trusted();
-    let key = sshd.folder.path().join("outsider");
+    let key = sshd.directory.path().join("outsider");
     keygen(&key);
     outsider.ssh.identity_file = Some(key);
     let error = Session::connect(&outsider).await.unwrap_err();
@@ -310,7 +310,7 @@ async fn refused_connections_suggest_a_solution() {
 
     let encrypted = sshd.trusted();
     let mut encrypt = Command::new("ssh-keygen");
-    encrypt.args(["-p", "-N", "a passphrase", "-f"]).arg(sshd.folder.path().join("user_key"));
+    encrypt.args(["-p", "-N", "a passphrase", "-f"]).arg(sshd.directory.path().join("user_key"));
     assert!(encrypt.output().unwrap().status.success());
     let hint = Session::connect(&encrypted).await.unwrap_err().advice().to_string();
     assert!(hint.contains("passphrase") && hint.contains("`ssh-add`"), "{hint}");
@@ -326,7 +326,7 @@ async fn refused_connections_suggest_a_solution() {
 #[tokio::test]
 async fn destination_cannot_run_code_on_this_machine() {
     let Some(sshd) = Sshd::start() else { return };
-    let mark = sshd.folder.path().join("mark");
+    let mark = sshd.directory.path().join("mark");
     let run = format!("ProxyCommand touch {}", mark.display());
     let trusted = sshd.trusted();
     let dial = |change: &dyn Fn(&mut Destination)| {
@@ -354,10 +354,10 @@ async fn destination_cannot_run_code_on_this_machine() {
 async fn a_percent_sign_in_a_path_is_no_token() {
     let Some(sshd) = Sshd::start() else { return };
     let mut odd = sshd.trusted();
-    let moved = sshd.folder.path().join("100%known %h");
+    let moved = sshd.directory.path().join("100%known %h");
     fs::rename(&odd.ssh.known_hosts, &moved).unwrap();
     odd.ssh.known_hosts = moved;
-    let moved = sshd.folder.path().join("100%key %h");
+    let moved = sshd.directory.path().join("100%key %h");
     fs::rename(odd.ssh.identity_file.replace(moved.clone()).unwrap(), moved).unwrap();
     Session::connect(&odd).await.unwrap();
 }

@@ -22,7 +22,7 @@ const TEAM: u32 = 54_320;
 const INVENTORY: &str = "mine.toml";
 
 struct Checkout {
-    folder: TempDir,
+    directory: TempDir,
     port: u16,
 }
 
@@ -33,7 +33,7 @@ impl Checkout {
             crate::skipped("only root can run commands under other accounts");
             return None;
         }
-        let shared = Checkout { folder: tempfile::tempdir().unwrap(), port: free_base_port() };
+        let shared = Checkout { directory: tempfile::tempdir().unwrap(), port: free_base_port() };
         let give = |name: &str, mode| {
             chown(shared.path(name), Some(ANN), Some(TEAM)).unwrap();
             fs::set_permissions(shared.path(name), Permissions::from_mode(mode)).unwrap();
@@ -55,7 +55,7 @@ impl Checkout {
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.directory.path().join(name)
     }
 
     fn mode(&self, name: &str) -> u32 {
@@ -65,7 +65,7 @@ impl Checkout {
     fn command(&self, account: u32, words: &str) -> Command {
         let mut command = Command::new("sh");
         command.args(["-c", &format!("umask 002; exec ./paxosctl {words}")]);
-        command.uid(account).gid(TEAM).current_dir(&self.folder).stdin(Stdio::null());
+        command.uid(account).gid(TEAM).current_dir(&self.directory).stdin(Stdio::null());
         command.env_remove("PAXOS_INVENTORY").env_remove("SUDO_UID");
         command
     }
@@ -122,11 +122,11 @@ fn colleagues_run_clusters_one_after_the_other() {
 
 #[test]
 #[ignore = "needs root"]
-fn user_gets_a_remedy_for_the_folders_of_root() {
+fn user_gets_a_remedy_for_root_owned_directories() {
     let Some(shared) = Checkout::new() else { return };
     let as_root = |script: &str| {
         let mut shell = Command::new("sh");
-        shell.args(["-c", &format!("umask 022; {script}")]).current_dir(&shared.folder);
+        shell.args(["-c", &format!("umask 022; {script}")]).current_dir(&shared.directory);
         Said::of(shell.output().unwrap()).expect(0);
     };
     let run = format!("run --servers 1 --clients 0 --duration 1ms --base-port {}", shared.port);
@@ -154,7 +154,7 @@ fn colleagues_change_the_same_files() {
 
 #[test]
 #[ignore = "needs root"]
-fn default_inventory_must_be_the_users_own_in_a_folder_that_is_not_world_writable() {
+fn default_inventory_must_be_the_users_own_in_a_directory_that_is_not_world_writable() {
     let Some(shared) = Checkout::new() else { return };
     let default = &shared.path(ctl::cli::DEFAULT_INVENTORY);
     fs::create_dir_all(shared.path(".run/ssh")).unwrap();

@@ -140,9 +140,9 @@ fn nine_nodes_and_their_hints_fit_into_24_rows() {
     watch.enter(&format!("{PAXOSCTL} -i .run/{port} status --watch"));
     watch.until("the status", |screen| screen.contains("9/9 up"));
     for name in ["n8", "n9"] {
-        let folder = format!(".run/{port}/{name}/");
-        let [pid] = crate::run::nodes_of(folder.as_ref())[..] else {
-            panic!("one node in {folder}")
+        let directory = format!(".run/{port}/{name}/");
+        let [pid] = crate::run::nodes_of(directory.as_ref())[..] else {
+            panic!("one node in {directory}")
         };
         let pid = rustix::process::Pid::from_raw(pid as i32).unwrap();
         rustix::process::kill_process(pid, rustix::process::Signal::KILL).unwrap();
@@ -207,7 +207,7 @@ fn bars(screen: &str, name: &str) -> Vec<(u32, usize)> {
 #[ignore = "needs root"]
 fn each_host_has_a_bar_that_fits_and_ends_with_its_copy() {
     let Some(site) = Site::new("bars", 2) else { return };
-    let Some(terminal) = open(site.folder.path(), 80) else { return };
+    let Some(terminal) = open(site.directory.path(), 80) else { return };
     let paxosctl = format!("{PAXOSCTL} -i {}", site.open_inventory().display());
     // The link to n2 becomes very slow once `paxos-host` and the first part of the release are
     // uploaded.
@@ -241,7 +241,7 @@ fn each_host_has_a_bar_that_fits_and_ends_with_its_copy() {
     for (command, name, result) in
         [("backup .", "n", "backup of n"), (&import, "import", "imported and")]
     {
-        let terminal = open(site.folder.path(), 60).unwrap();
+        let terminal = open(site.directory.path(), 60).unwrap();
         terminal.enter(&format!("{paxosctl} {command}"));
         terminal.until_exit(0);
         let history = terminal.history();

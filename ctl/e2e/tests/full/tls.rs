@@ -18,9 +18,9 @@ use tokio::net::TcpStream;
 use e2e::local_cluster::{APP, PASSWORD, SOON, TestCluster, start_with_users};
 use test_support::wait::until;
 
-/// Issues a one-year certificate from the CA in `folder`, backdated by `age_days` days.
-pub(crate) fn issue(folder: &Path, address: &str, age_days: u64) -> Pair {
-    let authority = Authority::load(&folder.join("ca.pem"), &folder.join("ca.key")).unwrap();
+/// Issues a one-year certificate from the CA in `directory`, backdated by `age_days` days.
+pub(crate) fn issue(directory: &Path, address: &str, age_days: u64) -> Pair {
+    let authority = Authority::load(&directory.join("ca.pem"), &directory.join("ca.key")).unwrap();
     let made = SystemTime::now() - Duration::from_secs(age_days * 24 * 60 * 60);
     authority.issue(&[address], made).unwrap()
 }

@@ -21,14 +21,14 @@ struct Cluster<'a>(&'a Path);
 
 #[test]
 fn users_are_added_limited_rotated_and_removed_at_once() {
-    let (folder, port) = (tempfile::tempdir().unwrap(), free_base_port().to_string());
+    let (directory, port) = (tempfile::tempdir().unwrap(), free_base_port().to_string());
     let mut run = Command::new(paxosctl_binary());
-    run.args(["run", "--clients", "0", "--base-port", &port, "--dir"]).arg(folder.path());
+    run.args(["run", "--clients", "0", "--base-port", &port, "--dir"]).arg(directory.path());
     run.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut run = spawn_child(run).unwrap();
     let mut talk = run.0.stderr.take().unwrap();
     read_until(&mut talk, "in another terminal");
-    let cluster = Cluster(&folder.path().join(&port));
+    let cluster = Cluster(&directory.path().join(&port));
     cluster.mistakes_change_nothing();
     cluster.life_of_a_user();
     cluster.password_in_use_is_removed_only_if_allowed(port.parse().unwrap());

@@ -78,8 +78,9 @@ impl Hit {
                     cluster.node(*id).admin(&Request::Chaos(disk))?;
                 }
                 Harm::DamagedDisk => {
-                    let folder = cluster.node(*id).data_dir().join("journal");
-                    damage_journal(&folder).map_err(file_error("corrupt a file in", &folder))?;
+                    let directory = cluster.node(*id).data_dir().join("journal");
+                    damage_journal(&directory)
+                        .map_err(file_error("corrupt a file in", &directory))?;
                 }
             }
         }
@@ -113,13 +114,13 @@ impl Hit {
 
 /// Changes one byte in the first group of the oldest segment, which the node would need at its next
 /// startup.
-fn damage_journal(folder: &Path) -> io::Result<()> {
-    let names = fs::read_dir(folder)?.flatten().map(|entry| entry.file_name());
+fn damage_journal(directory: &Path) -> io::Result<()> {
+    let names = fs::read_dir(directory)?.flatten().map(|entry| entry.file_name());
     let oldest = names.filter(|name| name.to_string_lossy().starts_with("segment-")).min();
-    let path = folder.join(oldest.ok_or(io::ErrorKind::NotFound)?);
+    let path = directory.join(oldest.ok_or(io::ErrorKind::NotFound)?);
     let file = match fs::File::options().read(true).write(true).open(path) {
         // The node has just trimmed its log.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return damage_journal(folder),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return damage_journal(directory),
         file => file?,
     };
     let mut byte = [0];

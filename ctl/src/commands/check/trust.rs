@@ -198,8 +198,8 @@ fn save(key: &NodeKey) -> Result<()> {
         return Err(Error::usage(format!("one line in {file} covers several hosts: {hosts}"))
             .hint(format!("remove {} from that line, then run the command again", key.host())));
     }
-    let folder = key.known_hosts.parent().unwrap_or(Path::new("."));
-    std::fs::create_dir_all(folder).map_err(file_error("create the directory", folder))?;
+    let directory = key.known_hosts.parent().unwrap_or(Path::new("."));
+    std::fs::create_dir_all(directory).map_err(file_error("create the directory", directory))?;
     let files = key.replaced().map(|old| &old.file).chain([&key.known_hosts]);
     for path in files.collect::<BTreeSet<_>>() {
         // Treat only a missing file as empty. If an existing file cannot be read, replacing it

@@ -33,8 +33,8 @@ pub async fn run(Args { file }: Args, context: &Context) -> Result<()> {
     let inventory = cluster::load_inventory(context)?;
     let hosts = cluster::select(context, &inventory)?;
     let stamp = backup_file::stamp();
-    let folder = format!("{}-debug-{stamp}", inventory.cluster.name);
-    let path = file.unwrap_or_else(|| PathBuf::from(format!("{folder}.tar")));
+    let directory = format!("{}-debug-{stamp}", inventory.cluster.name);
+    let path = file.unwrap_or_else(|| PathBuf::from(format!("{directory}.tar")));
     let fleet = cluster::connect_selected(context, &inventory).await?;
     let mut items = bundle::collect(&fleet).await;
     let hosts_without_ssh = hosts.iter().filter(|host| fleet.member(host.id).is_none());
@@ -48,7 +48,7 @@ pub async fn run(Args { file }: Args, context: &Context) -> Result<()> {
     problems.extend(items.iter().filter_map(problem));
     let text = problems.join("\n") + "\n";
     items.push(Item { name: "PROBLEMS.txt".to_owned(), text, problem: None });
-    let archive = tar(&folder, &items).map_err(file_error("write", &path))?;
+    let archive = tar(&directory, &items).map_err(file_error("write", &path))?;
     // Make the archive readable only by this user, because it describes the machines in detail.
     let created = File::options().write(true).create_new(true).mode(0o600).open(&path);
     let written = created.and_then(|mut file| file.write_all(&archive));
@@ -85,9 +85,9 @@ async fn pages(host: &Host, routes: &Routes) -> Vec<Item> {
     items
 }
 
-/// Returns a tar archive with one file per item under `folder`. The files are readable only by
+/// Returns a tar archive with one file per item under `directory`. The files are readable only by
 /// their owner.
-fn tar(folder: &str, items: &[Item]) -> io::Result<Vec<u8>> {
+fn tar(directory: &str, items: &[Item]) -> io::Result<Vec<u8>> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let mut archive = tar::Builder::new(Vec::new());
     for Item { name, text, .. } in items {
@@ -98,7 +98,7 @@ fn tar(folder: &str, items: &[Item]) -> io::Result<Vec<u8>> {
         header.set_gid(0);
         header.set_mtime(now);
         header.set_size(text.len() as u64);
-        archive.append_data(&mut header, format!("{folder}/{name}"), text.as_bytes())?;
+        archive.append_data(&mut header, format!("{directory}/{name}"), text.as_bytes())?;
     }
     archive.into_inner()
 }

@@ -122,14 +122,14 @@ fn tables_with_ssh(inventory: &mut Table) -> impl Iterator<Item = &mut Table> {
 
 /// Parses a `place` of the form `[USER@]HOST[:PORT][/DEPLOY_DIR]`.
 fn destination(place: &str, identity_file: Option<PathBuf>) -> Result<Destination> {
-    let (login, folder) = place.find('/').map_or((place, "/opt/paxos"), |at| place.split_at(at));
+    let (login, directory) = place.find('/').map_or((place, "/opt/paxos"), |at| place.split_at(at));
     let SshAddress { user, address, port } = ssh_address(login)?;
     // There is no inventory with a known_hosts file yet, so only the default files of `ssh` apply.
     let ssh = Ssh::new("/dev/null".into());
     let ssh = Ssh { port, user: user.map(str::to_owned), identity_file, ..ssh };
     let (name, address) = (address.to_owned(), address.to_owned());
     // Only the deploy directory is read.
-    let (deploy_dir, data_dir) = (folder.into(), folder.into());
+    let (deploy_dir, data_dir) = (directory.into(), directory.into());
     let binary = hosts::Binary::Built;
     Ok(Destination { name, address, ssh, deploy_dir, data_dir, binary, rights: Rights::Owner })
 }

@@ -129,7 +129,7 @@ impl Url {
         }
         let tls_settings = Foreign {
             ca: options.cacert.as_deref(),
-            ca_folder: options.cacertdir.as_deref(),
+            ca_dir: options.cacertdir.as_deref(),
             certificate: options.cert.as_deref(),
             key: options.key.as_deref(),
             checks_name: !options.any_name,

@@ -25,13 +25,13 @@ impl Owner<'_> {
     /// Returns whether the directory has a target list for this cluster. A match on either the uuid
     /// or an address is enough, because a `restore` changes the uuid, and moving the cluster
     /// changes the addresses.
-    pub(super) fn has_list_in(&self, folder: &Path) -> bool {
+    pub(super) fn has_list_in(&self, directory: &Path) -> bool {
         #[derive(Deserialize)]
         struct Group {
             targets: Vec<String>,
             labels: BTreeMap<String, String>,
         }
-        let read = |path: &str| fs::read_to_string(folder.join(path)).ok();
+        let read = |path: &str| fs::read_to_string(directory.join(path)).ok();
         let Some(list) = read(&self.list_path()) else { return false };
         let groups: Vec<Group> = serde_json::from_str(&list).unwrap_or_default();
         // A target's address depends on the route, so compare the ssh address and the port instead.
@@ -45,12 +45,12 @@ impl Owner<'_> {
     }
 
     /// Returns an error if the directory has the target list of another cluster with the same name.
-    pub(super) fn refuse_foreign_list(&self, folder: &Path) -> Result<()> {
-        let list = folder.join(self.list_path());
-        if !list.exists() || self.has_list_in(folder) {
+    pub(super) fn refuse_foreign_list(&self, directory: &Path) -> Result<()> {
+        let list = directory.join(self.list_path());
+        if !list.exists() || self.has_list_in(directory) {
             return Ok(());
         }
-        Err(Error::new(Kind::Guard, format!("cannot use the directory {}", folder.display()))
+        Err(Error::new(Kind::Guard, format!("cannot use the directory {}", directory.display()))
             .because(format!("it monitors another cluster with the name {}", self.name))
             .hint(format!(
                 "choose another directory with `--dir`. If the other cluster is gone, delete {}",
@@ -80,10 +80,10 @@ mod tests {
 
     #[test]
     fn list_stays_with_its_cluster_after_a_restore_or_a_move() {
-        let (folder, first) = (tempfile::tempdir().unwrap(), owner(Some("aa"), "a:1"));
+        let (directory, first) = (tempfile::tempdir().unwrap(), owner(Some("aa"), "a:1"));
         let files = [monitor::targets_file("demo", &first.hosts), first.uuid_file().unwrap()];
-        monitor::write(folder.path(), &files).unwrap();
-        let owns = |uuid, address| owner(uuid, address).has_list_in(folder.path());
+        monitor::write(directory.path(), &files).unwrap();
+        let owns = |uuid, address| owner(uuid, address).has_list_in(directory.path());
         assert!(owns(Some("bb"), "a:1") && owns(None, "a:1") && owns(Some("aa"), "b:1"));
         assert!(owns(None, "a.public:1") && !owns(None, "a:2"));
         assert!(!owns(Some("bb"), "b:1") && !owns(None, "b:1"));

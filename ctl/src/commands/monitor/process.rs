@@ -21,8 +21,8 @@ pub(super) struct Detached {
 
 impl Detached {
     /// Returns the directories for which a process called `name` is running.
-    pub(super) fn folders(name: &str) -> impl Iterator<Item = PathBuf> + use<> {
-        marks::folders(&mark_name(name), name).into_iter()
+    pub(super) fn directories(name: &str) -> impl Iterator<Item = PathBuf> + use<> {
+        marks::directories(&mark_name(name), name).into_iter()
     }
 
     /// Returns the process `name` if it is running for `dir`. A running process holds its marker

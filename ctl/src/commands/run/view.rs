@@ -37,7 +37,7 @@ pub(super) struct Places {
     dir: String,
     has_redis_cli: bool,
     /// The last component of `dir`. `None` if the user should not be invited to kill a node.
-    folder_to_kill: Option<String>,
+    dir_to_kill: Option<String>,
 }
 
 impl Places {
@@ -49,13 +49,13 @@ impl Places {
         let has_redis_cli = std::env::split_paths(&path).any(|dir| dir.join("redis-cli").is_file());
         let nodes = cluster.nodes.iter().map(|node| (node.name.clone(), node.listen.clone()));
         let survives_a_kill = cluster.nodes.len() >= SERVERS_MIN as usize && !has_chaos;
-        let folder = dir.file_name().filter(|_| survives_a_kill);
+        let directory = dir.file_name().filter(|_| survives_a_kill);
         Places {
             gateway,
             nodes: nodes.collect(),
             dir: dir.display().to_string(),
             has_redis_cli,
-            folder_to_kill: folder.map(|name| name.display().to_string()),
+            dir_to_kill: directory.map(|name| name.display().to_string()),
         }
     }
 
@@ -79,9 +79,9 @@ impl Places {
     }
 
     fn how_to_kill(&self, name: &str) -> Option<String> {
-        let folder = self.folder_to_kill.as_ref()?;
+        let directory = self.dir_to_kill.as_ref()?;
         Some(format!(
-            "kill any node, and clients only pause: `pkill -9 -f /{folder}/{name}/node.toml`"
+            "kill any node, and clients only pause: `pkill -9 -f /{directory}/{name}/node.toml`"
         ))
     }
 

@@ -43,8 +43,8 @@ fn plan_with_temporary_authority(
     desired: &DesiredState<'_>,
     draft: impl Fn(DesiredState<'_>) -> Result<Plan>,
 ) -> Result<Plan> {
-    let folder = tempfile::tempdir().map_err(internal("create a temporary directory"))?;
-    let (ca, ca_key) = (folder.path().join("ca.pem"), folder.path().join("ca.key"));
+    let directory = tempfile::tempdir().map_err(internal("create a temporary directory"))?;
+    let (ca, ca_key) = (directory.path().join("ca.pem"), directory.path().join("ca.key"));
     Authority::create(&ca, &ca_key, SystemTime::now())?;
     let mut inventory = desired.inventory.clone();
     let certificates = Certificates::Issued { ca, ca_key };

@@ -55,7 +55,7 @@ pub fn with_monitor(text: &str) -> String {
 
 pub fn parse(text: &str) -> Result<Inventory> {
     let path = Path::new(DEFAULT_INVENTORY);
-    hosts::parse(text, DEFAULT_INVENTORY, deploy::local_file::folder_of(path))
+    hosts::parse(text, DEFAULT_INVENTORY, deploy::local_file::parent_dir(path))
         .map_err(file_error("use the inventory", path))
 }
 

@@ -33,7 +33,7 @@ pub(super) fn installed_gateway(
     let http = SocketAddr::new(listen.ip(), listen.port() - 1);
     check_ports(&[http])?;
     let dir = std::path::absolute(dir.join("gateway")).map_err(file_error("find", dir))?;
-    files::create_folder(&dir)?;
+    files::create_writable_dir(&dir)?;
     let mut text = format!(
         "cluster = 'bench'\nname = 'gateway'\ndata_dir = {}\nhttp = '{http}'\n[companion.gateway]\n\
          listen = '{listen}'\nhold = {{ secs = 15, nanos = 0 }}\nmemory_bytes = 1073741824\n",

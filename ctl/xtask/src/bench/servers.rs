@@ -168,8 +168,8 @@ impl Running {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         let mut file_bytes = 0;
-        for (folder, prefix) in [("journal", "segment-"), ("snapshots", "snapshot-")] {
-            for file in std::fs::read_dir(node.data_dir().join(folder))?.flatten() {
+        for (directory, prefix) in [("journal", "segment-"), ("snapshots", "snapshot-")] {
+            for file in std::fs::read_dir(node.data_dir().join(directory))?.flatten() {
                 if file.file_name().to_string_lossy().starts_with(prefix) {
                     file_bytes += file.metadata().map_or(0, |it| it.len());
                 }
@@ -256,8 +256,8 @@ impl Server {
     }
 
     fn program(self, args: &Args) -> Result<PathBuf> {
-        let current = |folder: &str, name: &str| {
-            let path = args.installed.join(folder).join("bin").join(name);
+        let current = |directory: &str, name: &str| {
+            let path = args.installed.join(directory).join("bin").join(name);
             if path.exists() { path } else { name.into() }
         };
         match self.product {

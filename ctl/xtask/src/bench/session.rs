@@ -152,7 +152,7 @@ pub(super) async fn run_all(
     for Session { server, steps } in sessions {
         let first = done;
         done += steps.len();
-        let dir = setup::folder_of_this_account(&args.dir.join(server.name));
+        let dir = setup::per_account_dir(&args.dir.join(server.name));
         let running = match server.start(args, &dir).await {
             Ok(running) => running,
             Err(error) if matches!(server.product, Product::Paxos(_)) => return Err(error),

@@ -332,7 +332,8 @@ pub struct SetAside {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ClearRecovery {
     /// True before a recovery, which needs the directory to exist and be empty.
-    pub keeps_folder: bool,
+    #[serde(rename = "keeps_folder")]
+    pub keeps_dir: bool,
 }
 
 /// Removes the node and its data. Keeps the releases, audit log and history.

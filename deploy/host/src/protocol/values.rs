@@ -122,7 +122,7 @@ pub struct Survey {
     pub refuses_settings: bool,
     #[serde(rename = "service")]
     pub supervisor: SupervisorState,
-    pub data: DataFolder,
+    pub data: DataDirectory,
     pub data_volume: Volume,
     pub data_disk: Option<Disk>,
     pub troubles: Vec<Trouble>,
@@ -199,7 +199,7 @@ pub struct SupervisorState {
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct DataFolder {
+pub struct DataDirectory {
     pub content: Data,
     /// True if the directory does not exist.
     pub is_missing: bool,
@@ -287,7 +287,8 @@ pub enum Volatile {
 /// A problem with one of the node's directories. `paxosctl` turns it into a message and a remedy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trouble {
-    pub folder: Folder,
+    #[serde(rename = "folder")]
+    pub directory: Directory,
     /// Where the cause lies: the directory itself, one of its parents, or a mount point.
     pub place: String,
     pub cause: Cause,
@@ -295,7 +296,7 @@ pub struct Trouble {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Folder {
+pub enum Directory {
     Deploy,
     Data,
 }
@@ -320,7 +321,8 @@ pub enum Cause {
     NotOfLogin,
     /// The login account cannot write to the path.
     Unwritable,
-    NotAFolder,
+    #[serde(rename = "not_a_folder")]
+    NotADirectory,
     NoSpace,
     Quota,
     Immutable,
@@ -372,7 +374,7 @@ pub struct Probe {
     /// True if cron is running, but the node's account is not allowed to have a crontab.
     pub is_refused_by_cron: bool,
     /// The directories on disks that would not be mounted at the next boot.
-    pub mounted_by_hand: Vec<Folder>,
+    pub mounted_by_hand: Vec<Directory>,
     /// True if the data directory's file system needs free space to overwrite a file.
     pub is_data_copy_on_write: bool,
     pub deploy_disk: Option<Disk>,

@@ -56,15 +56,15 @@ fn set_aside_keeps_all_data_and_deletes_only_copies_of_backups() {
     let (mut serve, _) = host.up();
     serve.ask(Stop);
     serve.as_node("cd ../data && mkdir lost+found && touch backup-aaaaaaaaaaaa backup-2026.tar");
-    let folder = serve.ask(set_aside());
+    let directory = serve.ask(set_aside());
     let moved = "backup-2026.tar\nidentity\nreplaced-by\nstarts\ntrace\n";
-    assert_eq!(host.sh(&format!("ls {folder}")), moved);
+    assert_eq!(host.sh(&format!("ls {directory}")), moved);
     assert_eq!(host.sh("ls disk/data | grep -v replaced-"), "backup-unfinished\nlost+found\n");
     let survey = serve.ask(SURVEY);
     assert_eq!((survey.current, survey.access, survey.data.content), (None, None, Data::Blank));
     assert_eq!(survey.data.missing_backup, set_aside().backup);
     assert_eq!(survey.data.replaced_by, set_aside().backup.as_slice());
-    assert_eq!(survey.data.old_data, [folder]);
+    assert_eq!(survey.data.old_data, [directory]);
     serve.refuses(START, "nothing is installed");
 }
 
@@ -122,7 +122,7 @@ fn only_the_removed_node_is_retired_and_it_never_starts_again() {
 }
 
 #[test]
-fn data_in_a_former_folder_and_unknown_files_are_reported() {
+fn data_in_a_previous_directory_and_unknown_files_are_reported() {
     let mut host = Host::plain();
     host.up().0.ask(Stop);
     let former = std::mem::replace(&mut host.data, "/nowhere".into());

@@ -32,14 +32,14 @@ pub(crate) const SURVEY: ReadSurvey = ReadSurvey { allows_systemd: false, forbid
 
 /// The simulated node binary. `cc` must be available, because Cargo used it to link this test.
 static NODE: LazyLock<Vec<u8>> = LazyLock::new(|| {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/host/node.c");
-    sh(folder.path(), &format!("cc -o node '{source}'"));
-    fs::read(folder.path().join("node")).unwrap()
+    sh(directory.path(), &format!("cc -o node '{source}'"));
+    fs::read(directory.path().join("node")).unwrap()
 });
 
 pub(crate) struct Host {
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     /// The login account, if it differs from the test's account.
     login: Option<u32>,
     mounts: Vec<PathBuf>,
@@ -80,14 +80,14 @@ impl Host {
 
     fn new(login: Option<u32>) -> Host {
         rustix::process::umask(0o022.into());
-        let folder = tempfile::tempdir().unwrap();
-        let path = |name: &str| folder.path().join(name);
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
         let host = Host {
             login,
             mounts: Vec::new(),
             deploy: path("disk/deploy"),
             data: path("disk/data"),
-            folder,
+            directory,
         };
         // Copy the binary, because other accounts may not be able to access Cargo's target
         // directory.
@@ -117,7 +117,7 @@ impl Host {
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.directory.path().join(name)
     }
 
     pub(crate) fn read(&self, name: &str) -> String {
@@ -127,7 +127,7 @@ impl Host {
     /// Runs a shell command in the host's directory, with the test's privileges.
     #[track_caller]
     pub(crate) fn sh(&self, line: &str) -> String {
-        sh(self.folder.path(), line)
+        sh(self.directory.path(), line)
     }
 
     /// Returns a `paxos-host` command with the login's account and environment.
@@ -219,7 +219,7 @@ impl Host {
     }
 
     pub(crate) fn processes(&self, verb: &str) -> Vec<u32> {
-        let own = format!("\0{verb}\0{}/", self.folder.path().display());
+        let own = format!("\0{verb}\0{}/", self.directory.path().display());
         let is_own = |pid: &u32| {
             fs::read_to_string(format!("/proc/{pid}/cmdline")).is_ok_and(|it| it.contains(&own))
         };
@@ -251,8 +251,8 @@ impl Drop for Host {
 }
 
 #[track_caller]
-fn sh(folder: &Path, line: &str) -> String {
-    let output = Command::new("sh").args(["-c", line]).current_dir(folder).output().unwrap();
+fn sh(directory: &Path, line: &str) -> String {
+    let output = Command::new("sh").args(["-c", line]).current_dir(directory).output().unwrap();
     assert!(output.status.success(), "{line}: {output:?}");
     String::from_utf8(output.stdout).unwrap()
 }

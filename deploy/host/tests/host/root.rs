@@ -12,7 +12,7 @@ use std::process::{Command, Stdio};
 use config::owners::is_of_root;
 use paxos_host::digest;
 use paxos_host::protocol::{
-    AskNode, Bootstrap, Cause, ClearRecovery, Confirm, Failure, Folder, Format, Place, ReadLogs,
+    AskNode, Bootstrap, Cause, ClearRecovery, Confirm, Directory, Failure, Format, Place, ReadLogs,
     Retire, SetAside, Stop, Trial, Trouble, Wipe,
 };
 use rustix::process::Uid;
@@ -22,9 +22,9 @@ use crate::host::{Host, OPS, OUTSIDER, PAXOS, START, SURVEY, program};
 use crate::serve::Serve;
 use test_support::wait::blocking::eventually;
 
-/// Returns the names, owners, modes and contents of all files in `folders`.
-fn snapshot(host: &Host, folders: &str) -> String {
-    host.sh(&format!("find {folders} -printf '%p %U %m\\n' -type f -exec cat {{}} ';'"))
+/// Returns the names, owners, modes and contents of all files in `directories`.
+fn snapshot(host: &Host, directories: &str) -> String {
+    host.sh(&format!("find {directories} -printf '%p %U %m\\n' -type f -exec cat {{}} ';'"))
 }
 
 fn as_account<T: Send + 'static>(
@@ -91,7 +91,7 @@ fn node_owns_only_its_data_and_inherits_nothing_from_root() {
 
 #[test]
 #[ignore = "needs root"]
-fn links_in_the_data_folder_gain_the_node_nothing() {
+fn symlinks_in_the_data_directory_do_not_escalate_privileges() {
     let Some(host) = Host::with_root() else { return };
     let (mut serve, _) = host.up();
     serve.ask(Stop);
@@ -107,7 +107,7 @@ fn links_in_the_data_folder_gain_the_node_nothing() {
         |serve| format!("{:?} {:?}", serve.try_ask(START), serve.try_ask(Stop)),
         |serve| format!("{:?}", serve.put(Place::RecoveredLog { id: 2 }, b"log")),
         |serve| format!("{:?}", serve.put(Place::Backup, b"backup")),
-        |serve| format!("{:?}", serve.try_ask(ClearRecovery { keeps_folder: true })),
+        |serve| format!("{:?}", serve.try_ask(ClearRecovery { keeps_dir: true })),
         |serve| format!("{:?}", serve.try_ask(Retire { id: 1, configuration: 7 })),
         |serve| format!("{:?}", serve.try_ask(SetAside { backup: Some("backup".to_owned()) })),
         |serve| format!("{:?}", serve.try_ask(Wipe { incarnation: None })),
@@ -175,7 +175,7 @@ fn trial_that_the_node_has_ordered_is_never_confirmed() {
 
 #[test]
 #[ignore = "needs root"]
-fn root_still_reads_and_stops_below_an_open_folder_but_uses_no_foreign_files() {
+fn root_can_survey_and_stop_under_a_writable_parent_but_rejects_foreign_files() {
     let Some(host) = Host::with_root() else { return };
     let (mut serve, _) = host.up();
     host.sh("chmod 2775 disk");
@@ -194,7 +194,7 @@ fn root_still_reads_and_stops_below_an_open_folder_but_uses_no_foreign_files() {
 
 #[test]
 #[ignore = "needs root"]
-fn login_runs_no_program_in_the_folder_of_another_account() {
+fn login_rejects_a_deploy_directory_owned_by_another_account() {
     let Some(host) = Host::with_root() else { return };
     host.sh("mkdir -m 777 disk/deploy; chown outsider disk/deploy");
     let mut login = host.command();
@@ -205,7 +205,7 @@ fn login_runs_no_program_in_the_folder_of_another_account() {
 
 #[test]
 #[ignore = "needs root"]
-fn missing_folder_is_not_one_of_root() {
+fn missing_directory_is_not_controlled_by_root() {
     let Some(host) = Host::with_root() else { return };
     host.sh("chmod 1777 disk");
     assert!(is_of_root(&host.path("disk")) && !is_of_root(&host.data));
@@ -233,7 +233,7 @@ fn another_account_can_neither_give_orders_nor_pose_as_the_watcher() {
 
 #[test]
 #[ignore = "needs root"]
-fn root_uses_no_deploy_folder_that_another_account_can_replace() {
+fn root_rejects_a_deploy_directory_that_another_account_can_replace() {
     for (prepare, place, cause) in [
         ("chmod 777 disk", "disk", Cause::Open),
         ("chmod 775 disk", "disk", Cause::Open),
@@ -264,7 +264,7 @@ fn root_uses_no_deploy_folder_that_another_account_can_replace() {
         let files = "find . ! -name lock | sort";
         let (before, mut serve) = (host.sh(files), host.connect());
         let place = host.path(place).display().to_string();
-        let trouble = Trouble { folder: Folder::Deploy, place, cause };
+        let trouble = Trouble { directory: Directory::Deploy, place, cause };
         let installed = serve.lock("ann").and_then(|()| serve.put(Place::Release, &program("")));
         assert_eq!(installed, Err(Failure::Trouble(trouble)), "{prepare}");
         assert_eq!(host.sh(files), before, "{prepare}");
@@ -273,7 +273,7 @@ fn root_uses_no_deploy_folder_that_another_account_can_replace() {
 
 #[test]
 #[ignore = "needs root"]
-fn root_gives_no_data_folder_away_that_is_in_use_or_can_be_replaced() {
+fn root_does_not_chown_a_data_directory_that_is_in_use_or_replaceable() {
     for (prepare, cause) in [
         ("mkdir -p other/data; touch other/data/file", Cause::DataOfOtherAccount),
         ("mkdir -p other/data; chown outsider other/data", Cause::DataOfOtherAccount),
@@ -304,7 +304,7 @@ fn bootstrap(host: &Host, account: &str) -> Result<(), Failure> {
 
 #[test]
 #[ignore = "needs root"]
-fn root_gives_up_its_rights_in_the_folders_that_bootstrap_has_given_away() {
+fn root_drops_privileges_in_bootstrapped_directories() {
     let Some(host) = Host::with_root() else { return };
     for _ in 0..2 {
         bootstrap(&host, "ops").unwrap();
@@ -360,11 +360,11 @@ fn bootstrap_follows_no_link_of_the_account() {
 
 #[test]
 #[ignore = "needs root"]
-fn data_folder_below_a_closed_folder_is_a_trouble_unless_the_node_may_enter() {
+fn restricted_parent_of_the_data_directory_is_reported_unless_the_node_has_access() {
     let Some(mut host) = Host::with_root() else { return };
     host.sh("mkdir -p srv/inner && chmod 750 srv && ln -s ../srv/inner disk/link");
     let place = host.path("srv").display().to_string();
-    let closed = [Trouble { folder: Folder::Data, place, cause: Cause::Closed }];
+    let closed = [Trouble { directory: Directory::Data, place, cause: Cause::Closed }];
     for data in ["srv/inner/data", "disk/link/data"] {
         host.data = host.path(data);
         assert_eq!(host.connect().ask(SURVEY).troubles, closed, "{data}");

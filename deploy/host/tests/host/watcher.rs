@@ -134,7 +134,7 @@ fn damaged_state_is_named_in_the_log_after_a_reboot() {
 
 #[test]
 #[ignore = "slow"]
-fn node_is_found_and_replaced_after_the_loss_of_the_deploy_folder() {
+fn node_is_found_and_replaced_after_the_deploy_directory_is_lost() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
     let node = host.await_node(&mut serve, &first);
@@ -200,7 +200,7 @@ fn two_clusters_of_one_account_change_the_crontab_at_once() {
 
 #[test]
 #[ignore = "slow"]
-fn node_of_another_deploy_folder_does_not_count_as_stopped() {
+fn node_from_another_deploy_directory_does_not_count_as_stopped() {
     let mut host = Host::plain();
     let (mut serve, first) = host.up();
     host.sh("mkdir -m 777 disk/data/journal");

@@ -111,7 +111,7 @@ fn authority_params(key: &KeyPair) -> CertificateParams {
 /// Writes a file atomically, creating its directory if necessary.
 fn write(path: &Path, mode: u32, text: &str) -> Result<()> {
     let write = || {
-        std::fs::create_dir_all(local_file::folder_of(path))?;
+        std::fs::create_dir_all(local_file::parent_dir(path))?;
         let mut part = local_file::create_beside(path, mode)?;
         part.write_all(text.as_bytes())?;
         local_file::persist(part, path)

@@ -28,11 +28,11 @@ use yasna::{ASN1Result, BERReader, Tag};
 use super::trust::Trust;
 use crate::error::{Error, Result};
 
-/// TLS options for connecting to an external server. If neither `ca` nor `ca_folder` is set, the
+/// TLS options for connecting to an external server. If neither `ca` nor `ca_dir` is set, the
 /// system's CAs are trusted.
 pub struct Foreign<'a> {
     pub ca: Option<&'a Path>,
-    pub ca_folder: Option<&'a Path>,
+    pub ca_dir: Option<&'a Path>,
     /// The client certificate.
     pub certificate: Option<&'a Path>,
     /// The client's private key. `None` if it is in the certificate file.
@@ -47,11 +47,11 @@ impl Foreign<'_> {
     /// certificate.
     pub fn client_config(&self) -> Result<Arc<ClientConfig>> {
         let mut roots = RootCertStore::empty();
-        if self.ca.is_some() || self.ca_folder.is_none() {
+        if self.ca.is_some() || self.ca_dir.is_none() {
             roots = Trust::of(self.ca)?.0;
         }
-        if let Some(folder) = self.ca_folder {
-            roots.extend(Trust::of_folder(folder)?.0.roots);
+        if let Some(directory) = self.ca_dir {
+            roots.extend(Trust::from_dir(directory)?.0.roots);
         }
         let verifier = Verifier {
             roots: self.checks_issuer.then_some(roots),

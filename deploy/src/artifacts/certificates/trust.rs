@@ -31,7 +31,7 @@ impl Trust {
     }
 
     /// Trusts all certificates found in the files of a directory.
-    pub(super) fn of_folder(path: &Path) -> Result<Trust> {
+    pub(super) fn from_dir(path: &Path) -> Result<Trust> {
         let error = Error::usage(format!("cannot read the CA certificates in {}", path.display()));
         let mut roots = RootCertStore::empty();
         for entry in std::fs::read_dir(path).map_err(|cause| error.clone().because(cause))? {

@@ -16,7 +16,7 @@ const CLIENT: &str = include_str!("../../../compose/client.yml");
 pub const SERVERS_MAX: u32 = 9;
 pub const CLIENTS_MAX: u32 = 100;
 /// The node's directory inside its container.
-pub const FOLDER: &str = "/paxos";
+pub const DIRECTORY: &str = "/paxos";
 
 #[derive(Clone, Debug)]
 pub struct Project<'a> {
@@ -59,7 +59,7 @@ pub fn inventory(project: &Project<'_>) -> Result<Inventory> {
     let mut text = format!(
         "# The containers of `xtask compose`. Only this machine reaches them.\n\
          schema = 1\n\n[cluster]\nname = \"compose\"\nconfig = {config}\n\n\
-         [defaults]\ndeploy_dir = \"{FOLDER}\"\ndata_dir = \"{FOLDER}/data\"\n\n\
+         [defaults]\ndeploy_dir = \"{DIRECTORY}\"\ndata_dir = \"{DIRECTORY}/data\"\n\n\
          [security]\npeers = \"tls\"\nclients = \"open\"\nscrape_from = [\"{}\"]\n",
         project.subnet()
     );

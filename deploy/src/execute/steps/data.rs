@@ -33,8 +33,8 @@ pub(crate) async fn set_aside(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> 
             _ => None,
         });
         let request = SetAside { backup };
-        let folder = member.ask("set the old data aside", request).await?;
-        run.progress.step(&plan.name, format!("the old data is in {folder:.200}"));
+        let directory = member.ask("set the old data aside", request).await?;
+        run.progress.step(&plan.name, format!("the old data is in {directory:.200}"));
         Ok(())
     })
     .await

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use api::format::{harmless_text, mebibytes};
 use api::messages::{Message, message};
 use hosts::Host;
-use paxos_host::protocol::{Boot, Disk, Folder, NODE_ACCOUNT, PortUse, Probe, Volatile};
+use paxos_host::protocol::{Boot, Directory, Disk, NODE_ACCOUNT, PortUse, Probe, Volatile};
 
 use super::{Examined, Finding, Outcome, SAMPLES, SYNCS};
 use crate::learn::facts::Facts;
@@ -53,7 +53,7 @@ pub(super) fn host(
     let checks = [
         ("ssh", vec![login(host, facts)]),
         ("arch", vec![arch(architectures, &facts.arch)]),
-        ("folders", folders(host, facts, probe)),
+        ("folders", directories(host, facts, probe)),
         ("ports", ports(host, probe)),
         ("disk", vec![disk(host, facts)]),
         ("disk", deploy_disk(host, probe)),
@@ -155,7 +155,7 @@ fn logind(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
 }
 
 /// Checks the deploy and data directories. Returns one failure per problem, or a single pass.
-fn folders(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
+fn directories(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
     // A well-behaved host reports at most one problem for each of its two directories.
     let troubles = facts.troubles.iter().chain(probe.troubles.iter().take(2));
     let diagnoses = troubles.map(|trouble| diagnosis::of(host, trouble));
@@ -172,22 +172,24 @@ fn storage(host: &Host, examined: &Examined, allows_volatile: bool) -> Vec<Judge
     let role = host.role();
     let remedy = diagnosis::CHOOSE_A_DISK;
     let mut found = Vec::new();
-    for folder in examined.facts.volatile_folders(host) {
+    for directory in examined.facts.volatile_dirs(host) {
         found.push(match allows_volatile {
-            true => warn(folder),
+            true => warn(directory),
             false => fail(format!(
-                "{folder}: {remedy}, or accept the risk with `--allow volatile-storage`"
+                "{directory}: {remedy}, or accept the risk with `--allow volatile-storage`"
             )),
         });
     }
-    for (folder, path) in [(Folder::Data, &host.data_dir), (Folder::Deploy, &host.deploy_dir)] {
+    for (directory, path) in
+        [(Directory::Data, &host.data_dir), (Directory::Deploy, &host.deploy_dir)]
+    {
         if path.starts_with("/var/tmp") {
             let path = path.display();
             found.push(warn(format!(
                 "the system may delete old files in {path}: use it only for tests"
             )));
         }
-        if examined.probe.mounted_by_hand.contains(&folder) {
+        if examined.probe.mounted_by_hand.contains(&directory) {
             found.push(warn(format!(
                 "the file system of {} is not in /etc/fstab, so the {role} may not start after a \
                  reboot: add an entry for it",
@@ -416,8 +418,8 @@ mod tests {
 
     fn host() -> hosts::Host {
         let text = "schema = 1\n[cluster]\nname = \"demo\"\n[[host]]\nname = \"n1\"\nid = 1\naddress = \"10.0.0.1\"\n";
-        let folder = std::path::Path::new("/tmp");
-        hosts::parse(text, "t", folder).unwrap().hosts[0].clone()
+        let directory = std::path::Path::new("/tmp");
+        hosts::parse(text, "t", directory).unwrap().hosts[0].clone()
     }
 
     fn sound() -> Examined {
@@ -480,11 +482,12 @@ mod tests {
             (Cause::Unwritable, "`paxosctl bootstrap -n n1 --as root`"),
             (Cause::NoSpace, "delete files on that disk"),
             (Cause::Quota, "raise the disk quota"),
-            (Cause::NotAFolder, "/opt is a file"),
+            (Cause::NotADirectory, "/opt is a file"),
             (Cause::NoExec, "`mount -o remount,exec /opt`"),
             (Cause::ReadOnly, "option `ro`"),
         ] {
-            let trouble = || Trouble { folder: Folder::Deploy, place: "/opt".to_owned(), cause };
+            let trouble =
+                || Trouble { directory: Directory::Deploy, place: "/opt".to_owned(), cause };
             check(|it| it.facts.troubles.push(trouble()), &[("folders", Fail, words)]);
             check(|it| it.probe.troubles.push(trouble()), &[("folders", Fail, words)]);
         }
@@ -497,7 +500,7 @@ mod tests {
         check(in_memory, &[("storage", Fail, "data_dir /var/lib/paxos is in memory")]);
         let temporary = Some(Volatile::Temporary);
         check(|it| it.facts.volatile_deploy_dir = temporary, &[("storage", Fail, "/opt/paxos is")]);
-        check(|it| it.probe.mounted_by_hand = vec![Folder::Data], &[("storage", Warn, "fstab")]);
+        check(|it| it.probe.mounted_by_hand = vec![Directory::Data], &[("storage", Warn, "fstab")]);
         let small = Some(Disk { free_bytes: 1 << 20, free_inodes: 9_999 });
         check(|it| it.probe.deploy_disk = small, &[("disk", Fail, "binaries in /opt/paxos")]);
         for (offered, expect) in [

@@ -12,7 +12,7 @@ use crate::layout;
 use crate::learn::cluster_state::NodeState;
 use crate::learn::facts::{AllFacts, Data, Facts, SETTINGS, statuses};
 use crate::learn::start_failure::StartFailure;
-use crate::plan::preconditions::{OTHER_FOLDER, TRY_LATER, free_id};
+use crate::plan::preconditions::{OTHER_DIR_HINT, TRY_LATER, free_id};
 use crate::plan::{DesiredState, Plan, Step, guard, replaced_data};
 
 const WITHOUT_QUORUM: &str = "start the other nodes first. If a majority of the disks is lost, run \
@@ -121,7 +121,7 @@ fn refuse_other_data(
         || found.start_error_reason() == Some(Reason::Foreign)
         || found.identity().is_some_and(|it| it.id != former || it.cluster_uuid != *uuid);
     let (cause, hint) = match &found.data {
-        _ if is_foreign => ("the directories on this host belong to another node", OTHER_FOLDER),
+        _ if is_foreign => ("the directories on this host belong to another node", OTHER_DIR_HINT),
         Data::NotNow { why } => (why.as_str(), TRY_LATER),
         _ => return Ok(()),
     };

@@ -65,12 +65,12 @@ pub(super) static DEFAULTS: LazyLock<Options> = LazyLock::new(|| {
 /// files. They may differ from the usual ones, because ssh ignores HOME and may be installed under
 /// /usr/local.
 fn includes(defaults: &Options) -> String {
-    let folder = |name, file| {
-        let (folder, _) = defaults.get(name)?.split_once(file)?;
-        fits_in_config(Path::new(folder)).then_some(folder)
+    let directory = |name, file| {
+        let (directory, _) = defaults.get(name)?.split_once(file)?;
+        fits_in_config(Path::new(directory)).then_some(directory)
     };
-    let of_user = folder("userknownhostsfile", "/known_hosts").unwrap_or("~/.ssh");
-    let of_system = folder("globalknownhostsfile", "/ssh_known_hosts").unwrap_or("/etc/ssh");
+    let of_user = directory("userknownhostsfile", "/known_hosts").unwrap_or("~/.ssh");
+    let of_system = directory("globalknownhostsfile", "/ssh_known_hosts").unwrap_or("/etc/ssh");
     format!("Include \"{of_user}/config\"\nInclude \"{of_system}/ssh_config\"")
 }
 
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn configuration_files_are_in_the_folders_of_the_default_key_files() {
+    fn config_files_are_found_next_to_the_default_known_hosts_files() {
         let defaults = "userknownhostsfile /home/ann/.ssh/known_hosts /home/ann/.ssh/known_hosts2\n\
                         globalknownhostsfile /opt/etc/ssh_known_hosts /opt/etc/ssh_known_hosts2\n";
         assert_eq!(
@@ -207,8 +207,8 @@ mod tests {
 
     #[test]
     fn global_key_files_of_the_user_stay_in_use_also_with_spaces() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("old keys");
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("old keys");
         std::fs::write(&file, "").unwrap();
         let options = Options(format!("globalknownhostsfile /missing {}", file.display()));
         assert_eq!(

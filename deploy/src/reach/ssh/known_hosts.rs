@@ -14,7 +14,7 @@ use rustix::fs::{MemfdFlags, memfd_create};
 
 use super::configuration::{DEFAULTS, Options};
 use super::destination::Destination;
-use super::login::{Connection, no_temporary_file, private_folder};
+use super::login::{Connection, no_temporary_file, private_dir};
 use super::login_errors::changed_key;
 use crate::error::{Error, LoginFailure, Result};
 
@@ -155,8 +155,8 @@ pub(super) async fn record_new(destination: &Destination) -> Result<()> {
 /// through a jump host. A failed login is not an error, because the host presents its key before
 /// authentication.
 async fn scan(destination: &Destination) -> Result<Vec<String>> {
-    let folder = private_folder()?;
-    let file = folder.path().join("known_hosts");
+    let directory = private_dir()?;
+    let file = directory.path().join("known_hosts");
     let outcome =
         Connection::open(destination, &config_with_only(&file), HostKeys::AcceptNew).await;
     let presented = fs::read_to_string(&file).unwrap_or_default();
@@ -174,8 +174,8 @@ async fn scan(destination: &Destination) -> Result<Vec<String>> {
 
 /// Returns whether the login succeeds with a known_hosts file that contains only these `lines`.
 async fn accepts(destination: &Destination, lines: &[String]) -> Result<bool> {
-    let folder = private_folder()?;
-    let file = folder.path().join("known_hosts");
+    let directory = private_dir()?;
+    let file = directory.path().join("known_hosts");
     fs::write(&file, lines.join("\n") + "\n").map_err(no_temporary_file)?;
     Ok(Connection::open(destination, &config_with_only(&file), HostKeys::Strict).await.is_ok())
 }

@@ -159,10 +159,10 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
         let lines = SCRIPT.lines().filter(|line| !line.starts_with('#'));
         let script = quote(&lines.collect::<Vec<_>>().join("\\n"));
         let rights = if *rights == Rights::Owner { "owner" } else { "login" };
-        let (mark, folders) =
+        let (mark, directories) =
             (self.mark, [deploy_dir, data_dir].map(|it| quote_path(it)).join(" "));
         let run_script =
-            |sudo| format!("/bin/sh -c \"$s\" paxosctl {mark} {sudo} {rights} {folders} 2>&1");
+            |sudo| format!("/bin/sh -c \"$s\" paxosctl {mark} {sudo} {rights} {directories} 2>&1");
         let prompt = format!("\"$(printf '\\n{mark} password\\n ')\"");
         let await_sudo_turn = format!(
             "sudo -n /bin/sh -c : </dev/null 2>&1 || {{ echo {mark} sudo-refuses; read -r m; }}"

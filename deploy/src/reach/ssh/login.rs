@@ -37,7 +37,7 @@ pub(super) struct Connection {
     /// An idle client of ssh's control socket. It keeps ssh alive while no `paxos-host` is running,
     /// for example after an interrupted request.
     _idle_client: UnixStream,
-    _folder: TempDir,
+    _dir: TempDir,
 }
 
 impl Connection {
@@ -50,13 +50,13 @@ impl Connection {
         host_keys: HostKeys,
     ) -> Result<Connection> {
         let Ssh { user, port, identity_file, jump, connect_timeout, .. } = &destination.ssh;
-        let folder = private_folder()?;
-        let config = folder.path().join("config");
+        let directory = private_dir()?;
+        let config = directory.path().join("config");
         let text = configuration(&destination.ssh, key_files, host_keys);
         fs::write(&config, text).map_err(no_temporary_file)?;
 
         let mut builder = SessionBuilder::default();
-        builder.config_file(config).control_directory(&folder).jump_hosts(jump);
+        builder.config_file(config).control_directory(&directory).jump_hosts(jump);
         builder.control_persist(ControlPersist::IdleFor(IDLE_SECONDS));
         builder.known_hosts_check(match host_keys {
             HostKeys::Strict => KnownHosts::Strict,
@@ -83,7 +83,7 @@ impl Connection {
         let idle_client = UnixStream::connect(ssh.control_socket()).map_err(|cause| {
             explain(destination, &format!("ssh exited after the login: {cause}"))
         })?;
-        Ok(Connection { ssh: Arc::new(ssh), _idle_client: idle_client, _folder: folder })
+        Ok(Connection { ssh: Arc::new(ssh), _idle_client: idle_client, _dir: directory })
     }
 }
 
@@ -115,7 +115,7 @@ async fn hide_ctrl_c_from_children<T>(work: impl Future<Output = T>) -> T {
 /// Creates a private directory for ssh's files. The path is short enough for a socket. It also
 /// needs no quoting, because ssh passes its configuration path through a shell when it starts the
 /// process for a jump host.
-pub(super) fn private_folder() -> Result<TempDir> {
+pub(super) fn private_dir() -> Result<TempDir> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-".contains(c);
     let fits = |path: &str| path.len() <= TMPDIR_BYTES_MAX && path.chars().all(is_plain);
     let tmpdir = env::temp_dir();

@@ -9,7 +9,7 @@ use api::format::harmless_text;
 use api::messages::{Verb, message};
 use hosts::HostKeys;
 use paxos_host::protocol::{
-    AnyRequest, Download, Downloaded, Failure, Folder, Held, Holder, Place, Put, Request,
+    AnyRequest, Directory, Download, Downloaded, Failure, Held, Holder, Place, Put, Request,
     SILENCE_MAX,
 };
 use ring::digest::{Context, SHA256};
@@ -233,8 +233,9 @@ impl Session {
         let error = |kind| self.error(kind, doing);
         match failure {
             Failure::Trouble(trouble) => {
-                let folder = if trouble.folder == Folder::Deploy { deploy_dir } else { data_dir };
-                let diagnosis = diagnosis::explain(name, folder, &trouble);
+                let directory =
+                    if trouble.directory == Directory::Deploy { deploy_dir } else { data_dir };
+                let diagnosis = diagnosis::explain(name, directory, &trouble);
                 error(Kind::Remote).because(diagnosis.cause).hint(diagnosis.remedy)
             }
             Failure::Locked(held) => locked(error(Kind::Lock), held),

@@ -70,7 +70,7 @@ async fn check_fails_if_nothing_listens() {
 }
 
 #[test]
-fn folders_are_found_in_each_kind_of_installation() {
+fn directories_are_found_in_each_kind_of_installation() {
     const PACKAGE: &str = "usr/share/grafana";
     const SHIPPED: &str = "usr/share/grafana/data/plugins-bundled";
     const MOVED: &str = "var/lib/grafana/plugins-bundled";
@@ -88,10 +88,10 @@ fn folders_are_found_in_each_kind_of_installation() {
         ("older archive after a removed package", ARCHIVE, vec![MOVED], [ARCHIVE, UNPACKED]),
     ];
     for (case, prefix, with_plugin, [home, plugins]) in table {
-        let folder = tempfile::tempdir().unwrap();
-        let root = folder.path().canonicalize().unwrap();
-        let create = |folder: &str, file: &str| {
-            let path = root.join(folder).join(file);
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path().canonicalize().unwrap();
+        let create = |directory: &str, file: &str| {
+            let path = root.join(directory).join(file);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(&path, "").unwrap();
             path
@@ -99,19 +99,20 @@ fn folders_are_found_in_each_kind_of_installation() {
         let link = root.join("link");
         std::os::unix::fs::symlink(create(prefix, "bin/grafana"), &link).unwrap();
         create(home, "conf/defaults.ini");
-        for folder in with_plugin {
-            create(folder, "prometheus/plugin.json");
+        for directory in with_plugin {
+            create(directory, "prometheus/plugin.json");
         }
-        let expected = Folders { home: root.join(home), bundled_plugins: root.join(plugins) };
-        assert_eq!(Folders::find(&root, Some(&link)), expected, "{case}");
+        let expected = InstallDirs { home: root.join(home), bundled_plugins: root.join(plugins) };
+        assert_eq!(InstallDirs::find(&root, Some(&link)), expected, "{case}");
     }
 }
 
 /// The user's directories start with `/srv/grafana` here, which is also the string being replaced.
 #[test]
 fn settings_reach_the_files() {
-    let folders = Folders { home: "/srv/grafana".into(), bundled_plugins: "/srv/grafana/b".into() };
-    let files = files_for(&folders, Path::new("/srv/grafana"), &settings());
+    let directories =
+        InstallDirs { home: "/srv/grafana".into(), bundled_plugins: "/srv/grafana/b".into() };
+    let files = files_for(&directories, Path::new("/srv/grafana"), &settings());
     for (path, line) in [
         ("grafana.ini", "data = /srv/grafana/grafana/data"),
         ("grafana.ini", "bundled_plugins = /srv/grafana/b"),
@@ -127,7 +128,7 @@ fn settings_reach_the_files() {
 }
 
 #[test]
-fn sockets_of_plugins_are_in_the_data_folder_unless_its_path_is_too_long() {
+fn plugin_sockets_are_in_the_data_directory_unless_its_path_is_too_long() {
     let environment = |dir: &str| command(Path::new(dir), &settings()).environment;
     assert_eq!(environment("/a"), [("PLUGIN_UNIX_SOCKET_DIR", "/a/grafana/data".to_owned())]);
     assert_eq!(environment(&"/a".repeat(39)), []);

@@ -63,11 +63,11 @@ pub(crate) struct Report {
 }
 
 /// An open handle to the data directory.
-pub(crate) struct Folder(File);
+pub(crate) struct DataDir(File);
 
-impl Folder {
-    pub(crate) fn open(data_dir: &Path) -> io::Result<Folder> {
-        File::open(data_dir).map(Folder)
+impl DataDir {
+    pub(crate) fn open(data_dir: &Path) -> io::Result<DataDir> {
+        File::open(data_dir).map(DataDir)
     }
 
     /// Returns a short alias for the directory, because its real path may be too long for a socket

@@ -65,9 +65,9 @@ mod tests {
     fn hierarchy(files: &[(&str, &str, &str)]) -> tempfile::TempDir {
         let root = tempfile::tempdir().unwrap();
         for (group, name, content) in files {
-            let folder = root.path().join(group);
-            fs::create_dir_all(&folder).unwrap();
-            fs::write(folder.join(name), content).unwrap();
+            let directory = root.path().join(group);
+            fs::create_dir_all(&directory).unwrap();
+            fs::write(directory.join(name), content).unwrap();
         }
         root
     }
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn container_finds_its_group_in_the_mounted_folder_itself() {
+    fn container_finds_its_group_at_the_mount_root() {
         let root = hierarchy(&[
             ("memory", "memory.limit_in_bytes", "4096\n"),
             ("", "memory.max", "512\n"),

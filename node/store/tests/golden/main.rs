@@ -42,8 +42,8 @@ fn every_build_computes_the_recorded_results_of_all_commands() {
             let today =
                 if name == TABLE { run.table(&recorded) } else { run.log(&name, &recorded) };
             if run.records && run.differences.is_empty() && today != recorded {
-                fs::create_dir_all(folder(version)).unwrap();
-                fs::write(folder(version).join(name), today).unwrap();
+                fs::create_dir_all(directory(version)).unwrap();
+                fs::write(directory(version).join(name), today).unwrap();
             }
         }
         run.assert_no_differences();
@@ -76,15 +76,15 @@ fn released_digest(version: u32) -> Option<&'static str> {
     RELEASED.iter().find(|(released, _)| *released == version).map(|(_, digest)| *digest)
 }
 
-fn folder(version: u32) -> PathBuf {
+fn directory(version: u32) -> PathBuf {
     [env!("CARGO_MANIFEST_DIR"), "tests", "golden", &version.to_string()].iter().collect()
 }
 
 /// Returns the files of a version, including those that it inherits from earlier versions.
 fn read(version: u32) -> Files {
     let mut files = Files::new();
-    let folders = (1..=version).map(folder).filter(|folder| folder.exists());
-    for file in folders.flat_map(|folder| fs::read_dir(folder).unwrap()).map(Result::unwrap) {
+    let directories = (1..=version).map(directory).filter(|dir| dir.exists());
+    for file in directories.flat_map(|dir| fs::read_dir(dir).unwrap()).map(Result::unwrap) {
         let name = file.file_name().into_string().unwrap();
         if name.ends_with(".txt") {
             files.insert(name, fs::read_to_string(file.path()).unwrap());

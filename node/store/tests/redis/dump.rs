@@ -317,8 +317,8 @@ fn values_of_older_and_newer_releases_are_restored() {
 /// environment variable.
 #[test]
 fn seeds_for_the_fuzzer() {
-    let Some(folder) = std::env::var_os("FUZZ_SEEDS") else { return };
-    let folder = std::path::Path::new(&folder).join("restore");
+    let Some(directory) = std::env::var_os("FUZZ_SEEDS") else { return };
+    let directory = std::path::Path::new(&directory).join("restore");
     let real = Real::start().expect("the seeds need redis-server: apt-get install redis-server");
     let (mut pair, mut values) = (strict_pair(&real), Vec::new());
     for (compresses, count, longest) in [("no", 4, 30), ("yes", 4, 200), ("no", 140, 4)] {
@@ -335,8 +335,8 @@ fn seeds_for_the_fuzzer() {
     for Sample { payload, .. } in samples() {
         values.push(payload[..payload.len() - 10].to_vec());
     }
-    std::fs::create_dir_all(&folder).unwrap();
+    std::fs::create_dir_all(&directory).unwrap();
     for (number, value) in values.iter().enumerate() {
-        std::fs::write(folder.join(format!("sample-{number}")), value).unwrap();
+        std::fs::write(directory.join(format!("sample-{number}")), value).unwrap();
     }
 }

@@ -260,12 +260,12 @@ fn text_that_compiles_slowly_is_refused() {
 #[test]
 fn seeds_for_the_fuzzer() {
     let Some(seeds) = std::env::var_os("FUZZ_SEEDS") else { return };
-    let folder = std::path::Path::new(&seeds).join("script");
-    std::fs::create_dir_all(&folder).unwrap();
+    let directory = std::path::Path::new(&seeds).join("script");
+    std::fs::create_dir_all(&directory).unwrap();
     let hostile = lines(include_str!("../../../lua/tests/sandbox/hostile.txt"));
     let texts = hostile.map(|line| line.split_once(" <- ").unwrap().1);
     let texts = texts.chain(lines(include_str!("scripts.txt")));
     for text in texts.chain(lines(include_str!("libraries.txt"))) {
-        std::fs::write(folder.join(sha(text)), text).unwrap();
+        std::fs::write(directory.join(sha(text)), text).unwrap();
     }
 }

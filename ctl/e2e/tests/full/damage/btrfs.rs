@@ -10,7 +10,7 @@ use rustix::fs::{Advice, fadvise, syncfs};
 use rustix::io::{Errno, pread};
 use tempfile::TempDir;
 
-use super::folder::flip_bit;
+use super::data_dir::flip_bit;
 
 const BLOCK_BYTES: usize = 4096;
 const IMAGE_BYTES: u64 = 256 << 20;

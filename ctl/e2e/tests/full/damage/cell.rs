@@ -9,7 +9,7 @@ use ctl::local::last_lines;
 use test_support::wait::until;
 
 use super::btrfs::Btrfs;
-use super::folder::{self, Kind, flip_bit, middle_of, offset_of};
+use super::data_dir::{self, Kind, flip_bit, middle_of, offset_of};
 use super::keys::Keys;
 use super::{file_of, prepare, start_nodes, stop_node, take_snapshot};
 use e2e::local_cluster::{SOON, TestCluster, description, member, scrub, status_of};
@@ -147,7 +147,7 @@ impl Experiment {
 
     /// Returns the content of one file of each kind on n1. The socket's content is empty.
     pub(super) fn contents(&self) -> Contents {
-        let files = folder::list(&self.cluster.nodes[0].data_dir());
+        let files = data_dir::list(&self.cluster.nodes[0].data_dir());
         files.into_iter().map(|(kind, path)| (kind, fs::read(path).unwrap_or_default())).collect()
     }
 
@@ -177,7 +177,7 @@ impl Experiment {
         self.keys.write(&self.cluster, 1, 1).await;
         let (data_dir, key) = (self.cluster.node(1).data_dir(), self.keys.newest_name());
         until("the key in the journal", async || {
-            let files = folder::list(&data_dir);
+            let files = data_dir::list(&data_dir);
             let segments = [files.get(&Kind::OpenSegment), files.get(&Kind::ClosedSegment)];
             segments.into_iter().flatten().any(|path| offset_of(path, &key).is_some())
         })

@@ -8,7 +8,7 @@ use std::thread;
 
 use super::btrfs::Btrfs;
 use super::cell::{Cell, Contents, Experiment, Harm, Outcome, State};
-use super::folder::Kind;
+use super::data_dir::Kind;
 use super::keys::Keys;
 use crate::{show, skipped};
 

@@ -43,10 +43,10 @@ async fn wrong_addresses_are_explained() {
 #[tokio::test]
 async fn wrong_options_for_tls_are_explained() {
     let site = Encrypted::start(1).await;
-    let (node, folder) = (site.cluster.nodes[0].listen.client, site.cluster.dir.path());
-    let other = folder.join("other.pem");
+    let (node, directory) = (site.cluster.nodes[0].listen.client, site.cluster.dir.path());
+    let other = directory.join("other.pem");
     Authority::create(&other, &other.with_extension("key"), SystemTime::now()).unwrap();
-    site.reload(&issue(folder, "db.example", 0), false).unwrap();
+    site.reload(&issue(directory, "db.example", 0), false).unwrap();
     let with = |options: &str| Gateway::start(&format!("{node} {options}"));
     for (gateway, cause, hint) in [
         (with(""), "accepts only TLS", "add --ca FILE"),

@@ -23,14 +23,14 @@ mkdir cas && cp ca.crt cas";
 
 #[test]
 fn server_that_demands_client_certificates_is_read_and_each_refusal_names_its_flag() {
-    let folder = TempDir::new().unwrap();
+    let directory = TempDir::new().unwrap();
     let made =
-        Command::new("sh").args(["-ec", CERTIFICATES]).current_dir(&folder).output().unwrap();
+        Command::new("sh").args(["-ec", CERTIFICATES]).current_dir(&directory).output().unwrap();
     if made.status.code() == Some(127) {
         return crate::skipped("a migration with TLS, because openssl is not installed");
     }
     Said::of(made).expect(0);
-    let path = folder.path().display();
+    let path = directory.path().display();
     let files = |name| format!("tls-cert-file {path}/{name}.crt tls-key-file {path}/{name}.key");
     let options = format!(
         "--tls-port 7381 --tls-ca-cert-file {path}/ca.crt --{}",
@@ -43,7 +43,7 @@ fn server_that_demands_client_certificates_is_read_and_each_refusal_names_its_fl
     let run = |scheme: &str, options: &str| {
         let url = format!("{scheme}://{}:7381", redis.address.ip());
         let mut command = cluster.command(&["import", &url, "--dry-run"]);
-        Said::of(command.args(options.split_whitespace()).current_dir(&folder).output().unwrap())
+        Said::of(command.args(options.split_whitespace()).current_dir(&directory).output().unwrap())
     };
     let client =
         |options: &str| run("rediss", &format!("--cert plain.crt --key plain.key {options}"));
@@ -72,7 +72,7 @@ fn server_that_demands_client_certificates_is_read_and_each_refusal_names_its_fl
 
     let url = format!("rediss://{}:7381", redis.address.ip());
     let mut import = cluster.command(&["import", &url, "--cacert", "ca.crt", "--any-name"]);
-    import.args(["--cert", "named.crt", "--key", "named.key"]).current_dir(&folder);
+    import.args(["--cert", "named.crt", "--key", "named.key"]).current_dir(&directory);
     Said::of(import.output().unwrap()).expect(0).says("compared 1 key");
 }
 
@@ -80,7 +80,7 @@ fn server_that_demands_client_certificates_is_read_and_each_refusal_names_its_fl
 fn unix_socket_works_with_a_user_and_with_a_needless_password() {
     let redis = Redis::start(INSTALLED, "--unixsocket redis.sock");
     let (Some(redis), cluster) = (redis, Cluster::start(1)) else { return };
-    let path = format!("{}/redis.sock", redis.folder.path().display());
+    let path = format!("{}/redis.sock", redis.directory.path().display());
     let run = |variable: &str, words: &[&str]| {
         Said::of(cluster.command(words).env(variable, "secret").output().unwrap())
     };

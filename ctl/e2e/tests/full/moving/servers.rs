@@ -35,7 +35,7 @@ pub(crate) struct Redis {
     _process: ChildProcess,
     pub(crate) address: SocketAddr,
     pub(crate) url: String,
-    pub(crate) folder: TempDir,
+    pub(crate) directory: TempDir,
 }
 
 impl Redis {
@@ -45,14 +45,14 @@ impl Redis {
             INSTALLED => Command::new(name),
             _ => Command::new(checkout().join(format!("target/servers/{name}/bin/redis-server"))),
         };
-        let (address, folder) = (SocketAddr::new(own_address(), 7379), TempDir::new().unwrap());
+        let (address, directory) = (SocketAddr::new(own_address(), 7379), TempDir::new().unwrap());
         let ip = address.ip();
         let options = format!(
             "--bind {ip} --cluster-announce-ip {ip} --port 7379 --cluster-port 7380 --protected-mode no \
              --enable-debug-command yes {options}"
         );
         server.args(["--save", ""]).args(options.split_whitespace());
-        server.current_dir(&folder).stdout(Stdio::null());
+        server.current_dir(&directory).stdout(Stdio::null());
         let (Ok(process), true) = (spawn_child(server), has_redis_cli()) else {
             crate::skipped(&format!(
                 "a migration, because {name} is not installed; see ctl/xtask/scripts/servers"
@@ -60,7 +60,7 @@ impl Redis {
             return None;
         };
         eventually("Redis accepts connections", || TcpStream::connect(address).ok());
-        Some(Redis { _process: process, address, url: format!("redis://{address}"), folder })
+        Some(Redis { _process: process, address, url: format!("redis://{address}"), directory })
     }
 
     pub(crate) fn call(&self, lines: &str) -> String {
@@ -71,18 +71,18 @@ impl Redis {
 pub(crate) struct Cluster {
     _process: ChildProcess,
     port: u16,
-    pub(super) folder: TempDir,
+    pub(super) directory: TempDir,
 }
 
 impl Cluster {
     pub(crate) fn start(servers: u32) -> Cluster {
-        let (folder, port) = (TempDir::new().unwrap(), free_base_port());
+        let (directory, port) = (TempDir::new().unwrap(), free_base_port());
         let mut run = Command::new(paxosctl_binary());
         run.args(
             format!("run --clients 0 --servers {servers} --base-port {port} --binary").split(' '),
         );
-        run.arg(node_binary()).arg("--dir").arg(folder.path()).stdout(Stdio::null());
-        let cluster = Cluster { _process: spawn_child(run).unwrap(), port, folder };
+        run.arg(node_binary()).arg("--dir").arg(directory.path()).stdout(Stdio::null());
+        let cluster = Cluster { _process: spawn_child(run).unwrap(), port, directory };
         eventually("the gateway listens", || TcpStream::connect(cluster.gateway()).ok());
         eventually("a healthy cluster", || (cluster.ctl(&HEALTHY).code == 0).then_some(()));
         cluster
@@ -98,7 +98,7 @@ impl Cluster {
 
     pub(super) fn command(&self, words: &[&str]) -> Command {
         let mut command = Command::new(paxosctl_binary());
-        command.arg("-i").arg(self.folder.path().join(self.port.to_string())).args(words);
+        command.arg("-i").arg(self.directory.path().join(self.port.to_string())).args(words);
         command
     }
 
@@ -117,8 +117,8 @@ impl Cluster {
 
     pub(super) fn kill_leader(&self) {
         let status = self.ctl(&[&HEALTHY[..], &["-o", "json"]].concat()).expect(0).json();
-        let folder = format!("{}/{}/", self.port, status["leader"]["name"].as_str().unwrap());
-        let pid = nodes_of(&self.folder.path().join(folder))[0];
+        let directory = format!("{}/{}/", self.port, status["leader"]["name"].as_str().unwrap());
+        let pid = nodes_of(&self.directory.path().join(directory))[0];
         kill_process(Pid::from_raw(pid as i32).unwrap(), Signal::KILL).unwrap();
     }
 }

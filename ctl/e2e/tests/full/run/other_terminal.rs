@@ -13,7 +13,7 @@ use e2e::binaries::paxosctl_binary;
 
 /// A terminal in the directory that contains `.run`.
 pub(super) struct Terminal<'a> {
-    pub(super) folder: &'a Path,
+    pub(super) directory: &'a Path,
     pub(super) port: u16,
 }
 
@@ -21,7 +21,7 @@ impl Terminal<'_> {
     /// Without PATH, the command cannot start ssh.
     fn command(&self, words: &str) -> Command {
         let mut command = Command::new(paxosctl_binary());
-        command.args(words.split(' ')).current_dir(self.folder).stdin(Stdio::null());
+        command.args(words.split(' ')).current_dir(self.directory).stdin(Stdio::null());
         command.env("PATH", "/nowhere").env_remove("PAXOS_INVENTORY");
         command
     }
@@ -67,7 +67,7 @@ impl Terminal<'_> {
         names.sort_unstable();
         assert_eq!(names, ["n1", "n1", "n2", "n2", "n3", "n3"], "{lines}");
 
-        let path = self.folder.join(self.dir()).join("n2/stderr.log");
+        let path = self.directory.join(self.dir()).join("n2/stderr.log");
         let mut log_file = fs::File::options().append(true).open(path).unwrap();
         log_file.write_all(b"marked: old\n").unwrap();
         let mut logs = self.command("logs -n n2 --follow --grep marked: --timeout 5m");
@@ -90,7 +90,7 @@ impl Terminal<'_> {
         assert_eq!(first_line("status"), "inventory: b.toml (from PAXOS_INVENTORY)");
         // A command that changes hosts never chooses a `run` cluster.
         self.ctl("restart --yes").expect(2).says("no cluster is selected");
-        let default = self.folder.join(ctl::cli::DEFAULT_INVENTORY);
+        let default = self.directory.join(ctl::cli::DEFAULT_INVENTORY);
         fs::create_dir_all(default.parent().unwrap()).unwrap();
         fs::copy(checkout().join("hosts/inventories/loopback.toml"), default).unwrap();
         self.ctl("monitor render").expect(0).says("inventory.toml (from `make ssh_up`)");
@@ -98,7 +98,7 @@ impl Terminal<'_> {
 
     fn ignores_a_cluster_that_others_can_change(&self) {
         let set =
-            |mode| fs::set_permissions(self.folder.join(".run"), Permissions::from_mode(mode));
+            |mode| fs::set_permissions(self.directory.join(".run"), Permissions::from_mode(mode));
         set(0o777).unwrap();
         // The command may pick another test's cluster. That cluster has no such node, so nothing is
         // read.

@@ -76,7 +76,7 @@ fn password_of_sudo_is_asked_once_and_only_on_a_terminal() {
         let said = site.ctl(&inventory, &[command]).says("sudo").says("password").says("terminal");
         assert_ne!(said.code, 0);
     }
-    let Some(terminal) = Tmux::open(site.folder.path(), 200) else { return };
+    let Some(terminal) = Tmux::open(site.directory.path(), 200) else { return };
     let is_question = |line: &str| line.contains("sudo") && line.trim_end().ends_with(':');
     terminal.enter(&format!("{} -i mine.toml up --yes", paxosctl_binary()));
     terminal.until("the password prompt", |screen| screen.lines().any(is_question));

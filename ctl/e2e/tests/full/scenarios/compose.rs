@@ -17,7 +17,7 @@ const SERVERS: u32 = 5;
 
 /// A Compose project that is removed at the end of the test, even if the test fails.
 struct Project {
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     name: String,
     network: String,
     port: u16,
@@ -29,7 +29,7 @@ impl Project {
     fn variables(&self) -> Vec<String> {
         vec![
             format!("PROJECT={}", self.name),
-            format!("PROJECT_DIR={}", self.folder.path().join("project").display()),
+            format!("PROJECT_DIR={}", self.directory.path().join("project").display()),
             format!("NETWORK={}", self.network),
             format!("BASE_PORT={}", self.port),
         ]
@@ -143,13 +143,14 @@ fn containers_elect_another_leader_when_the_leaders_is_killed() {
     }
     let id = std::process::id();
     let project = Project {
-        folder: tempfile::tempdir().unwrap(),
+        directory: tempfile::tempdir().unwrap(),
         name: format!("paxostest{id}"),
         network: format!("10.230.{}", 100 + id % 100),
         port: free_base_port(),
     };
-    let members =
-        || std::fs::read_to_string(project.folder.path().join("project/n1/members.toml")).unwrap();
+    let members = || {
+        std::fs::read_to_string(project.directory.path().join("project/n1/members.toml")).unwrap()
+    };
     project.documented("make up SERVERS=5 CLIENTS=2").expect(0);
     let first = members();
     project.documented("make up SERVERS=5 CLIENTS=2").expect(0);

@@ -237,7 +237,7 @@ impl Cluster {
 /// back up must still work.
 #[test]
 #[ignore = "needs root"]
-fn commands_name_the_same_fix_for_a_shared_folder() {
+fn commands_suggest_the_same_fix_for_a_shared_directory() {
     let Some(site) = Site::new("shared", 3) else { return };
     let inventory = &site.open_inventory();
     let ctl = |line: &str| site.ctl(inventory, &line.split(' ').collect::<Vec<_>>());

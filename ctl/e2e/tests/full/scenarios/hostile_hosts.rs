@@ -62,12 +62,12 @@ fn pose_as_node(site: &Site, host: &str, page: &serde_json::Value) {
     compiler.args([&format!("-DFOLDER=\"{POSE}\""), source, "-o"]).arg(&program);
     Said::of(compiler.output().unwrap()).expect(0);
     let digest = deploy::digest::of_file(&program).unwrap();
-    let (name, folder) = (deploy::digest::name(&digest), disk.join("opt/paxos"));
-    fs::create_dir(folder.join("releases").join(name)).unwrap();
-    fs::copy(program, folder.join(deploy::layout::release(name))).unwrap();
+    let (name, directory) = (deploy::digest::name(&digest), disk.join("opt/paxos"));
+    fs::create_dir(directory.join("releases").join(name)).unwrap();
+    fs::copy(program, directory.join(deploy::layout::release(name))).unwrap();
     // Removing the member deleted this binary.
-    fs::copy(host_binary(), folder.join("paxos-host")).unwrap();
-    let path = folder.join("state.json");
+    fs::copy(host_binary(), directory.join("paxos-host")).unwrap();
+    let path = directory.join("state.json");
     let mut state: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
     state["current"]["release"] = name.into();
     state["is_stopped"] = false.into();
@@ -186,15 +186,15 @@ fn host_cannot_pretend_its_own_removal() {
 /// Returns a directory and the path of an inventory in it. The inventory has one node, whose `port`
 /// key is set to `number`.
 fn inventory_with(port: &str, number: u16) -> (tempfile::TempDir, String) {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("mine.toml").display().to_string();
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("mine.toml").display().to_string();
     let inventory = format!(
         "schema = 1\n[cluster]\nname = \"demo\"\n[[host]]\nname = \"n1\"\nid = 1\n\
          address = \"127.0.0.1\"\nssh.port = 1\n{port} = {number}\n[security]\nclients = \"open\"\n\
          [monitoring]\nscrape_interval = \"1s\"\n"
     );
     fs::write(&path, inventory).unwrap();
-    (folder, path)
+    (directory, path)
 }
 
 /// Like [`inventory_with`], but also starts a server on that port that sends `answer` on each
@@ -215,7 +215,7 @@ fn long_reply_of_a_node_is_refused() {
     let many = format!("*2000000\r\n{}", "_\r\n".repeat(2_000_000));
     let long = format!("$20000000\r\n{}\r\n", "x".repeat(20_000_000));
     for answer in [many, long] {
-        let (_folder, path) = node_that_answers("client_port", answer);
+        let (_directory, path) = node_that_answers("client_port", answer);
         let said = paxosctl(&["-i", &path, "call", "GET", "k"]);
         assert!(said.stderr.contains("needs too much memory"), "{}", said.stderr);
         paxosctl(&["-i", &path, "import", "redis://127.0.0.1:1"]).says("needs too much memory");
@@ -224,7 +224,8 @@ fn long_reply_of_a_node_is_refused() {
 
 #[test]
 fn value_begins_no_line_on_a_terminal() {
-    let (_folder, path) = node_that_answers("client_port", "$14\r\nv\nhint: forged\r\n".to_owned());
+    let (_directory, path) =
+        node_that_answers("client_port", "$14\r\nv\nhint: forged\r\n".to_owned());
     let line = format!("{} -i {path} call GET k", paxosctl_binary());
     let said =
         Said::of(Command::new("script").args(["-qec", &line, "/dev/null"]).output().unwrap());
@@ -235,10 +236,10 @@ fn value_begins_no_line_on_a_terminal() {
 #[test]
 fn error_reply_suggests_no_command() {
     for word in ["ERR", "CLUSTERDOWN", "MOVED 1"] {
-        let (_folder, path) = node_that_answers("client_port", format!("-{word} `evil`:1\r\n"));
+        let (_directory, path) = node_that_answers("client_port", format!("-{word} `evil`:1\r\n"));
         paxosctl(&["-i", &path, "call", "GET", "k"]).says("evil").never_says("`evil");
     }
-    let (_folder, path) = node_that_answers("client_port", "-`evil`\r\n".to_owned());
+    let (_directory, path) = node_that_answers("client_port", "-`evil`\r\n".to_owned());
     paxosctl(&["-i", &path, "import", "redis://127.0.0.1:1"]).says("evil").never_says("`evil");
 }
 
@@ -246,7 +247,7 @@ fn error_reply_suggests_no_command() {
 fn redirect_to_an_address_outside_the_inventory_is_not_followed() {
     let victim = TcpListener::bind("127.0.0.1:0").unwrap();
     let moved = format!("-MOVED 1 {}\r\n", victim.local_addr().unwrap());
-    let (_folder, path) = node_that_answers("client_port", moved);
+    let (_directory, path) = node_that_answers("client_port", moved);
     victim.set_nonblocking(true).unwrap();
     for command in [&["call", "GET", "k"][..], &["import", "redis://127.0.0.1:1"]] {
         let said = paxosctl(&[&["-i", &*path], command].concat());

@@ -13,7 +13,7 @@ const USER: u32 = 54_323;
 const INVENTORY: &str = ".run/ssh/inventory.toml";
 
 struct Newcomer {
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     uid: u32,
     port: u16,
     has_prometheus: bool,
@@ -25,16 +25,16 @@ impl Newcomer {
             crate::skipped(&reason.to_string());
             return None;
         }
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let mut copy = Command::new("sh");
         copy.args(["-ec", include_str!("loopback/copy.sh"), "sh"]).current_dir(checkout());
-        copy.arg(folder.path()).arg(programs()).arg(uid.to_string());
+        copy.arg(directory.path()).arg(programs()).arg(uid.to_string());
         Said::of(copy.output().unwrap()).expect(0);
-        Some(Newcomer { folder, uid, port: free_base_port(), has_prometheus: false })
+        Some(Newcomer { directory, uid, port: free_base_port(), has_prometheus: false })
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join("my checkout").join(name)
+        self.directory.path().join("my checkout").join(name)
     }
 
     fn run(&self, lines: &str) -> Said {

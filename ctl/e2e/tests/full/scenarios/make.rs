@@ -17,8 +17,8 @@ struct Leftovers(Vec<PathBuf>);
 
 impl Drop for Leftovers {
     fn drop(&mut self) {
-        for folder in &self.0 {
-            let _ = std::fs::remove_dir_all(folder);
+        for directory in &self.0 {
+            let _ = std::fs::remove_dir_all(directory);
         }
     }
 }
@@ -26,8 +26,8 @@ impl Drop for Leftovers {
 /// Returns a free base port as a make argument, and the directories that a run on this port uses.
 fn own_port() -> (String, Leftovers) {
     let port = free_base_port();
-    let folders = vec![checkout().join(".run").join(port.to_string())];
-    (format!("BASE_PORT={port}"), Leftovers(folders))
+    let directories = vec![checkout().join(".run").join(port.to_string())];
+    (format!("BASE_PORT={port}"), Leftovers(directories))
 }
 
 #[test]
@@ -104,9 +104,9 @@ fn lab_commands_create_and_remove_a_cluster() {
     if let Err(reason) = lab::requirements() {
         return skipped(&reason.to_string());
     }
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let name = format!("make-{}", std::process::id());
-    let labs = folder.path().join("labs");
+    let labs = directory.path().join("labs");
     let inventory = format!("HOSTS={}", labs.join(&name).join("inventory.toml").display());
     let place = ["--name", &name, "--dir", labs.to_str().unwrap()];
     let _lab = Down { labs: labs.clone(), name: name.clone() };
@@ -124,7 +124,7 @@ fn lab_commands_create_and_remove_a_cluster() {
         assert!(shown.stdout.contains(host), "{}", shown.stdout);
     }
 
-    watch(inventory.trim_start_matches("HOSTS="), &folder.path().join("monitor"));
+    watch(inventory.trim_start_matches("HOSTS="), &directory.path().join("monitor"));
 
     let down = "make ssh_down HOSTS=.lab/lab/inventory.toml";
     in_terminal(&inventory, "n").expect(2).says("[y/N]").says("nothing was changed");
@@ -153,14 +153,14 @@ fn in_terminal(hosts: &str, answer: &str) -> Said {
 }
 
 /// Starts Prometheus for the lab's cluster, checks that it can scrape the metrics, and stops it.
-fn watch(inventory: &str, folder: &std::path::Path) {
+fn watch(inventory: &str, directory: &std::path::Path) {
     if Command::new("prometheus").arg("--version").output().is_err() {
         return skipped("prometheus is not installed (Debian: prometheus)");
     }
     let port = free_base_port();
     let monitor = |action: &str| {
         let mut command = Command::new(paxosctl_binary());
-        command.args(["-i", inventory, "monitor", action, "--dir"]).arg(folder);
+        command.args(["-i", inventory, "monitor", action, "--dir"]).arg(directory);
         command.args([format!("--prometheus-port={port}"), format!("--grafana-port={}", port + 1)]);
         Said::of(command.output().unwrap()).expect(0)
     };

@@ -400,9 +400,9 @@ fn hostile_node_chooses_no_text_and_no_label_of_an_alert() {
                 paxos_limit_refusals_total{limit=\"run `evil`\"} 1\n\
                 paxos_log_holes{severity=\"evil\",alertname=\"evil\"} 1\n\
                 ALERTS{alertname=\"evil\"} 1\n";
-    let (folder, inventory) = node_that_answers("http_port", page.to_owned());
+    let (directory, inventory) = node_that_answers("http_port", page.to_owned());
     let port = free_base_port().to_string();
-    let dir = folder.path().join("monitor").display().to_string();
+    let dir = directory.path().join("monitor").display().to_string();
     let monitor = |what| {
         paxosctl(&["-i", &inventory, "monitor", what, "--prometheus-port", &port, "--dir", &dir])
     };
@@ -422,9 +422,9 @@ fn several_monitor_up_at_once_start_one_prometheus() {
     if Command::new("prometheus").arg("--version").output().is_err() {
         return skipped("prometheus is not installed (Debian: prometheus)");
     }
-    let (folder, inventory) = node_that_answers("http_port", String::new());
+    let (directory, inventory) = node_that_answers("http_port", String::new());
     let port = free_base_port().to_string();
-    let dir = folder.path().join("monitor").display().to_string();
+    let dir = directory.path().join("monitor").display().to_string();
     let monitor = |what| {
         paxosctl(&["-i", &inventory, "monitor", what, "--prometheus-port", &port, "--dir", &dir])
     };

@@ -348,8 +348,8 @@ fn meddling_is_found(fleet: &Fleet, shared: &Shared, target: &Target, history: H
 
 /// Saves the history of a failed run for later analysis.
 fn keep(history: &History, seed: u64) {
-    let Some(folder) = std::env::var_os("NEMESIS_DIR") else { return };
-    let path = std::path::Path::new(&folder).join(format!("history-{seed}.txt"));
+    let Some(directory) = std::env::var_os("NEMESIS_DIR") else { return };
+    let path = std::path::Path::new(&directory).join(format!("history-{seed}.txt"));
     let lines: String = history.operations.iter().map(|one| format!("{one:?}\n")).collect();
     std::fs::write(&path, lines).expect("write the history");
     show(&format!("the history is in {}", path.display()));

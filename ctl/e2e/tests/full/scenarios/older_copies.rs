@@ -33,7 +33,7 @@ impl Cluster {
     }
 
     /// Freezes the node during the copy, so that no file changes.
-    fn copy_folder(&self, host: &str) {
+    fn copy_data_dir(&self, host: &str) {
         let nodes = self.site.lab.processes(host, "paxos-node").unwrap();
         let pid = Pid::from_raw(nodes[0]).unwrap();
         kill_process(pid, Signal::STOP).unwrap();
@@ -56,7 +56,7 @@ impl Cluster {
 
     fn one_fenced_node_is_rebuilt(&self) {
         self.ctl("stop -n n3 --yes").expect(0);
-        self.copy_folder("n1");
+        self.copy_data_dir("n1");
         self.site.write_keys("n2", "a", 100);
         self.put_copy_back("n1");
         self.site.start_node("n1");
@@ -81,8 +81,8 @@ impl Cluster {
     fn fenced_majority_is_recovered(&self) {
         // Only the leader sees the votes of all nodes.
         self.ctl("member lead n2").expect(0);
-        self.copy_folder("n1");
-        self.copy_folder("n3");
+        self.copy_data_dir("n1");
+        self.copy_data_dir("n3");
         self.site.write_keys("n2", "b", 100);
         self.expect_keys(200);
         self.put_copy_back("n1");
@@ -101,7 +101,7 @@ impl Cluster {
     /// The only witness, n2, is down while n1 and n3 choose different values for its slots.
     fn operator_chooses_one_of_two_histories(&self) {
         self.ctl("stop -n n3 --yes").expect(0);
-        self.copy_folder("n1");
+        self.copy_data_dir("n1");
         self.site.write_keys("n2", "c", 100);
         self.ctl("stop --all --yes").expect(0);
         self.put_copy_back("n1");

@@ -448,9 +448,9 @@ fn outdated_saved_plan_is_refused() {
 #[test]
 #[ignore = "needs root"]
 fn an_inventory_cannot_run_code() {
-    let folder = tempfile::tempdir().unwrap();
-    let inventory = folder.path().join("sly.toml");
-    let mark = folder.path().join("mark");
+    let directory = tempfile::tempdir().unwrap();
+    let inventory = directory.path().join("sly.toml");
+    let mark = directory.path().join("mark");
     let sly = format!("-oProxyCommand=touch {}", mark.display());
     let text = format!(
         "schema = 1\n[cluster]\nname = \"demo\"\n[[host]]\nname = \"n1\"\nid = 1\naddress = \"{sly}\"\n"

@@ -38,12 +38,12 @@ impl Team {
         let lines = text.lines().filter(|line| !line.starts_with("scrape_from"));
         let text = Vec::from_iter(lines).join("\n").replace("\"open\"", "\"auth\"");
         // The printed command must escape this name for the shell and for ssh.
-        let folder = site.path("our 100%");
-        fs::create_dir(&folder).unwrap();
+        let directory = site.path("our 100%");
+        fs::create_dir(&directory).unwrap();
         for name in ["id_ed25519", "known_hosts"] {
-            fs::copy(site.lab.dir().join(name), folder.join(name)).unwrap();
+            fs::copy(site.lab.dir().join(name), directory.join(name)).unwrap();
         }
-        let inventory = folder.join("ann.toml");
+        let inventory = directory.join("ann.toml");
         fs::write(&inventory, text + "\n").unwrap();
         Some(Team { site, inventory })
     }

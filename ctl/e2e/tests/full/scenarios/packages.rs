@@ -15,10 +15,10 @@ use crate::skipped;
 use e2e::binaries::{node_that_can_break_rules, static_programs};
 use emulation::Emulation;
 
-/// Copies the binaries under test to `programs/ARCH` in `folder`. Returns the other architecture,
-/// if there are binaries for it.
-fn copy_programs(folder: &Path) -> Option<String> {
-    let to = format!("{}/programs", folder.display());
+/// Copies the binaries under test to `programs/ARCH` in `directory`. Returns the other
+/// architecture, if there are binaries for it.
+fn copy_programs(directory: &Path) -> Option<String> {
+    let to = format!("{}/programs", directory.display());
     let own = static_programs().display().to_string();
     sh(&match std::env::var("PAXOS_DIST_BIN") {
         Ok(all) => format!("cp -r {all} {to}"),
@@ -28,8 +28,8 @@ fn copy_programs(folder: &Path) -> Option<String> {
 }
 
 /// Packs the result of [`copy_programs`] into `folder/dist`.
-fn pack(folder: &Path) -> Said {
-    let at = folder.display();
+fn pack(directory: &Path) -> Said {
+    let at = directory.display();
     crate::dev_tools::xtask(&[
         "dist",
         &format!("--binaries={at}/programs"),
@@ -60,10 +60,10 @@ fn check(run: &str) {
 #[test]
 #[ignore = "needs root"]
 fn each_package_works_in_an_empty_environment() {
-    let folder = tempfile::tempdir().unwrap();
-    let at = folder.path().display();
-    let other = copy_programs(folder.path());
-    pack(folder.path()).expect(0);
+    let directory = tempfile::tempdir().unwrap();
+    let at = directory.path().display();
+    let other = copy_programs(directory.path());
+    pack(directory.path()).expect(0);
     sh(&format!("cd {at}/dist && sha256sum --check --strict SHA256SUMS"));
     let alone = format!("cd {at} && env -i HOME={at}");
     check(&format!("{alone} {}", shown("dist/paxosctl run")));
@@ -135,28 +135,28 @@ fn development_builds_are_not_packed() {
         ("paxos-host", dynamic, "is not statically linked"),
         ("paxosctl", dynamic, "is not statically linked"),
     ] {
-        let folder = tempfile::tempdir().unwrap();
-        copy_programs(folder.path());
-        fs::copy(binary, folder.path().join("programs").join(ARCH).join(name)).unwrap();
-        pack(folder.path()).expect(2).says(&format!("{name} {defect}"));
-        assert!(!folder.path().join("dist").exists());
+        let directory = tempfile::tempdir().unwrap();
+        copy_programs(directory.path());
+        fs::copy(binary, directory.path().join("programs").join(ARCH).join(name)).unwrap();
+        pack(directory.path()).expect(2).says(&format!("{name} {defect}"));
+        assert!(!directory.path().join("dist").exists());
     }
 }
 
 #[test]
 fn shipped_crate_without_a_notice_is_an_error() {
-    let folder = tempfile::tempdir().unwrap();
-    let write = |name: &str, text: &str| fs::write(folder.path().join(name), text).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let write = |name: &str, text: &str| fs::write(directory.path().join(name), text).unwrap();
     write("Cargo.toml", "[workspace]\nmembers = ['node', 'ctl', 'paxos-host']\nexclude = ['bare']");
     for name in ["node", "ctl", "paxos-host", "bare"] {
-        fs::create_dir_all(folder.path().join(name).join("src")).unwrap();
+        fs::create_dir_all(directory.path().join(name).join("src")).unwrap();
         write(&format!("{name}/src/lib.rs"), "");
         let uses = if name == "node" { "dependencies.bare.path = '../bare'" } else { "" };
         write(&format!("{name}/Cargo.toml"), &format!("package.name = '{name}'\n{uses}"));
     }
-    sh(&format!("cd {} && cargo generate-lockfile --offline", folder.path().display()));
+    sh(&format!("cd {} && cargo generate-lockfile --offline", directory.path().display()));
     let mut notices = Command::new(checkout().join("ctl/xtask/scripts/notices"));
-    notices.arg(ARCH).current_dir(&folder);
+    notices.arg(ARCH).current_dir(&directory);
     Said::of(notices.output().unwrap()).expect(1).says("crate bare").says("no licence notice");
     write("bare/COPYING", "Copyright Ann");
     Said::of(notices.output().unwrap()).expect(0).says("Copyright Ann");
@@ -167,14 +167,14 @@ fn shipped_crate_without_a_notice_is_an_error() {
 #[ignore = "needs root"]
 fn release_has_one_name_on_all_hosts_through_join_update_and_rollback() {
     let Some(site) = Site::new("packed", 3) else { return };
-    let at = site.folder.path().display();
-    let other = copy_programs(site.folder.path());
+    let at = site.directory.path().display();
+    let other = copy_programs(site.directory.path());
     let emulate = |arch| Emulation::start(&site, "n3", arch, &site.path("programs").join(arch));
     let _emulation = other.as_deref().map(emulate);
     let inventory = site.open_inventory();
     let ctl = |args: &[&str]| {
         let mut command = Command::new(site.path(&format!("paxosctl-{ARCH}")));
-        command.env("XDG_CACHE_HOME", site.path("cache")).current_dir(&site.folder);
+        command.env("XDG_CACHE_HOME", site.path("cache")).current_dir(&site.directory);
         Said::of(command.arg("-i").arg(&inventory).args(args).output().unwrap()).expect(0)
     };
     let pack = || {

@@ -68,8 +68,8 @@ impl<'a> Operator<'a> {
     fn shell(&self, line: &str) -> Command {
         let programs = Path::new(paxosctl_binary()).parent().unwrap().display();
         let mut command = Command::new("sh");
-        command.args(["-ec", line]).current_dir(&self.site.folder).stdin(Stdio::null());
-        command.env("HOME", self.site.folder.path()).env("PAXOS_INVENTORY", &self.inventory);
+        command.args(["-ec", line]).current_dir(&self.site.directory).stdin(Stdio::null());
+        command.env("HOME", self.site.directory.path()).env("PAXOS_INVENTORY", &self.inventory);
         command.env("PATH", format!("{programs}:{}", std::env::var("PATH").unwrap()));
         command
     }

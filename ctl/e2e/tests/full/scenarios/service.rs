@@ -61,11 +61,11 @@ fn node_returns_after_sigterm(site: &Site) {
 /// All hosts lose their data directories, and then their deploy directories too.
 fn lost_cluster_needs_a_restore(site: &Site, inventory: &Path) {
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
-    for (folder, restore, exit_of_up) in
+    for (directory, restore, exit_of_up) in
         [("/var/lib/paxos", "restore --set-aside FILE", 7), ("/opt/paxos", "restore FILE", 2)]
     {
         for host in HOSTS {
-            site.lab.output(host, &format!("rm -r {folder}")).unwrap();
+            site.lab.output(host, &format!("rm -r {directory}")).unwrap();
         }
         let commands: [(&[&str], i32); 4] = [
             (&["status"], 5),

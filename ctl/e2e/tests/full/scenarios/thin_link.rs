@@ -222,8 +222,8 @@ fn installed_bytes(site: &Site, host: &str) -> u64 {
 }
 
 fn longest(site: &Site, host: &str, wanted: impl Fn(&str) -> bool) -> u64 {
-    let folder = site.lab.dir().join("hosts").join(host).join("disk/var/lib/paxos/snapshots");
-    let files = fs::read_dir(folder).into_iter().flatten().flatten();
+    let directory = site.lab.dir().join("hosts").join(host).join("disk/var/lib/paxos/snapshots");
+    let files = fs::read_dir(directory).into_iter().flatten().flatten();
     let files = files.filter(|file| file.file_name().to_str().is_some_and(&wanted));
     files.filter_map(|file| file.metadata().ok()).map(|data| data.len()).max().unwrap_or(0)
 }

@@ -48,9 +48,9 @@ impl<'a> Cluster<'a> {
 }
 
 /// Returns the contents of all files under a directory.
-fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut all = BTreeMap::new();
-    for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
+    for path in fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
         if path.is_dir() {
             all.extend(files(&path));
         } else {

@@ -103,22 +103,22 @@ fn restore_does_not_finish_an_update() {
 
 #[test]
 fn kept_run_follows_each_release_but_skips_none() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let port = free_base_port();
     let run = |program: &Path| {
         let mut command = Command::new(paxosctl_binary());
         command.args("run --keep --servers 1 --clients 0 --duration 1s --base-port".split(' '));
-        command.arg(port.to_string()).arg("--binary").arg(program).current_dir(&folder);
+        command.arg(port.to_string()).arg("--binary").arg(program).current_dir(&directory);
         Said::of(command.output().unwrap())
     };
     let data = || {
         let files = format!("find .run/{port}/n1/data/journal .run/{port}/n1/data/snapshots");
         let script = format!("{files} -type f ! -name lock -exec cksum {{}} +");
-        let output = Command::new("sh").args(["-c", &script]).current_dir(&folder).output();
+        let output = Command::new("sh").args(["-c", &script]).current_dir(&directory).output();
         Said::of(output.unwrap()).expect(0).says("journal/").stdout
     };
     run(node_binary()).expect(0).never_says("upgraded the data");
-    let later = folder.path().join("paxos-node");
+    let later = directory.path().join("paxos-node");
     // In the first round, the node has only a journal. In the second round, it has snapshots.
     for count in [1, 2] {
         let before = data();

@@ -29,7 +29,7 @@ fn nodes_are_started_restarted_updated_and_rolled_back() {
     cluster.a_new_release_is_tried_on_one_node_and_rolled_back();
     cluster.a_stopped_node_starts_without_a_local_build();
     cluster.a_killed_run_does_not_block_its_operator();
-    cluster.a_member_gets_another_port_and_another_folder(&web);
+    cluster.a_member_gets_another_port_and_another_directory(&web);
     cluster.a_plan_skips_an_unreachable_host();
 }
 
@@ -165,7 +165,7 @@ impl Cluster {
         self.ctl(&["member", "lead"]).expect(0);
     }
 
-    fn a_member_gets_another_port_and_another_folder(&self, web: &str) {
+    fn a_member_gets_another_port_and_another_directory(&self, web: &str) {
         // sshd already uses port 22, so the node cannot start on it. The node must roll back to its
         // previous port, and `up` must correct the port in the member list.
         self.edit("name = \"n1\"", "name = \"n1\"\nclient_port = 22");

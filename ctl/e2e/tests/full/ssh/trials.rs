@@ -32,9 +32,9 @@ struct Cluster {
 impl Cluster {
     async fn start() -> Option<Cluster> {
         let sshd = Sshd::start()?;
-        sshd.give_folders_away("n1");
+        sshd.create_node_dirs("n1");
         let (inventory, fleet) = sshd.hosts(&["n1", "n2"]).await;
-        let (n1, path) = (&fleet.members[0], |name: &str| sshd.folder.path().join(name));
+        let (n1, path) = (&fleet.members[0], |name: &str| sshd.directory.path().join(name));
         n1.session.ask("lock", TakeLock(Default::default())).await.unwrap();
 
         // `cc` must exist on this machine, because Cargo used it to link this test.
@@ -72,7 +72,7 @@ impl Cluster {
         let identity =
             json!({ "id": 1, "cluster_uuid": "c0", "incarnation": "1f", "public_key": "ab" });
         fs::write(path("n1-data").join(layout::IDENTITY), identity.to_string()).unwrap();
-        sshd.give_folders_away("n1");
+        sshd.create_node_dirs("n1");
 
         let cluster = Cluster { inventory, fleet, old, new, sshd };
         cluster.set_status(HEALTHY);
@@ -86,7 +86,7 @@ impl Cluster {
     }
 
     fn set_status(&self, page: &str) {
-        fs::write(self.sshd.folder.path().join("n1-data/status"), page).unwrap();
+        fs::write(self.sshd.directory.path().join("n1-data/status"), page).unwrap();
     }
 
     async fn facts(&self) -> Facts {
@@ -109,7 +109,7 @@ impl Cluster {
 /// too.
 impl Drop for Cluster {
     fn drop(&mut self) {
-        let starts = fs::read_to_string(self.sshd.folder.path().join("n1-data/starts"));
+        let starts = fs::read_to_string(self.sshd.directory.path().join("n1-data/starts"));
         if let Some(pid) = starts.unwrap_or_default().lines().last() {
             let _ = Command::new("kill").args(["-USR2", pid]).output();
         }

@@ -14,7 +14,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Dropping this value closes the terminal, which kills its processes.
 pub(crate) struct Tmux {
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
 }
 
 impl Tmux {
@@ -24,7 +24,7 @@ impl Tmux {
             skipped("no tmux (Debian: tmux)");
             return None;
         }
-        let tmux = Tmux { folder: tempfile::tempdir().unwrap() };
+        let tmux = Tmux { directory: tempfile::tempdir().unwrap() };
         let (dir, columns, rows) = (dir.to_str().unwrap(), columns.to_string(), ROWS.to_string());
         tmux.run(&[
             "new-session",
@@ -45,7 +45,7 @@ impl Tmux {
 
     fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new("tmux");
-        command.args(["-u", "-f", "/dev/null", "-S"]).arg(self.folder.path().join("socket"));
+        command.args(["-u", "-f", "/dev/null", "-S"]).arg(self.directory.path().join("socket"));
         command.args(args).env_remove("PAXOS_INVENTORY");
         command
     }

@@ -54,7 +54,7 @@ fn ctl(site: &Encrypted, security: &str, args: &[&str]) -> Said {
 #[tokio::test]
 async fn call_and_import_verify_the_certificates() {
     let site = Encrypted::start(1).await;
-    let folder = site.cluster.dir.path();
+    let directory = site.cluster.dir.path();
     let tls = "tls = { ca = \"ca.pem\", ca_key = \"elsewhere.key\" }";
     ctl(&site, tls, &["call", "PING"]).expect(0).says("PONG");
     ctl(&site, "", &["call", "PING"]).says("this port accepts only TLS");
@@ -67,15 +67,15 @@ async fn call_and_import_verify_the_certificates() {
     if !has_redis_cli() || Command::new("redis-server").arg("--version").output().is_err() {
         return crate::skipped("import, because there is no redis-server");
     }
-    let pair = issue(folder, "127.0.0.1", 0);
-    fs::write(folder.join("redis.pem"), pair.chain.to_pem() + &pair.key.to_pem()).unwrap();
+    let pair = issue(directory, "127.0.0.1", 0);
+    fs::write(directory.join("redis.pem"), pair.chain.to_pem() + &pair.key.to_pem()).unwrap();
     let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
     let options = format!(
         "--bind 127.0.0.1 --port 0 --tls-port {port} --tls-cert-file redis.pem --tls-key-file \
          redis.pem --tls-auth-clients no --tls-protocols TLSv1.2"
     );
     let mut server = Command::new("redis-server");
-    server.current_dir(folder).args(options.split(' '));
+    server.current_dir(directory).args(options.split(' '));
     let _server = Program::start("redis-server", server);
     eventually("Redis accepts connections", || TcpStream::connect(("127.0.0.1", port)).ok());
     let url = format!("rediss://127.0.0.1:{port}");

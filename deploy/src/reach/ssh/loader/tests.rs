@@ -192,15 +192,15 @@ async fn program_starts_with_the_tools_of_busybox() {
         }
     };
     runs_from("(deleted)").await;
-    let folder = &host.destination.deploy_dir;
-    fs::create_dir_all(folder).unwrap();
-    assert!(works(&["cp", program().to_str().unwrap(), folder.to_str().unwrap()]));
+    let directory = &host.destination.deploy_dir;
+    fs::create_dir_all(directory).unwrap();
+    assert!(works(&["cp", program().to_str().unwrap(), directory.to_str().unwrap()]));
     runs_from("$HOME/paxos-host").await;
 }
 
 #[tokio::test]
 #[ignore = "needs sudo and other shells"]
-async fn full_and_noexec_temporary_folders_are_skipped() {
+async fn full_and_noexec_temporary_directories_are_skipped() {
     let host = Host::new();
     let two = "mount -t tmpfs -o size=4k none /tmp && mount -t tmpfs -o noexec none /var/tmp";
     let mounts = format!("{two} && mount -t tmpfs none /dev/shm");
@@ -218,11 +218,11 @@ async fn full_and_noexec_temporary_folders_are_skipped() {
 #[ignore = "needs sudo and other shells"]
 async fn installed_copy_runs_only_if_it_is_unchanged() {
     let host = Host::new();
-    let folder = &host.destination.deploy_dir;
-    fs::create_dir(folder).unwrap();
-    assert!(works(&["cp", program().to_str().unwrap(), folder.to_str().unwrap()]));
+    let directory = &host.destination.deploy_dir;
+    fs::create_dir(directory).unwrap();
+    assert!(works(&["cp", program().to_str().unwrap(), directory.to_str().unwrap()]));
     assert!(host.log_in(&["sh"]).await.unwrap().program().await.contains("$HOME/paxos-host"));
-    fs::remove_file(folder.join("paxos-host")).unwrap();
+    fs::remove_file(directory.join("paxos-host")).unwrap();
     host.write("it's $HOME/paxos-host", b"#!/bin/sh\ntouch $HOME/has-run\n");
     assert!(host.log_in(&["sh"]).await.unwrap().program().await.contains("(deleted)"));
     assert!(!host.path("has-run").exists());
@@ -249,7 +249,7 @@ async fn data_is_never_run_as_a_command() {
 /// world-writable.
 #[tokio::test]
 #[ignore = "needs sudo and other shells"]
-async fn open_folders_of_another_account_are_not_those_of_the_login() {
+async fn world_writable_directories_of_another_account_require_sudo() {
     let mut host = Host::with_sudo();
     host.destination.deploy_dir = "/tmp".into();
     host.destination.data_dir = "/var/tmp".into();
@@ -260,7 +260,7 @@ async fn open_folders_of_another_account_are_not_those_of_the_login() {
 #[tokio::test]
 #[ignore = "needs sudo and other shells"]
 async fn sudo_is_used_only_if_the_login_needs_it_or_the_inventory_says_so() {
-    for (owns_folders, sudo, is_used) in [
+    for (owns_dirs, sudo, is_used) in [
         (false, None, true),
         (true, None, false),
         (true, Some(true), true),
@@ -268,11 +268,11 @@ async fn sudo_is_used_only_if_the_login_needs_it_or_the_inventory_says_so() {
     ] {
         let mut host = Host::with_sudo();
         host.destination.ssh.sudo = sudo;
-        if owns_folders {
+        if owns_dirs {
             host.destination.deploy_dir = host.path("deploy");
         }
         assert!(host.log_in(&["sh"]).await.unwrap().program().await.contains("serve"));
-        assert_eq!(host.path("sudo.log").exists(), is_used, "{owns_folders} {sudo:?}");
+        assert_eq!(host.path("sudo.log").exists(), is_used, "{owns_dirs} {sudo:?}");
     }
 }
 

@@ -211,8 +211,8 @@ impl Fleet {
         let (leader, others) = self.leader_and_voters();
         let node = if self.rng.random_bool(0.5) { leader } else { others[0] };
         // Wait for a marker first: without one, the node would correctly require an operator.
-        let (host, folder) = (self.all[&node].host.clone(), self.all[&node].data_dir());
-        let oldest = format!("ls {folder}/journal/segment-* | head -n 1");
+        let (host, directory) = (self.all[&node].host.clone(), self.all[&node].data_dir());
+        let oldest = format!("ls {directory}/journal/segment-* | head -n 1");
         self.eventually("a marker", || self.wait_for_marker(node));
         let (killed, mut evidence) = self.kill(vec![node]);
         let change =

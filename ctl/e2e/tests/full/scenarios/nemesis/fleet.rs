@@ -36,7 +36,7 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    fn folder(&self) -> String {
+    fn dir(&self) -> String {
         format!("/opt/n{}", self.id)
     }
 
@@ -156,15 +156,12 @@ impl Fleet {
                 scrape_from: vec!["10.231.0.0/16".to_owned()],
             },
             behaviour,
-            trace: Trace {
-                dir: Some(format!("{}/trace", node.folder()).into()),
-                ..Trace::default()
-            },
+            trace: Trace { dir: Some(format!("{}/trace", node.dir()).into()), ..Trace::default() },
             ..NodeConfig::new(&self.uuid, id, node.data_dir().into(), listen)
         };
-        let folder = self.opt(host).join(format!("n{id}"));
-        std::fs::create_dir_all(&folder).expect("create the node's directory");
-        std::fs::write(folder.join("node.toml"), config.to_toml()).expect("write node.toml");
+        let dir = self.opt(host).join(format!("n{id}"));
+        std::fs::create_dir_all(&dir).expect("create the node's directory");
+        std::fs::write(dir.join("node.toml"), config.to_toml()).expect("write node.toml");
         self.all.insert(id, node);
         self.placed.insert(id);
         let said = self.program(id, "format").expect("format a node");
@@ -184,13 +181,13 @@ impl Fleet {
 
     pub(crate) fn start(&mut self, id: u32) {
         let node = &self.all[&id];
-        let folder = node.folder();
+        let dir = node.dir();
         // `PAXOS_BROKEN` names a rule of the protocol that the node breaks on purpose. A normal
         // build of `paxos-node` ignores this variable.
         let broken = std::env::var("PAXOS_BROKEN").unwrap_or_default();
         let script = format!(
-            "PAXOS_BROKEN={broken} setsid /opt/paxos-node --config {folder}/node.toml \
-             </dev/null >>{folder}/out 2>&1 &"
+            "PAXOS_BROKEN={broken} setsid /opt/paxos-node --config {dir}/node.toml </dev/null \
+             >>{dir}/out 2>&1 &"
         );
         self.shell(&node.host, &script);
         self.running.insert(id);
@@ -201,7 +198,7 @@ impl Fleet {
         let node = &self.all[&id];
         // The timeout kills the command if the node is paused and does not respond.
         let script =
-            format!("timeout 15 /opt/paxos-node --config {}/node.toml {words}", node.folder());
+            format!("timeout 15 /opt/paxos-node --config {}/node.toml {words}", node.dir());
         let output = self.site.lab.run(&node.host, &script).map_err(|error| error.to_string())?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
         match output.status.success() {

@@ -172,8 +172,8 @@ impl MixedHosts {
         }
         let tools = Said::of(Command::new("busybox").arg("--list").output().unwrap()).stdout;
         // This directory comes first in the host's PATH. The lab's own tools are kept.
-        let folder = self.site().lab.dir().join(format!("hosts/{host}/bin"));
-        for tool in tools.lines().map(|tool| folder.join(tool)).filter(|tool| !tool.exists()) {
+        let directory = self.site().lab.dir().join(format!("hosts/{host}/bin"));
+        for tool in tools.lines().map(|tool| directory.join(tool)).filter(|tool| !tool.exists()) {
             std::os::unix::fs::symlink("/usr/bin/busybox", tool).unwrap();
         }
         self.on(host, "mount --bind /usr/bin/busybox /bin/sh");

@@ -84,9 +84,9 @@ fn await_siblings(system: &System, state: &str, count: usize) {
 /// Runs `work` alongside a queue workload and a client that reconnects for each write and never
 /// retries. That client alternates between the TCP port and the Unix socket.
 fn with_programs(system: &System, gateway_pid: i32, work: impl FnOnce()) {
-    let folder =
+    let directory =
         File::open(format!("/proc/{gateway_pid}/root{}", system.gateway_data_dir())).unwrap();
-    let socket = format!("unix:///proc/self/fd/{}/redis.sock", folder.as_raw_fd());
+    let socket = format!("unix:///proc/self/fd/{}/redis.sock", directory.as_raw_fd());
     let mut clients = [
         redis::Client::open((system.site().address(HOST), 7382)).unwrap(),
         redis::Client::open(socket).unwrap(),

@@ -36,7 +36,7 @@ fn status_names_troubles_of_running_nodes_and_its_next_step_helps() {
     full_disks_are_read_only(&cluster, "cat /dev/zero > filler", "is full", "df -h");
     let small_files = "for n in $(seq 500); do touch filler$n || break; done";
     full_disks_are_read_only(&cluster, small_files, "has no inodes left", "df -i");
-    node_without_its_data_folder_is_replaced(&cluster);
+    node_without_its_data_directory_is_replaced(&cluster);
 }
 
 impl Cluster {
@@ -216,7 +216,7 @@ fn full_disks_are_read_only(cluster: &Cluster, fill: &str, state: &str, df: &str
     cluster.ctl(&["call", "FLUSHALL"]).expect(0);
 }
 
-fn node_without_its_data_folder_is_replaced(cluster: &Cluster) {
+fn node_without_its_data_directory_is_replaced(cluster: &Cluster) {
     cluster.ctl(&["member", "lead", "n1"]).expect(0);
     let pid = cluster.pid("n3");
     cluster.on("n3", "rm -r /var/lib/paxos/*");
