@@ -18,7 +18,7 @@ const LABEL_BYTES: usize = 256;
 
 /// Returns the digest that identifies `file` as a binary for `arch`. `sha256` must return the hex
 /// digest of everything in the reader.
-pub fn program_digest(
+pub fn binary_digest(
     mut file: impl Read + Seek,
     arch: &str,
     sha256: impl Fn(&mut dyn Read) -> io::Result<String>,
@@ -45,11 +45,11 @@ mod tests {
 
     /// Uses the identity function in place of SHA-256.
     fn digest(file: &str, arch: &str) -> String {
-        program_digest(io::Cursor::new(file), arch, |bytes| io::read_to_string(bytes)).unwrap()
+        binary_digest(io::Cursor::new(file), arch, |bytes| io::read_to_string(bytes)).unwrap()
     }
 
     #[test]
-    fn only_unchanged_builds_on_their_own_processor_share_a_digest() {
+    fn only_unmodified_builds_for_the_right_architecture_share_a_digest() {
         let label = format!("{:256}", "paxos-label aarch64=arm x86_64=intel");
         assert_eq!(digest(&format!("arm{label}"), "aarch64"), label);
         assert_eq!(digest(&format!("intel{label}"), "x86_64"), label);

@@ -46,24 +46,24 @@ impl Marker {
     }
 
     /// Returns the offset of the marker's two version numbers in a binary.
-    pub fn find(program: &[u8]) -> Option<usize> {
+    pub fn find(binary: &[u8]) -> Option<usize> {
         let is_marker = |block: &[u8]| block[..24] == PREFIX && block[32..56] == PREFIX;
-        let index = program.chunks_exact(align_of::<Marker>()).position(is_marker)?;
+        let index = binary.chunks_exact(align_of::<Marker>()).position(is_marker)?;
         Some(index * align_of::<Marker>() + PREFIX.len())
     }
 
     /// Returns whether a binary is a node with test hooks: environment variables can make it break
     /// the protocol or crash.
-    pub fn has_test_hooks(program: &[u8]) -> bool {
+    pub fn has_test_hooks(binary: &[u8]) -> bool {
         let field = |numbers: usize| numbers - PREFIX.len() + offset_of!(Marker, test_hooks);
-        Marker::find(program).is_some_and(|at| program[field(at)..].starts_with(&TEST_HOOKS))
+        Marker::find(binary).is_some_and(|at| binary[field(at)..].starts_with(&TEST_HOOKS))
     }
 }
 
 impl StoreVersions {
     /// Reads the marker from a binary. Returns `None` if there is none.
-    pub fn of_program(program: &[u8]) -> Option<StoreVersions> {
-        let (numbers, _) = program[Marker::find(program)?..].as_chunks();
+    pub fn from_binary(binary: &[u8]) -> Option<StoreVersions> {
+        let (numbers, _) = binary[Marker::find(binary)?..].as_chunks();
         let [oldest, newest] = [numbers[0], numbers[1]].map(u32::from_le_bytes);
         Some(StoreVersions { oldest, newest })
     }
@@ -87,11 +87,11 @@ mod tests {
     fn marker_of_the_first_release_is_read() {
         let marker =
             b"\0paxos store versions:\0\xff\x06\0\0\0\x07\0\0\0\0paxos store versions:\0\xff";
-        let mut program = vec![0; 1024];
-        program[256..][..24].copy_from_slice(&PREFIX);
-        assert_eq!(StoreVersions::of_program(&program), None);
-        program[512..][..marker.len()].copy_from_slice(marker);
+        let mut binary = vec![0; 1024];
+        binary[256..][..24].copy_from_slice(&PREFIX);
+        assert_eq!(StoreVersions::from_binary(&binary), None);
+        binary[512..][..marker.len()].copy_from_slice(marker);
         let expected = StoreVersions { oldest: 6, newest: 7 };
-        assert_eq!(StoreVersions::of_program(&program), Some(expected));
+        assert_eq!(StoreVersions::from_binary(&binary), Some(expected));
     }
 }

@@ -350,8 +350,8 @@ fn write_node_toml(spec: &Spec, node: &LocalNode, uuid: &str) -> Result<()> {
 }
 
 /// Queries the node binary for the incarnation and public key of the node configured by `config`.
-pub fn identity(program: &Path, config: &Path) -> Result<Identity> {
-    let output = run_node_program(program, "identity", config)?;
+pub fn identity(binary: &Path, config: &Path) -> Result<Identity> {
+    let output = run_node_binary(binary, "identity", config)?;
     serde_json::from_str(&output).map_err(|cause| {
         let doing =
             format!("`paxos-node identity` printed {output:?}, which is not a valid node identity");
@@ -411,16 +411,16 @@ fn cannot(doing: &str, path: &Path) -> impl Fn(io::Error) -> Error {
 }
 
 /// Runs `paxos-node --config <config> <words>` and returns its stdout.
-pub fn run_node_program(program: &Path, words: &str, config: &Path) -> Result<String> {
-    let mut command = Command::new(program);
+pub fn run_node_binary(binary: &Path, words: &str, config: &Path) -> Result<String> {
+    let mut command = Command::new(binary);
     command.arg("--config").arg(config).args(words.split(' ')).stdin(Stdio::null());
     // Use a separate process group, so that Ctrl-C in the terminal does not interrupt the process.
-    let output = command.process_group(0).output().map_err(cannot("start", program))?;
+    let output = command.process_group(0).output().map_err(cannot("start", binary))?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
-    let (program, config, status) = (program.display(), config.display(), output.status);
-    let doing = format!("`{program} --config {config} {words}` failed ({status})");
+    let (binary, config, status) = (binary.display(), config.display(), output.status);
+    let doing = format!("`{binary} --config {config} {words}` failed ({status})");
     let all_output = [output.stdout, output.stderr].concat();
     Err(Error::new(Kind::Internal, doing).because(String::from_utf8_lossy(&all_output)))
 }

@@ -130,7 +130,7 @@ fn second_rollback_starts_stopped_nodes() {
 }
 
 #[test]
-fn rollback_compares_the_releases_of_all_processors() {
+fn rollback_compares_releases_across_architectures() {
     let mut world = changed(["ba", "ba", "cb"]);
     world.of(3).arch = "aarch64".to_owned();
     insta::assert_snapshot!(steps(&world), @r"

@@ -49,7 +49,7 @@ fn a_killed_node_is_only_started() {
 }
 
 #[test]
-fn pitfall_96_running_program_is_compared_with_the_release() {
+fn pitfall_96_running_binary_is_compared_with_the_release() {
     let mut world = World::running();
     world.of(3).process.as_mut().unwrap().release = "b".repeat(12);
     world.of(3).releases.push("b".repeat(12));

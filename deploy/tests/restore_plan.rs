@@ -237,7 +237,7 @@ fn recover_keeps_the_data_of_a_new_cluster_that_has_started() {
 /// The last disk with data is on a host that has lost the node binary. `up` cannot install the
 /// binary, because other members have blank disks, so `recover` must install it to read the disk.
 #[test]
-fn recover_installs_the_program_that_reads_a_disk() {
+fn recover_installs_the_binary_that_reads_a_disk() {
     let mut world = majority_lost();
     let facts = world.of(3);
     facts.files.remove("node.toml");
@@ -256,7 +256,7 @@ fn recover_installs_the_program_that_reads_a_disk() {
 }
 
 #[test]
-fn recover_does_not_read_a_disk_with_a_changed_program() {
+fn recover_does_not_read_a_disk_with_a_modified_binary() {
     let mut world = majority_lost();
     crate::world::select_release(world.of(3), "b");
     world.of(3).releases.clear();

@@ -27,7 +27,7 @@ pub(crate) fn read(table: &Section<'_>, resolve: impl Fn(&str) -> PathBuf) -> Op
     let every = table.parsed("every", interval);
     let environment = table.parsed("environment", |text| Ok(resolve(text)));
     let send = table.list("send", |word| Ok(word.to_owned()))?;
-    if !send.first().is_some_and(|word| is_program(word)) {
+    if !send.first().is_some_and(|word| is_command(word)) {
         let message =
             "send must start with the name or the full path of an executable on the hosts";
         let hint = r#"write each argument as a separate string, such as send = ["restic", "backup", "--stdin"]"#;
@@ -46,7 +46,7 @@ fn interval(text: &str) -> Parsed<Duration> {
 }
 
 /// Returns whether `word` is an absolute path, or a name to look up in `PATH`.
-fn is_program(word: &str) -> bool {
+fn is_command(word: &str) -> bool {
     word.starts_with('/') || !word.is_empty() && !word.contains(['/', ' '])
 }
 

@@ -197,7 +197,7 @@ impl fmt::Display for Health {
 pub fn judge(samples: &[Sample], expect: &Expectations) -> ClusterStatus {
     // Do this before dropping nodes of other clusters, so that a compromised host cannot hide a
     // modified binary.
-    let changed_programs = samples.iter().filter_map(findings::changed_program);
+    let changed_binaries = samples.iter().filter_map(findings::modified_binary);
     let samples = without_foreigners(samples, expect);
     let view = View::new(&samples, expect);
     let rows: Vec<Row> = samples.iter().map(|sample| view.row(sample)).collect();
@@ -228,7 +228,7 @@ pub fn judge(samples: &[Sample], expect: &Expectations) -> ClusterStatus {
     let insecure: BTreeSet<_> = view.statuses.iter().flat_map(|status| &status.insecure).collect();
     let mut hints: Vec<Hint> = contradictions.into_iter().map(Hint::from).collect();
     hints.extend(view.hints(&samples, &rows, verdict, &findings));
-    hints.extend(changed_programs.map(|finding| finding.hint()));
+    hints.extend(changed_binaries.map(|finding| finding.hint()));
     // Count a non-member only if its node responds.
     let is_expected = |sample: &&Sample| sample.outcome.is_ok() || view.is_member(sample.target.id);
     let total = samples.iter().filter(is_expected).count();

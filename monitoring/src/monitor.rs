@@ -16,7 +16,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use api::alertmanager::{self, Alertmanager};
-use api::service::{MonitorSettings, PROMETHEUS, ProgramSettings, ScrapeTarget};
+use api::service::{ComponentSettings, MonitorSettings, PROMETHEUS, ScrapeTarget};
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
 
@@ -31,7 +31,7 @@ pub struct File {
 pub struct CommandLine {
     pub name: &'static str,
     /// Candidate names or paths of the component's binary. The first one that exists is used.
-    pub programs: &'static [&'static str],
+    pub binaries: &'static [&'static str],
     pub args: Vec<String>,
     /// Environment variables to set in addition to the inherited ones.
     pub environment: Vec<(&'static str, String)>,
@@ -53,9 +53,9 @@ pub enum State {
 }
 
 impl CommandLine {
-    /// Returns the first of `programs` that exists.
-    pub fn find_program(&self) -> Option<PathBuf> {
-        find_program(self.programs)
+    /// Returns the first of `binaries` that exists.
+    pub fn find_binary(&self) -> Option<PathBuf> {
+        find_binary(self.binaries)
     }
 
     /// Returns the command that starts the component in `dir`. The caller decides where its output
@@ -63,7 +63,7 @@ impl CommandLine {
     pub fn prepare(&self, dir: &Path) -> io::Result<Command> {
         // Another process listening on this port would make ours appear ready.
         TcpListener::bind(self.listen)?;
-        let mut command = Command::new(self.find_program().ok_or(io::ErrorKind::NotFound)?);
+        let mut command = Command::new(self.find_binary().ok_or(io::ErrorKind::NotFound)?);
         command.args(&self.args).envs(self.environment.clone()).current_dir(dir);
         Ok(command)
     }
@@ -80,13 +80,13 @@ impl CommandLine {
     }
 }
 
-/// Returns the absolute path of the first of `programs` that exists, searching in PATH.
-pub(crate) fn find_program(programs: &[&str]) -> Option<PathBuf> {
+/// Returns the absolute path of the first of `binaries` that exists, searching in PATH.
+pub(crate) fn find_binary(binaries: &[&str]) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     // cron runs its jobs with a PATH that does not include this directory.
     let directories = || std::env::split_paths(&path).chain(["/usr/local/bin".into()]);
     // If `program` is an absolute path, `join` ignores the directory and returns that path.
-    let mut candidates = programs.iter().flat_map(|it| directories().map(move |dir| dir.join(it)));
+    let mut candidates = binaries.iter().flat_map(|it| directories().map(move |dir| dir.join(it)));
     // The component runs in a different directory, and PATH may have relative entries.
     std::path::absolute(candidates.find(|file| file.is_file())?).ok()
 }
@@ -126,7 +126,7 @@ const RUNBOOK_LINK: &str = "{{ with query `up{job='paxos'} == 1` }}\
 /// files contain it.
 pub fn render(
     dir: &Path,
-    settings: &ProgramSettings,
+    settings: &ComponentSettings,
     cluster: &str,
     targets: &[ScrapeTarget],
 ) -> Vec<File> {
@@ -247,13 +247,13 @@ pub fn write(dir: &Path, files: &[File]) -> io::Result<()> {
 pub fn commands(dir: &Path, settings: &MonitorSettings) -> [CommandLine; 3] {
     let config = settings.alertmanager_config.as_deref();
     [
-        prometheus_command(dir, &settings.programs),
-        grafana::command(dir, &settings.programs),
+        prometheus_command(dir, &settings.components),
+        grafana::command(dir, &settings.components),
         alertmanager_command(dir, settings.alertmanager, config),
     ]
 }
 
-pub fn prometheus_command(dir: &Path, settings: &ProgramSettings) -> CommandLine {
+pub fn prometheus_command(dir: &Path, settings: &ComponentSettings) -> CommandLine {
     let dir = dir.join("prometheus");
     let url = format!("http://{}", settings.prometheus);
     // How long a sample counts as current. With the default of 5 minutes, a node that died while
@@ -261,7 +261,7 @@ pub fn prometheus_command(dir: &Path, settings: &ProgramSettings) -> CommandLine
     let lookback = 2 * settings.scrape_interval + Duration::from_secs(10);
     CommandLine {
         name: PROMETHEUS,
-        programs: &["prometheus"],
+        binaries: &["prometheus"],
         args: vec![
             format!("--config.file={}", dir.join("prometheus.yml").display()),
             format!("--storage.tsdb.path={}", dir.join("data").display()),
@@ -284,7 +284,7 @@ pub fn alertmanager_command(dir: &Path, listen: SocketAddr, config: Option<&Path
     let own_config = dir.join(ALERTMANAGER_CONFIG);
     CommandLine {
         name: "alertmanager",
-        programs: &["prometheus-alertmanager", "alertmanager"],
+        binaries: &["prometheus-alertmanager", "alertmanager"],
         args: vec![
             format!("--config.file={}", config.unwrap_or(&own_config).display()),
             format!("--storage.path={}", dir.join("alertmanager/data").display()),
@@ -306,7 +306,7 @@ mod tests {
 
     use super::*;
 
-    const SETTINGS: ProgramSettings = ProgramSettings {
+    const SETTINGS: ComponentSettings = ComponentSettings {
         prometheus: SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 19_090),
         grafana: SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 13_000),
         scrape_interval: Duration::from_secs(1),

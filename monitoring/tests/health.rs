@@ -501,7 +501,7 @@ fn member_without_support_for_a_store_version_is_named() {
 }
 
 #[test]
-fn leader_is_slow_only_if_it_has_work_and_a_follower_has_a_free_processor() {
+fn leader_is_slow_only_if_it_has_work_and_a_follower_has_a_free_cpu() {
     let hints = |loads: [(f64, f64); 3]| {
         let mut samples = cluster(3);
         for (id, (working, waiting)) in [LEADER, 1, 3].into_iter().zip(loads) {
@@ -538,9 +538,9 @@ fn slow_former_leader_is_named_with_the_cause_and_is_not_recommended() {
 }
 
 #[test]
-fn forged_page_hides_no_changed_program_of_another_node() {
+fn forged_status_cannot_hide_a_modified_binary_on_another_node() {
     let mut samples = cluster(3);
-    status(&mut samples, 2).has_changed_program = true;
+    status(&mut samples, 2).has_changed_binary = true;
     let forged = &mut status(&mut samples, 3).configuration;
     forged.number += 9;
     forged.members.retain(|member| member.id != 2);

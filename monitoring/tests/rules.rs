@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use api::service::ProgramSettings;
+use api::service::ComponentSettings;
 use monitoring::exposition::Exposition;
 use monitoring::metrics::{self, Kind};
 use monitoring::monitor::grafana::{DETAILS, OVERVIEW};
@@ -189,7 +189,7 @@ fn promtool_accepts_a_rendered_directory() {
     let config = dir.path().join("prometheus/prometheus.yml");
     for scrape_interval in [30, 5, 1].map(Duration::from_secs) {
         let [prometheus, grafana] = [9090, 3000].map(|port| ([127, 0, 0, 1], port).into());
-        let settings = ProgramSettings { prometheus, grafana, scrape_interval };
+        let settings = ComponentSettings { prometheus, grafana, scrape_interval };
         let files = render(dir.path(), &settings, "demo", std::slice::from_ref(&target));
         write(dir.path(), &files).unwrap();
         let Some((accepted, text)) = promtool(&["check", "config", config.to_str().unwrap()])
@@ -216,7 +216,8 @@ fn promtool_accepts_a_rendered_directory() {
 fn alert_about_a_dead_node_links_to_the_runbook_at_a_running_node() {
     let dir = tempfile::tempdir().unwrap();
     let [prometheus, grafana] = [9090, 3000].map(|port| ([127, 0, 0, 1], port).into());
-    let settings = ProgramSettings { prometheus, grafana, scrape_interval: Duration::from_secs(5) };
+    let settings =
+        ComponentSettings { prometheus, grafana, scrape_interval: Duration::from_secs(5) };
     write(dir.path(), &render(dir.path(), &settings, "demo", &[])).unwrap();
     // promtool shows the text of an alert only if the test did not expect the alert.
     let test = dir.path().join("prometheus/test.yml");
@@ -279,7 +280,8 @@ fn check_dashboard(text: &str) {
 fn overview_is_small_and_is_the_home_dashboard() {
     assert!(panels::of(OVERVIEW).len() <= 16);
     let [prometheus, grafana] = [9090, 3000].map(|port| ([127, 0, 0, 1], port).into());
-    let settings = ProgramSettings { prometheus, grafana, scrape_interval: Duration::from_secs(5) };
+    let settings =
+        ComponentSettings { prometheus, grafana, scrape_interval: Duration::from_secs(5) };
     let files = render(Path::new("/watch"), &settings, "demo", &[]);
     let overview = files.iter().find(|file| file.text == OVERVIEW).unwrap();
     let home = format!("default_home_dashboard_path = /watch/{}\n", overview.path);

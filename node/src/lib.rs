@@ -43,7 +43,7 @@ pub mod wire;
 #[cfg(debug_assertions)]
 mod rule;
 
-pub use os::program::{BUILD, RELEASE};
+pub use os::binary::{BUILD, RELEASE};
 #[cfg(debug_assertions)]
 pub use rule::{Rule, break_rules, broken_rules};
 

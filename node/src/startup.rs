@@ -100,7 +100,7 @@ fn journal_disk(config: &NodeConfig, owner: Owner) -> Result<Arc<dyn Disk>> {
 pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let tls = ClientTls::of(&config)?;
     descriptors::raise_limit()?;
-    crate::os::program::find_installation(config_path, &config.data_dir);
+    crate::os::binary::find_installation(config_path, &config.data_dir);
     // The kernel can take up to 4 ms to provide a 2 MiB huge page, which would stall the event
     // loop. If the call fails, the node is merely slower.
     let _ = rustix::thread::disable_transparent_huge_pages(true);

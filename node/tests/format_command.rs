@@ -4,7 +4,7 @@ use std::process::Command;
 
 use config::Listen;
 
-use crate::processes::{open_node, program};
+use crate::processes::{node_command, open_node};
 
 /// A file size limit simulates the small disk. The limit is hit either by the first identity file
 /// or by the journal.
@@ -19,7 +19,7 @@ fn format_can_be_repeated_after_the_disk_was_too_small() {
         config.behaviour.command_bytes_max = 1 << 20;
         let path = dir.path().join("node.toml");
         std::fs::write(&path, config.to_toml()).unwrap();
-        let mut format = program(&path);
+        let mut format = node_command(&path);
         format.arg("format");
 
         let script = format!("trap '' XFSZ; ulimit -f {blocks}; exec \"$0\" \"$@\"");

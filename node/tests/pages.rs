@@ -269,7 +269,7 @@ fn pages_show_the_progress_of_a_long_start() {
     fill_journal(&config, RECORDS);
     let pipe = hold_loading(&config);
     let at = |name| directory.path().join(name);
-    let _node = processes::start(processes::program(&at("node.toml")), at("stderr"));
+    let _node = processes::start(processes::node_command(&at("node.toml")), at("stderr"));
     until("the HTTP port", || TcpStream::connect(http).is_ok());
     let mut records = vec![loaded_records(&config)];
     assert_eq!(records, [0]);

@@ -13,12 +13,12 @@ impl Drop for RepeatHint {
         if !std::thread::panicking() {
             return;
         }
-        let (package, program) = (env!("CARGO_PKG_NAME"), env!("CARGO_CRATE_NAME"));
+        let (package, binary) = (env!("CARGO_PKG_NAME"), env!("CARGO_CRATE_NAME"));
         // A test's thread is named after the test, unless all tests run on the main thread.
         let thread = std::thread::current();
         let test = thread.name().filter(|name| *name != "main").unwrap_or_default();
         let command = format!(
-            "{} cargo test -p {package} --test {program} -- --include-ignored {test}",
+            "{} cargo test -p {package} --test {binary} -- --include-ignored {test}",
             self.variables
         );
         eprintln!("to repeat this run: {}", command.trim());

@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Serialize, Serializer};
 
-const PROGRAM: &str = "paxosctl";
+const BINARY: &str = "paxosctl";
 
 macro_rules! verbs {
     ($($verb:ident: $before:literal, $after:literal;)*) => {
@@ -184,7 +184,7 @@ impl fmt::Display for Message {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.parts.iter().try_for_each(|part| match part {
             Part::Text(text) => f.write_str(text),
-            Part::Command(command) => write!(f, "`{PROGRAM} {command}`"),
+            Part::Command(command) => write!(f, "`{BINARY} {command}`"),
         })
     }
 }

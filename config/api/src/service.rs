@@ -48,14 +48,15 @@ pub struct GatewaySettings {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct MonitorSettings {
-    pub programs: ProgramSettings,
+    #[serde(rename = "programs")]
+    pub components: ComponentSettings,
     pub alertmanager: SocketAddr,
     pub alertmanager_config: Option<PathBuf>,
 }
 
 /// Where Prometheus and Grafana listen, and how often Prometheus scrapes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ProgramSettings {
+pub struct ComponentSettings {
     pub prometheus: SocketAddr,
     pub grafana: SocketAddr,
     pub scrape_interval: Duration,
@@ -115,8 +116,10 @@ pub struct Status {
     pub can_share_ports: bool,
     pub siblings: Vec<Sibling>,
     /// For a monitor: the components that are ready, and those that are not installed on its host.
-    pub programs: Vec<String>,
-    pub missing_programs: Vec<String>,
+    #[serde(rename = "programs")]
+    pub components: Vec<String>,
+    #[serde(rename = "missing_programs")]
+    pub missing_components: Vec<String>,
     pub target_count: usize,
     pub unread_count: usize,
     /// The names of the first few targets that Prometheus cannot scrape.
@@ -190,7 +193,7 @@ pub enum DeliveryOutcome {
 
 impl Status {
     pub fn lacks_prometheus(&self) -> bool {
-        self.missing_programs.iter().any(|name| name == PROMETHEUS)
+        self.missing_components.iter().any(|name| name == PROMETHEUS)
     }
 
     /// Parses and sanitizes the `/status` response of a host, which may be compromised.

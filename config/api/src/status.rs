@@ -54,7 +54,8 @@ pub struct NodeStatus {
     /// True if the running binary, or its file on the host, was modified after installation.
     /// Computed at request time.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub has_changed_program: bool,
+    #[serde(rename = "has_changed_program")]
+    pub has_changed_binary: bool,
     /// True if other accounts could replace the node's directories, or if a file needed at the next
     /// boot is corrupt. `paxosctl` then queries the host for details. Computed at request time.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -256,14 +257,14 @@ pub struct Resignation {
 impl Resignation {
     /// Returns whether CPU starvation was the cause. The threshold is low because the node may have
     /// been slow for only half of the measurement window.
-    pub fn lacked_processor(&self) -> bool {
+    pub fn was_cpu_starved(&self) -> bool {
         self.waiting >= 0.2
     }
 }
 
 impl fmt::Display for Resignation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let cause = match self.lacked_processor() {
+        let cause = match self.was_cpu_starved() {
             true => "it was starved of CPU",
             false => "its network was slow",
         };

@@ -46,9 +46,9 @@ pub fn confine(
             .map_err(failed)?;
         groups.push(group);
     }
-    let program = format!("{IN_ITS_GROUP}'{}' \"$@\"\n", binary.display());
+    let script = format!("{IN_ITS_GROUP}'{}' \"$@\"\n", binary.display());
     *binary = dir.join("node-in-its-group");
-    fs::write(&binary, program).map_err(failed)?;
+    fs::write(&binary, script).map_err(failed)?;
     fs::set_permissions(binary, fs::Permissions::from_mode(0o755)).map_err(failed)?;
     Ok(groups)
 }

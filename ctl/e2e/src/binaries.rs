@@ -14,18 +14,18 @@ const PREBUILT: &str = "PAXOS_PROGRAMS";
 
 /// Returns the directory of the binaries under test: the prebuilt ones if set, otherwise a debug
 /// build.
-pub fn programs() -> PathBuf {
-    env::var_os(PREBUILT).map_or_else(debug_programs, PathBuf::from)
+pub fn binary_dir() -> PathBuf {
+    env::var_os(PREBUILT).map_or_else(debug_binary_dir, PathBuf::from)
 }
 
-fn debug_programs() -> PathBuf {
+fn debug_binary_dir() -> PathBuf {
     static DIR: LazyLock<PathBuf> =
         LazyLock::new(|| cargo::build(&["paxos-node", "paxos-host", "paxosctl"]));
     DIR.clone()
 }
 
 /// Returns the directory of the static release binaries, for tests of containers and packages.
-pub fn static_programs() -> PathBuf {
+pub fn static_binary_dir() -> PathBuf {
     static DIR: LazyLock<PathBuf> = LazyLock::new(|| {
         let mut make = cargo::build_tool("make");
         make.args(["compile", "PROFILE=release", "EXTRA_BINARIES=xtask"]);
@@ -38,12 +38,12 @@ pub fn static_programs() -> PathBuf {
 }
 
 pub fn node_binary() -> &'static Path {
-    static BINARY: LazyLock<PathBuf> = LazyLock::new(|| programs().join("paxos-node"));
+    static BINARY: LazyLock<PathBuf> = LazyLock::new(|| binary_dir().join("paxos-node"));
     &BINARY
 }
 
 pub fn host_binary() -> PathBuf {
-    programs().join("paxos-host")
+    binary_dir().join("paxos-host")
 }
 
 pub fn xtask_binary() -> PathBuf {
@@ -52,18 +52,18 @@ pub fn xtask_binary() -> PathBuf {
 }
 
 pub fn paxosctl_binary() -> &'static str {
-    static BINARY: LazyLock<PathBuf> = LazyLock::new(|| programs().join("paxosctl"));
+    static BINARY: LazyLock<PathBuf> = LazyLock::new(|| binary_dir().join("paxosctl"));
     BINARY.to_str().expect("the path is UTF-8")
 }
 
 /// Returns the path of a debug build of `paxos-node`, which has the test hooks.
 pub fn node_that_can_break_rules() -> PathBuf {
-    debug_programs().join("paxos-node")
+    debug_binary_dir().join("paxos-node")
 }
 
 /// Returns the store versions that the node binary at this path supports.
-pub fn store_versions_of(program: &Path) -> StoreVersions {
-    StoreVersions::of_program(&std::fs::read(program).unwrap()).expect("each node has a marker")
+pub fn store_versions_of(binary: &Path) -> StoreVersions {
+    StoreVersions::from_binary(&std::fs::read(binary).unwrap()).expect("each node has a marker")
 }
 
 /// Returns the store version of a new cluster.
@@ -76,11 +76,11 @@ pub fn store_version() -> u32 {
 /// its version marker differs. Returns its newest store version.
 pub fn write_later_release(path: &Path, count: u32) -> u32 {
     let newest = store_version() + count;
-    let mut program = std::fs::read(node_binary()).unwrap();
-    let offset = Marker::find(&program).unwrap();
-    program[offset..][..8]
+    let mut binary = std::fs::read(node_binary()).unwrap();
+    let offset = Marker::find(&binary).unwrap();
+    binary[offset..][..8]
         .copy_from_slice([newest - 1, newest].map(u32::to_le_bytes).as_flattened());
-    std::fs::write(path, program).unwrap();
+    std::fs::write(path, binary).unwrap();
     std::fs::set_permissions(path, node_binary().metadata().unwrap().permissions()).unwrap();
     newest
 }

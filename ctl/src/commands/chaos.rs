@@ -446,8 +446,8 @@ fn command(args: &Options, seed: u64, lasts: Option<Duration>, cluster: &LocalCl
     }
     command += &format!(" --servers {}", cluster.nodes.len());
     if let Some(rule) = &args.broken_rule {
-        let program = cluster.spec.binary.display();
-        command += &format!(" --broken-rule {rule} --binary {program}");
+        let binary = cluster.spec.binary.display();
+        command += &format!(" --broken-rule {rule} --binary {binary}");
     }
     command
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use api::alertmanager::Alertmanager;
 use api::messages::message;
-use api::service::{ProgramSettings, ScrapeTarget};
+use api::service::{ComponentSettings, ScrapeTarget};
 use api::status::{self, Configuration, NodeStatus};
 use deploy::learn::cluster_state;
 use deploy::poll::Poll;
@@ -144,12 +144,12 @@ async fn run_up(args: &Args, dir: &Path, context: &Context) -> Result<()> {
     write_files(&inventory, &statuses, args, dir, context).await?;
     let settings = program_settings(&inventory, args);
     let prometheus = monitor::prometheus_command(dir, &settings);
-    if prometheus.find_program().is_none() {
+    if prometheus.find_binary().is_none() {
         return Err(Error::usage("Prometheus is not installed").hint(prometheus.get_it));
     }
     bring_up(dir, &prometheus, context).await?;
     let grafana = grafana::command(dir, &settings);
-    match grafana.find_program() {
+    match grafana.find_binary() {
         Some(_) => {
             bring_up(dir, &grafana, context).await?;
             warn_of_broken_dashboards(dir, &grafana, context).await;
@@ -206,8 +206,8 @@ async fn alerts_page(prometheus: &CommandLine) -> &'static str {
     if page.is_ok_and(|page| page.code == 200) { CLASSIC } else { "/alerts" }
 }
 
-fn program_settings(inventory: &Inventory, args: &Args) -> ProgramSettings {
-    ProgramSettings {
+fn program_settings(inventory: &Inventory, args: &Args) -> ComponentSettings {
+    ComponentSettings {
         prometheus: ([127, 0, 0, 1], args.prometheus_port).into(),
         grafana: ([127, 0, 0, 1], args.grafana_port).into(),
         scrape_interval: inventory.monitoring.scrape_interval,

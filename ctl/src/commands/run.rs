@@ -19,11 +19,11 @@ use crate::cluster::discovery;
 use crate::commands::chaos;
 use crate::error::{self, Error, Kind, Result};
 use crate::job::Context;
-use crate::local::setup::{self, NodeProgram};
+use crate::local::setup::{self, NodeBinary};
 use crate::local::{LocalCluster, LocalGateway, SERVERS_MAX, Spec};
 use crate::ui::{Cell, Style, View};
 use crate::verification::load;
-use view::{Places, Reading, program};
+use view::{Places, Reading, invoked_as};
 
 /// Run a local cluster with test clients.
 ///
@@ -69,7 +69,7 @@ pub struct Args {
     #[arg(long, value_name = "DIR", default_value = ".run")]
     dir: PathBuf,
     #[command(flatten)]
-    program: NodeProgram,
+    binary: NodeBinary,
     #[command(flatten)]
     chaos: chaos::Options,
 }
@@ -110,7 +110,7 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
         behaviour,
         broken_rule: args.chaos.broken_rule.clone(),
         backup: args.from.clone(),
-        ..Spec::new(servers, &dir, args.program.path()?)
+        ..Spec::new(servers, &dir, args.binary.path()?)
     };
     let loads_within = match &args.from {
         Some(file) => from_backup::check(file, &spec, context).await?,
@@ -300,7 +300,11 @@ impl<'a> Observer<'a> {
                 let (headline, last_lines) = died.split_once('\n').unwrap_or((&died, ""));
                 self.context.ui.warn(headline);
                 self.context.ui.say_lines(last_lines);
-                self.context.ui.say(format!("`{} start -n {}` restarts it", program(), node.name));
+                self.context.ui.say(format!(
+                    "`{} start -n {}` restarts it",
+                    invoked_as(),
+                    node.name
+                ));
             }
             let is_start_requested = std::fs::remove_file(node.start_request_path()).is_ok();
             if is_start_requested

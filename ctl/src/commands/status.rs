@@ -449,7 +449,7 @@ impl StatusReader {
                 Ok(reading)
                     if reading.status.needs_host_check || verdict == Health::Unavailable =>
                 {
-                    reading.status.has_changed_program
+                    reading.status.has_changed_binary
                 }
                 // These failures mean that ssh has just failed, so do not retry it.
                 Ok(_) | Err(Silent(_) | Unreachable(_) | NoLogin(_)) => continue,

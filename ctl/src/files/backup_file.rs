@@ -157,7 +157,7 @@ fn refuse_rdb(path: &Path) -> Result<()> {
 /// node binary for this machine's architecture.
 async fn check(releases: &BTreeMap<String, Release>, path: &Path) -> Result<Option<CheckedBackup>> {
     let Some(release) = releases.get(std::env::consts::ARCH) else { return Ok(None) };
-    let mut program = tokio::process::Command::new(&release.path);
+    let mut command = tokio::process::Command::new(&release.path);
     let set_limits = || {
         let limit_of = |bytes| Rlimit { current: Some(bytes), maximum: Some(bytes) };
         // If the existing limit is lower, it stays in effect.
@@ -165,10 +165,10 @@ async fn check(releases: &BTreeMap<String, Release>, path: &Path) -> Result<Opti
         Ok(setrlimit(Resource::Core, limit_of(0))?)
     };
     // SAFETY: `set_limits` only makes system calls.
-    unsafe { program.pre_exec(set_limits) };
-    program.args(["backup", "check"]).arg(path).stdin(Stdio::null()).kill_on_drop(true);
+    unsafe { command.pre_exec(set_limits) };
+    command.args(["backup", "check"]).arg(path).stdin(Stdio::null()).kill_on_drop(true);
     let doing = format!("read the backup {}", path.display());
-    let output = program.output().await.map_err(internal(&doing))?;
+    let output = command.output().await.map_err(internal(&doing))?;
     if !output.status.success() {
         let stderr = String::from_utf8_lossy(&output.stderr);
         return Err(Error::usage(format!("cannot {doing}"))

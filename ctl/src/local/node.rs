@@ -15,7 +15,7 @@ use monitoring::http;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::child_process::{self, ChildProcess};
-use super::{Spec, cannot, run_node_program};
+use super::{Spec, cannot, run_node_binary};
 
 const PAGE_WITHIN: Duration = Duration::from_millis(500);
 
@@ -70,7 +70,7 @@ impl LocalNode {
 
     /// Runs `paxos-node` with this node's configuration and the given space-separated arguments.
     pub fn command(&self, words: &str) -> Result<String> {
-        run_node_program(&self.binary, words, &self.config_path())
+        run_node_binary(&self.binary, words, &self.config_path())
     }
 
     /// Sends an admin request and returns the response. The request's arguments must not contain

@@ -11,7 +11,7 @@ pub fn taken(addresses: &[SocketAddr]) -> Vec<String> {
         // port.
         let error = TcpListener::bind(address).err()?;
         Some(match holder(*address) {
-            Some((program, pid)) => format!("{address} is used by {program} (pid {pid})"),
+            Some((process_name, pid)) => format!("{address} is used by {process_name} (pid {pid})"),
             None => format!("{address}: {error}"),
         })
     };

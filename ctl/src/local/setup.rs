@@ -15,19 +15,19 @@ use crate::ui::Ui;
 
 /// The `--binary` option: the `paxos-node` binary that a local cluster runs.
 #[derive(Debug, clap::Args)]
-pub struct NodeProgram {
+pub struct NodeBinary {
     /// The `paxos-node` binary to run [default: the one bundled with paxosctl].
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
 }
 
-impl NodeProgram {
+impl NodeBinary {
     pub fn is_named(&self) -> bool {
         self.binary.is_some()
     }
 
     pub fn path(&self) -> Result<PathBuf> {
-        let Some(path) = &self.binary else { return deploy::artifacts::release::default_program() };
+        let Some(path) = &self.binary else { return deploy::artifacts::release::default_binary() };
         // A bare file name must not be looked up in PATH.
         Ok(std::path::absolute(path).unwrap_or(path.clone()))
     }
@@ -105,8 +105,8 @@ pub fn per_account_dir(dir: &Path) -> PathBuf {
 /// returns true if there was any to remove.
 pub fn prepare(spec: &Spec, keep: bool) -> Result<bool> {
     if !spec.binary.is_file() {
-        let program = spec.binary.display();
-        return Err(Error::usage(format!("the node binary {program} does not exist"))
+        let binary = spec.binary.display();
+        return Err(Error::usage(format!("the node binary {binary} does not exist"))
             .hint("build it with `make compile`, or choose another binary with `--binary`"));
     }
     check_ports(&spec.addresses())?;
@@ -155,8 +155,8 @@ mod tests {
 
     #[test]
     fn bare_binary_name_resolves_to_the_current_directory() {
-        let program = NodeProgram { binary: Some("paxos-node".into()) }.path().unwrap();
-        assert_eq!(program, std::env::current_dir().unwrap().join("paxos-node"));
+        let binary = NodeBinary { binary: Some("paxos-node".into()) }.path().unwrap();
+        assert_eq!(binary, std::env::current_dir().unwrap().join("paxos-node"));
     }
 
     #[test]

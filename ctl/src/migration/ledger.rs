@@ -301,8 +301,10 @@ impl Ledger {
 
     /// Returns a key that failed permanently, and the reason. Ignores streams while applications
     /// are running, because a stream can change without a notification.
-    pub(crate) fn failure(&self, do_programs_run: bool) -> Option<(&Key, &String)> {
-        self.failed.iter().find(|(key, _)| !(do_programs_run && self.streams.contains_key(key)))
+    pub(crate) fn failure(&self, applications_running: bool) -> Option<(&Key, &String)> {
+        self.failed
+            .iter()
+            .find(|(key, _)| !(applications_running && self.streams.contains_key(key)))
     }
 
     pub(crate) fn contains(&self, key: &Key) -> bool {
@@ -370,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn large_key_waits_until_it_is_quiet_or_the_programs_stop() {
+    fn large_key_is_postponed_until_it_is_quiet_or_applications_stop() {
         let (mut ledger, now) = (Ledger::default(), Instant::now());
         let large = &Seen { weight_bytes: 1 << 20, ..Seen::default() };
         ledger.note_change(key(), now);

@@ -15,7 +15,8 @@ pub struct Plan {
     pub pattern: Option<String>,
     pub existing: Existing,
     pub skips_unsupported: bool,
-    /// Whether applications keep using the source during the copy, until [`Event::StopPrograms`].
+    /// Whether applications keep using the source during the copy, until
+    /// [`Event::StopApplications`].
     pub follows: bool,
 }
 
@@ -82,11 +83,11 @@ pub trait Operator {
     /// use by other applications.
     fn wants_source_blocked(&self, is_partial: bool) -> bool;
 
-    /// Whether the applications have stopped since [`Event::StopPrograms`]. `None` if the operator
-    /// can no longer answer.
-    fn has_stopped_programs(&self) -> Option<bool>;
+    /// Whether the applications have stopped since [`Event::StopApplications`]. `None` if the
+    /// operator can no longer answer.
+    fn has_stopped_applications(&self) -> Option<bool>;
 
-    /// Whether to keep watching for late writes after [`Event::StartPrograms`].
+    /// Whether to keep watching for late writes after [`Event::StartApplications`].
     fn wants_to_watch(&self) -> bool;
 }
 
@@ -103,7 +104,7 @@ pub enum Event<'a> {
         changed_keys: usize,
         expected_pause: Duration,
     },
-    StopPrograms {
+    StopApplications {
         expected_pause: Duration,
     },
     /// This master of the source now rejects writes. The command `undo` allows them again.
@@ -113,7 +114,7 @@ pub enum Event<'a> {
     },
     /// All keys have been compared. The source must now remain unchanged for a short time.
     LastCheck,
-    StartPrograms {
+    StartApplications {
         /// The number of keys and libraries missing from the target because they cannot be copied.
         skipped: usize,
     },

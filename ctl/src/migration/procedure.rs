@@ -83,7 +83,7 @@ impl Move<'_> {
         self.copy_all().await?;
         self.rehearse().await?;
         loop {
-            self.follow_until_programs_stop().await?;
+            self.follow_until_applications_stop().await?;
             if must_block {
                 self.block_source().await?;
             }
@@ -96,7 +96,7 @@ impl Move<'_> {
         }
         self.check_block().await?;
         self.finish().await?;
-        self.operator.tell(Event::StartPrograms { skipped: self.summary.skipped.count() });
+        self.operator.tell(Event::StartApplications { skipped: self.summary.skipped.count() });
         // Errors are only warnings here: the migration is complete, and the operator may already
         // have stopped the source.
         match self.watch().await {
@@ -340,15 +340,15 @@ impl Move<'_> {
         REST + 2 * round + self.copier.ledger.postponed_time() + QUIET_FOR
     }
 
-    async fn follow_until_programs_stop(&mut self) -> Result<()> {
+    async fn follow_until_applications_stop(&mut self) -> Result<()> {
         let mut round = self.catch_up().await?;
-        self.operator.tell(Event::StopPrograms { expected_pause: self.expected_pause(round) });
+        self.operator.tell(Event::StopApplications { expected_pause: self.expected_pause(round) });
         loop {
             let changed_keys = self.copier.ledger.task_count();
             let expected_pause = self.expected_pause(round);
             self.operator.tell(Event::Following { changed_keys, expected_pause });
             tokio::time::sleep(REST).await;
-            if self.operator.has_stopped_programs().ok_or(Error::Declined)? {
+            if self.operator.has_stopped_applications().ok_or(Error::Declined)? {
                 return Ok(());
             }
             round = self.follow_round().await?;
@@ -477,8 +477,8 @@ impl Move<'_> {
         Err(Error::Unsupported(std::mem::take(&mut self.summary.skipped)))
     }
 
-    fn refuse_failure(&self, do_programs_run: bool) -> Result<()> {
-        match self.copier.ledger.failure(do_programs_run) {
+    fn refuse_failure(&self, applications_running: bool) -> Result<()> {
+        match self.copier.ledger.failure(applications_running) {
             Some((key, reason)) => {
                 Err(Error::Differs { key: key.to_string(), reason: reason.clone() })
             }

@@ -15,7 +15,7 @@ use ctl::error::internal;
 use ctl::error::{Error, Kind, Result};
 use ctl::files;
 use ctl::job::Context;
-use ctl::local::setup::NodeProgram;
+use ctl::local::setup::NodeBinary;
 use ctl::ui::Cell;
 
 mod curves;
@@ -75,7 +75,7 @@ pub struct Args {
     #[arg(value_parser = clap::value_parser!(u16).range(1..=65_000))]
     base_port: u16,
     #[command(flatten)]
-    program: NodeProgram,
+    binary: NodeBinary,
 }
 
 impl Args {
@@ -120,7 +120,7 @@ fn prepare(args: &Args, context: &Context) -> Result<()> {
             context.ui.warn(format!("cannot install {name}; using the system's version, if any"));
         }
     }
-    if args.program.is_named() {
+    if args.binary.is_named() {
         return workspace::continue_optimised(&[]);
     }
     let node = workspace::compile_for(std::env::consts::ARCH, "dist", "")?.join("paxos-node");

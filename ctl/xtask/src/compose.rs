@@ -19,8 +19,8 @@ use ctl::error::{Error, Result};
 use ctl::error::{file_error, internal};
 use ctl::files::{create_writable_dir, write_atomically};
 use ctl::job::Context;
-use ctl::local::setup::{self, NodeProgram};
-use ctl::local::{self, former_members, ports, random_uuid, run_node_program};
+use ctl::local::setup::{self, NodeBinary};
+use ctl::local::{self, former_members, ports, random_uuid, run_node_binary};
 
 /// Write a Docker Compose project that runs nodes and clients in a private network.
 #[derive(Debug, clap::Args)]
@@ -44,7 +44,7 @@ pub struct Args {
     #[arg(long, value_name = "PORT", default_value_t = 7379)]
     base_port: u16,
     #[command(flatten)]
-    program: NodeProgram,
+    binary: NodeBinary,
 }
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
@@ -54,7 +54,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     setup::warn_of_size(servers, &context.ui);
     setup::behaviour(&args.config)?;
     let config = config_name(&args.config)?;
-    let node = args.program.path()?;
+    let node = args.binary.path()?;
     let dev = std::env::current_exe().map_err(internal("find the xtask executable"))?;
     let digests = portable::check(&node)? + &portable::check(&dev)?;
     warn_of_ports(args.base_port, servers, context);
@@ -104,7 +104,7 @@ fn warn_of_ports(base_port: u16, servers: u32, context: &Context) {
     let ports = (0..servers as u16).flat_map(|nth| [0, 2].map(|port| base_port + 10 * nth + port));
     let addresses = ports.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
     let is_foreign = |address: &SocketAddr| {
-        ports::holder(*address).is_none_or(|(program, _)| program != "docker-proxy")
+        ports::holder(*address).is_none_or(|(binary, _)| binary != "docker-proxy")
     };
     for port in ports::taken(&addresses.filter(is_foreign).collect::<Vec<_>>()) {
         context.ui.warn(format!(
@@ -114,7 +114,7 @@ fn warn_of_ports(base_port: u16, servers: u32, context: &Context) {
     }
 }
 
-fn write_nodes(inventory: &Inventory, out: &Path, program: &Path) -> Result<()> {
+fn write_nodes(inventory: &Inventory, out: &Path, binary: &Path) -> Result<()> {
     let members = out.join(&inventory.hosts[0].name).join("members.toml");
     let peers: Vec<String> = inventory.hosts.iter().map(Host::peer_endpoint).collect();
     let former = former_members(&members, &peers, "first stop the old cluster with `make down`")?;
@@ -138,9 +138,9 @@ fn write_nodes(inventory: &Inventory, out: &Path, program: &Path) -> Result<()> 
         node.data_dir.clone_from(&data);
         write_atomically(&outside, node.to_toml())?;
         if fs::read_dir(&data).map_err(file_error("read", &data))?.next().is_none() {
-            run_node_program(program, "format", &outside)?;
+            run_node_binary(binary, "format", &outside)?;
         }
-        identities.insert(host.id, local::identity(program, &outside)?);
+        identities.insert(host.id, local::identity(binary, &outside)?);
         fs::remove_file(&outside).map_err(file_error("remove", &outside))?;
     }
     let members = render::members_toml(inventory, &uuid, &identities)?;
@@ -154,11 +154,11 @@ fn write_image(out: &Path, node: &Path, dev: &Path) -> Result<()> {
     let image = out.join("image");
     fs::create_dir_all(&image).map_err(file_error("create", &image))?;
     write_atomically(&image.join("Dockerfile"), compose::DOCKERFILE)?;
-    for (program, name) in [(node, "paxos-node"), (dev, "xtask")] {
+    for (binary, name) in [(node, "paxos-node"), (dev, "xtask")] {
         let target = image.join(name);
         let part =
             local_file::create_beside(&target, 0o700).map_err(file_error("write", &target))?;
-        fs::copy(program, part.path()).map_err(file_error("copy", program))?;
+        fs::copy(binary, part.path()).map_err(file_error("copy", binary))?;
         local_file::persist(part, &target).map_err(file_error("write", &target))?;
     }
     Ok(())

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use ctl::cli::duration;
 use ctl::error::{Error, Kind, Result};
 use ctl::job::Context;
-use ctl::local::setup::{self, NodeProgram};
+use ctl::local::setup::{self, NodeBinary};
 use ctl::local::{self, ChildProcess, LocalCluster, Spec};
 use ctl::ui::{Cell, Style};
 
@@ -52,7 +52,7 @@ pub struct Args {
     #[arg(long, value_name = "PORT", default_value_t = 8679)]
     base_port: u16,
     #[command(flatten)]
-    program: NodeProgram,
+    binary: NodeBinary,
     /// The binary that runs the gateway [default: the paxosctl next to this executable].
     #[arg(long, value_name = "FILE")]
     paxosctl: Option<PathBuf>,
@@ -63,7 +63,7 @@ impl Args {
     fn prepare_cluster(&self) -> Result<Spec> {
         let dir = setup::per_account_dir(&self.dir);
         let spec =
-            Spec { base_port: self.base_port, ..Spec::new(MEMBERS, &dir, self.program.path()?) };
+            Spec { base_port: self.base_port, ..Spec::new(MEMBERS, &dir, self.binary.path()?) };
         setup::prepare(&spec, false)?;
         Ok(spec)
     }

@@ -154,7 +154,7 @@ fn own_units(site: &Site) -> Vec<String> {
 pub(crate) fn launch(site: &Site, setup: &Setup, boot: Boot) -> Result<()> {
     match boot {
         Boot::System | Boot::User => systemctl(site, boot, &["start", "--", &setup.unit]).map(drop),
-        Boot::Cron | Boot::None => spawn_watcher(site, layout::PROGRAM, None),
+        Boot::Cron | Boot::None => spawn_watcher(site, layout::BINARY, None),
     }
 }
 
@@ -172,10 +172,10 @@ pub(crate) fn stop_unit(site: &Site, unit: &str, boot: Boot) {
 pub(crate) fn launch_on_trial(site: &Site, tried: &Installation, trial_id: &str) -> Result<()> {
     let boot = offered(site, tried.setup.allows_systemd, tried.setup.forbids_cron);
     if let Boot::Cron | Boot::None = boot {
-        return spawn_watcher(site, &tried.program_file(), Some(trial_id));
+        return spawn_watcher(site, &tried.binary_file(), Some(trial_id));
     }
     let deploy_dir = site.deploy.path.display();
-    let command = format!("{deploy_dir}/{} watch {deploy_dir} {trial_id}", tried.program_file());
+    let command = format!("{deploy_dir}/{} watch {deploy_dir} {trial_id}", tried.binary_file());
     let trial_unit =
         tried.unit.replace(&watch_command(site), &command) + "\n[Service]\nRestart=no\n";
     let units = trial_units_dir(site);
@@ -216,8 +216,8 @@ pub(crate) fn systemd_of(site: &Site) -> Boot {
     if site.is_root() { Boot::System } else { Boot::User }
 }
 
-fn spawn_watcher(site: &Site, program: &str, trial_id: Option<&str>) -> Result<()> {
-    let mut command = site.account()?.command(site.deploy.path.join(program));
+fn spawn_watcher(site: &Site, binary: &str, trial_id: Option<&str>) -> Result<()> {
+    let mut command = site.account()?.command(site.deploy.path.join(binary));
     command.arg("watch").arg(&site.deploy.path).args(trial_id);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     process::detach(&mut command);
@@ -237,7 +237,7 @@ fn units_dir(site: &Site, boot: Boot) -> Dir {
 }
 
 fn watch_command(site: &Site) -> String {
-    format!("{0}/{1} watch {0}", site.deploy.path.display(), layout::PROGRAM)
+    format!("{0}/{1} watch {0}", site.deploy.path.display(), layout::BINARY)
 }
 
 fn cron_line(site: &Site) -> String {

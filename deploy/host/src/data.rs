@@ -86,7 +86,7 @@ fn describe(site: &Site, readable: &Readable<'_>, names: &[String], directory: &
     if files == 0 {
         return;
     }
-    directory.content = ask_program(site, readable).unwrap_or_else(|| {
+    directory.content = query_identity(site, readable).unwrap_or_else(|| {
         let is_of_this_cluster = |identity: &Identity| {
             readable.settings.as_ref().is_none_or(|text| text.contains(&identity.cluster_uuid))
         };
@@ -121,7 +121,7 @@ fn old_data<'a>(data: &Dir, names: &'a [String]) -> Vec<&'a String> {
 
 /// Runs each release until one can read the data directory's identity. Returns `None` if there is
 /// no binary to run.
-fn ask_program(site: &Site, readable: &Readable<'_>) -> Option<Data> {
+fn query_identity(site: &Site, readable: &Readable<'_>) -> Option<Data> {
     // Use the data directory from the inventory, because the data may have been moved.
     let data_dir_line = format!("data_dir = \"{}\"", site.data.path.display());
     let lines = readable.settings.as_ref()?.lines();

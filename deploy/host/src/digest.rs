@@ -26,14 +26,14 @@ pub fn of_file(path: &Path) -> std::io::Result<String> {
 
 /// Returns the digest of a binary for a host with architecture `arch`. All builds of a release have
 /// the same digest (see [`config::label`]).
-pub fn of_program_for(arch: &str, file: &File) -> std::io::Result<String> {
-    config::label::program_digest(file, arch, |bytes| copy(bytes, &mut std::io::sink()))
+pub fn of_binary_for(arch: &str, file: &File) -> std::io::Result<String> {
+    config::label::binary_digest(file, arch, |bytes| copy(bytes, &mut std::io::sink()))
 }
 
 /// Returns the digest of a binary on this host. Digests of unchanged files are cached briefly,
 /// because one command needs them several times and hashing the node binary takes 60 ms on CPUs
 /// without SHA instructions.
-pub(crate) fn of_program(file: &File) -> std::io::Result<String> {
+pub(crate) fn of_binary(file: &File) -> std::io::Result<String> {
     static KNOWN: Mutex<Vec<Known>> = Mutex::new(Vec::new());
     let (now, metadata) = (SystemTime::now(), file.metadata()?);
     // Use ctime, because unlike mtime it cannot be set by any account.
@@ -45,7 +45,7 @@ pub(crate) fn of_program(file: &File) -> std::io::Result<String> {
     if let Some(found) = cache.iter().find(|it| it.version == version) {
         return Ok(found.digest.clone());
     }
-    let digest = of_program_for(std::env::consts::ARCH, file)?;
+    let digest = of_binary_for(std::env::consts::ARCH, file)?;
     // Do not cache a file that has just changed: it could change again without getting a new
     // timestamp.
     if now > changed_at + FILE_CLOCK_STEP {
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn program_is_read_again_after_each_change() {
+    fn binary_is_rehashed_after_each_change() {
         use std::os::unix::fs::FileExt;
         let file = tempfile::tempfile().unwrap();
         for (text, is_old) in [("one", true), ("two", false), ("six", false)] {
@@ -114,7 +114,7 @@ mod tests {
                 std::thread::sleep(FILE_CLOCK_STEP + Duration::from_millis(100));
             }
             for _ in 0..2 {
-                assert_eq!(of_program(&file).unwrap(), of_bytes(text.as_bytes()));
+                assert_eq!(of_binary(&file).unwrap(), of_bytes(text.as_bytes()));
             }
         }
     }

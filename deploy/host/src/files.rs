@@ -23,7 +23,7 @@ const PARTIAL_PREFIX: &str = "replaced-part.";
 pub(crate) enum Readers {
     All,
     /// Readable and executable by all accounts.
-    AllAsProgram,
+    AllExecutable,
     Group(u32),
     OwnerOnly,
 }
@@ -141,8 +141,8 @@ impl Dir {
     }
 
     /// Returns `None` if the binary cannot be read.
-    pub(crate) fn program_digest(&self, name: &str) -> Option<String> {
-        digest::of_program(&self.open(name).ok()?).ok()
+    pub(crate) fn binary_digest(&self, name: &str) -> Option<String> {
+        digest::of_binary(&self.open(name).ok()?).ok()
     }
 
     pub(crate) fn modified(&self, name: &str) -> Option<SystemTime> {
@@ -240,9 +240,9 @@ fn create_private(path: &Path) -> io::Result<File> {
 
 /// Copies `source` into `file` and returns its digest. Binaries use the label-aware digest.
 fn copy_and_digest(source: &mut dyn Read, file: &mut File, readers: Readers) -> io::Result<String> {
-    if matches!(readers, Readers::AllAsProgram) {
+    if matches!(readers, Readers::AllExecutable) {
         io::copy(source, file)?;
-        return digest::of_program(file);
+        return digest::of_binary(file);
     }
     digest::copy(source, file)
 }
@@ -252,7 +252,7 @@ fn copy_and_digest(source: &mut dyn Read, file: &mut File, readers: Readers) -> 
 fn move_into_place(file: File, readers: Readers, partial: &Path, path: &Path) -> io::Result<()> {
     let mode = match readers {
         Readers::All => 0o644,
-        Readers::AllAsProgram => 0o755,
+        Readers::AllExecutable => 0o755,
         Readers::Group(gid) => {
             fchown(&file, None, Some(gid))?;
             0o640

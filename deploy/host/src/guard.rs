@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::failure::{Context, Result, fail};
 use crate::files::system_text;
-use crate::installation::{self, OWN_PROGRAM, STARTS_WITHIN};
+use crate::installation::{self, OWN_BINARY, STARTS_WITHIN};
 use crate::node::{self, ABSENT_MAX};
 use crate::poll::Poll;
 use crate::protocol::{FailedTrial, Failure, Trial};
@@ -131,12 +131,8 @@ impl Turn<'_> {
         let (site, id) = (self.site, digest::random(8).cannot("generate a deployment id")?);
         let unit = tried.setup.unit.clone();
         self.write(Record::Open(OpenTrial { id: id.clone(), timed: timed.clone(), unit }))?;
-        let mut guard = site.owner.command(OWN_PROGRAM);
-        guard
-            .arg0(layout::PROGRAM)
-            .arg("guard")
-            .args([&site.deploy.path, &site.data.path])
-            .arg(&id);
+        let mut guard = site.owner.command(OWN_BINARY);
+        guard.arg0(layout::BINARY).arg("guard").args([&site.deploy.path, &site.data.path]).arg(&id);
         guard.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         process::detach(&mut guard);
         guard.spawn().cannot("start the deployment's guard process")?;

@@ -220,7 +220,7 @@ pub(crate) fn uninstall(site: &Site) -> Result<()> {
         state.previous = None;
     })?;
     site.deploy.remove(layout::WATCHERS)?;
-    site.deploy.remove(layout::PROGRAM)
+    site.deploy.remove(layout::BINARY)
 }
 
 /// Removes the node's settings, so that the host is blank for the next node.
@@ -245,7 +245,7 @@ pub(crate) fn put_release(site: &mut Site, source: &mut dyn Read, digest: &str) 
     let names = site.deploy.list(layout::RELEASES)?.into_iter().filter(|it| digest::is_name(it));
     remove_old(site, names.collect(), directory, |deployment| &deployment.release)?;
     site.deploy.create(&directory(name), 0o755)?;
-    site.deploy.receive(&layout::release(name), Readers::AllAsProgram, source, digest)?;
+    site.deploy.receive(&layout::release(name), Readers::AllExecutable, source, digest)?;
     site.deploy.sync(layout::RELEASES)?;
     let mut test = site.account()?.command(site.deploy.path.join(layout::release(name)));
     let tested = site.as_node(|| process::tool(test.arg("--version"), ""));

@@ -16,7 +16,7 @@ use crate::state::{Installation, State};
 use crate::watcher::link::Order;
 use crate::{boot, digest, layout};
 
-pub(crate) const OWN_PROGRAM: &str = "/proc/self/exe";
+pub(crate) const OWN_BINARY: &str = "/proc/self/exe";
 /// Timeout for an agent to respond after it is launched, and for it to start the node.
 pub(crate) const STARTS_WITHIN: Duration = Duration::from_secs(10);
 /// The launch is retried at this interval, because systemd ignores a start request while the
@@ -26,20 +26,20 @@ const READ_BITS: u32 = 0o444;
 const EXECUTE_BITS: u32 = 0o111;
 
 pub(crate) fn own_digest() -> Result<String> {
-    File::open(OWN_PROGRAM)
-        .and_then(|file| digest::of_program(&file))
+    File::open(OWN_BINARY)
+        .and_then(|file| digest::of_binary(&file))
         .cannot("read the paxos-host binary")
 }
 
 /// Stores this binary and its unit for `setup`, without activating them.
 pub(crate) fn store_own(site: &Site, setup: Setup) -> Result<Installation> {
     let unit = boot::unit(&site.deploy.path, site.account_name, &setup, boot::systemd_of(site));
-    let own = Installation { program: own_digest()?, setup, unit };
-    let (name, file) = (digest::name(&own.program), own.program_file());
-    if !has_program(site, &file, &own) {
+    let own = Installation { binary: own_digest()?, setup, unit };
+    let (name, file) = (digest::name(&own.binary), own.binary_file());
+    if !has_binary(site, &file, &own) {
         site.deploy.create(&format!("{}/{name}", layout::WATCHERS), 0o755)?;
-        let mut source = File::open(OWN_PROGRAM).cannot("read the paxos-host binary")?;
-        site.deploy.receive(&file, Readers::AllAsProgram, &mut source, &own.program)?;
+        let mut source = File::open(OWN_BINARY).cannot("read the paxos-host binary")?;
+        site.deploy.receive(&file, Readers::AllExecutable, &mut source, &own.binary)?;
         site.deploy.sync(layout::WATCHERS)?;
     }
     let json = serde_json::to_string(&own).expect("all keys are strings");
@@ -51,7 +51,7 @@ pub(crate) fn store_own(site: &Site, setup: Setup) -> Result<Installation> {
 pub(crate) fn stored(site: &Site, deployment: &Deployment) -> Result<Installation> {
     let file = layout::watcher(&deployment.watcher);
     match Installation::read(&site.deploy, deployment) {
-        Some(found) if has_program(site, &file, &found) => Ok(found),
+        Some(found) if has_binary(site, &file, &found) => Ok(found),
         _ => fail(format!(
             "{} or its setup is missing or was changed",
             site.deploy.path.join(file).display()
@@ -61,12 +61,12 @@ pub(crate) fn stored(site: &Site, deployment: &Deployment) -> Result<Installatio
 
 /// Returns whether the node's account can run the installed agent and read its state file.
 pub(crate) fn can_run(site: &Site, installed: &Installation) -> bool {
-    has_program(site, layout::PROGRAM, installed) && allows_node(site, layout::STATE, READ_BITS)
+    has_binary(site, layout::BINARY, installed) && allows_node(site, layout::STATE, READ_BITS)
 }
 
-fn has_program(site: &Site, file: &str, installation: &Installation) -> bool {
+fn has_binary(site: &Site, file: &str, installation: &Installation) -> bool {
     allows_node(site, file, EXECUTE_BITS)
-        && site.deploy.program_digest(file).as_ref() == Some(&installation.program)
+        && site.deploy.binary_digest(file).as_ref() == Some(&installation.binary)
 }
 
 /// `right` is one permission, with its bit set for owner, group and others.
@@ -85,14 +85,14 @@ pub(crate) fn install(site: &Site, wanted: &Installation) -> Result<()> {
     if is_recorded && can_run(site, wanted) && boot::is_intact(site, wanted, boot) {
         return Ok(());
     }
-    let file = wanted.program_file();
+    let file = wanted.binary_file();
     let mut source = site.deploy.open(&file).cannot(site.deploy.doing("read", &file))?;
-    site.deploy.receive(layout::PROGRAM, Readers::AllAsProgram, &mut source, &wanted.program)?;
+    site.deploy.receive(layout::BINARY, Readers::AllExecutable, &mut source, &wanted.binary)?;
     boot::enable(site, wanted, boot)?;
     boot::disable(site, Some((boot, &wanted.setup.unit)))?;
     let name_of = |digest: &str| digest::name(digest).to_owned();
     state.boot_files =
-        BTreeMap::from([(site.deploy.path.join(layout::PROGRAM), name_of(&wanted.program))]);
+        BTreeMap::from([(site.deploy.path.join(layout::BINARY), name_of(&wanted.binary))]);
     if let Some(link) = boot::link(site, &wanted.setup, boot) {
         state.boot_files.insert(link, name_of(&digest::of_bytes(wanted.unit.as_bytes())));
     }

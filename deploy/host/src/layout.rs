@@ -23,7 +23,7 @@
 
 use crate::digest;
 
-pub const PROGRAM: &str = "paxos-host";
+pub const BINARY: &str = "paxos-host";
 pub const RELEASES: &str = "releases";
 pub const WATCHERS: &str = "watchers";
 pub const WATCHER_TRIAL: &str = "watchers/trial";
@@ -83,7 +83,7 @@ pub fn name_of_settings(file: &str) -> Option<&str> {
 }
 
 pub fn watcher(name: &str) -> String {
-    format!("{WATCHERS}/{name}/{PROGRAM}")
+    format!("{WATCHERS}/{name}/{BINARY}")
 }
 
 pub fn setup(watcher: &str, name: &str) -> String {

@@ -165,8 +165,8 @@ fn send_file(mut from: impl BufRead, send: SendData<'_>) -> Result<Downloaded> {
 /// `paxos-host node …`: runs `paxos-node` for an operator who is logged in to the host.
 pub fn run_for_operator(arguments: &[&str]) -> std::result::Result<u8, Failure> {
     process::leave_login_behind();
-    let own_program = std::env::current_exe().cannot("find the directory of paxos-host")?;
-    let deploy_dir = own_program.parent().unwrap_or(Path::new("/"));
+    let own_binary = std::env::current_exe().cannot("find the directory of paxos-host")?;
+    let deploy_dir = own_binary.parent().unwrap_or(Path::new("/"));
     let installation = State::read(&Dir::at(deploy_dir))?.installation;
     let data_dir = installation.map(|it| it.setup.data_dir).unwrap_or_default();
     let mut site = Site::enter(Rights::Owner, deploy_dir.to_owned(), data_dir.into())?;

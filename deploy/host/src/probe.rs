@@ -61,7 +61,7 @@ pub(crate) fn run(site: &Site, RunProbe { listen, ports, syncs }: &RunProbe) -> 
 
 /// Returns whether `program` is executable from the system `PATH`. Searches as the node's account
 /// if that already exists.
-pub(crate) fn finds_program(site: &Site, program: &str) -> Result<bool> {
+pub(crate) fn can_run_program(site: &Site, program: &str) -> Result<bool> {
     let can_run = |path: PathBuf| path.is_file() && access(&path, Access::EXEC_OK).is_ok();
     // `join` leaves an absolute path unchanged.
     let search = || {

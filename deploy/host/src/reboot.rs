@@ -8,15 +8,15 @@ use crate::site::Site;
 use crate::state::State;
 use crate::{installation, process};
 
-const PROGRAM: &str = "reboot";
+const REBOOT_COMMAND: &str = "reboot";
 
 /// Fails if this account cannot reboot the host.
 pub(crate) fn test(site: &Site) -> Result<()> {
-    if !process::is_installed(PROGRAM) {
-        return fail(format!("the host has no {PROGRAM} command"));
+    if !process::is_installed(REBOOT_COMMAND) {
+        return fail(format!("the host has no {REBOOT_COMMAND} command"));
     }
     // With `-l`, sudo only checks whether the command is allowed.
-    if !site.is_root() && site.owner.tool(&["sudo", "-n", "-l", PROGRAM], "").is_err() {
+    if !site.is_root() && site.owner.tool(&["sudo", "-n", "-l", REBOOT_COMMAND], "").is_err() {
         return fail(format!(
             "the node is installed under the account {0}, which is not allowed to reboot the host. \
              To allow it, add this line to /etc/sudoers: {0} ALL=(root) NOPASSWD: /usr/sbin/reboot",
@@ -35,7 +35,8 @@ pub(crate) fn test(site: &Site) -> Result<()> {
 pub(crate) fn run(site: &Site, within: Duration) -> Result<()> {
     let is_stopped = State::read(&site.deploy)?.is_stopped;
     installation::end_watcher(site)?;
-    let command_line: &[&str] = if site.is_root() { &[PROGRAM] } else { &["sudo", "-n", PROGRAM] };
+    let command_line: &[&str] =
+        if site.is_root() { &[REBOOT_COMMAND] } else { &["sudo", "-n", REBOOT_COMMAND] };
     let failure = site.owner.tool(command_line, "").err().unwrap_or_else(|| {
         std::thread::sleep(within);
         Failure::Other(format!("the host did not shut down within {within:?}"))

@@ -139,7 +139,7 @@ fn answer(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send))
         AnyRequest::ReadItem(it) => done(it, |it| bundle::read(site, &it.0)),
         AnyRequest::ReadClock(it) => done(it, |_| Ok(jiff::Timestamp::now().as_millisecond())),
         AnyRequest::RunProbe(it) => done(it, |it| probe::run(site, &it)),
-        AnyRequest::FindProgram(it) => done(it, |it| probe::finds_program(site, &it.0)),
+        AnyRequest::FindProgram(it) => done(it, |it| probe::can_run_program(site, &it.0)),
         AnyRequest::Connect(it) => done(it, |it| {
             let listeners = network::listeners().into_iter().map(|(address, _)| address).collect();
             Ok(Reach { connections: network::connect_all(&it.0), listeners })

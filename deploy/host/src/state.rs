@@ -55,7 +55,8 @@ pub(crate) struct DataVolume {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Installation {
     /// The digest of its `paxos-host`.
-    pub(crate) program: String,
+    #[serde(rename = "program")]
+    pub(crate) binary: String,
     pub(crate) setup: Setup,
     /// The contents of the unit file. Stored for rollbacks, because a newer binary may generate a
     /// different unit.
@@ -70,8 +71,8 @@ impl Installation {
     }
 
     /// Returns the path of the agent binary, relative to the deploy directory.
-    pub(crate) fn program_file(&self) -> String {
-        layout::watcher(digest::name(&self.program))
+    pub(crate) fn binary_file(&self) -> String {
+        layout::watcher(digest::name(&self.binary))
     }
 }
 

@@ -71,10 +71,10 @@ pub(crate) fn start(
 /// corrupt.
 fn verified_watcher(site: &Site, deployment: &Deployment) -> Result<Installation> {
     let Deployment { release, settings, .. } = deployment;
-    let program_file = layout::release(release);
+    let binary_file = layout::release(release);
     let settings_file = layout::settings(settings);
     for (file, name, found) in [
-        (&program_file, release, site.deploy.program_digest(&program_file)),
+        (&binary_file, release, site.deploy.binary_digest(&binary_file)),
         (&settings_file, settings, site.deploy.digest(&settings_file)),
     ] {
         if !found.is_some_and(|digest| digest.starts_with(name)) {

@@ -65,7 +65,7 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
         troubles: diagnosis::troubles(site),
         volatile_deploy_dir: storage::volatile(&deploy.path),
         volatile_data_dir: storage::volatile(&site.data.path),
-        has_orphaned_boot_entry: !deploy.has(layout::PROGRAM) && boot::has_entry(site),
+        has_orphaned_boot_entry: !deploy.has(layout::BINARY) && boot::has_entry(site),
         ..Survey::default()
     };
     describe_watcher(site, &state, current, &own_digest, &mut survey.supervisor);
@@ -75,8 +75,8 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
     if let Some(former) = former {
         survey.former = read_settings(&former.settings)?.map(|text| (former.clone(), text));
         if survey.releases.contains(&former.release) {
-            let program = fs::read(deploy.join(&layout::release(&former.release)));
-            survey.former_store_versions = StoreVersions::of_program(&program.unwrap_or_default());
+            let binary = fs::read(deploy.join(&layout::release(&former.release)));
+            survey.former_store_versions = StoreVersions::from_binary(&binary.unwrap_or_default());
         }
     }
     for name in [layout::INVENTORY, layout::PRESET, layout::WIPING, layout::COMPANION] {
@@ -145,7 +145,7 @@ fn intact_releases(site: &Site) -> Result<Vec<String>> {
         let is_executable = |found: fs::Metadata| found.mode() & libc::S_IXUSR != 0;
         digest::is_name(name)
             && site.deploy.join(&file).metadata().is_ok_and(is_executable)
-            && site.deploy.program_digest(&file).is_some_and(|digest| digest.starts_with(name))
+            && site.deploy.binary_digest(&file).is_some_and(|digest| digest.starts_with(name))
     });
     names.sort_by_key(|name| site.deploy.modified(&layout::release(name)));
     Ok(names)
@@ -162,20 +162,20 @@ fn members(site: &Site) -> Result<Option<String>> {
 fn process(site: &Site, node: &Running, intact_releases: &[String]) -> Option<Process> {
     let Running { pid, deployment, uptime_seconds, .. } = node.clone();
     let installed = site.deploy.path.join(layout::release(&deployment.release));
-    let program = format!("/proc/{pid}/exe");
-    let name_of_program = || {
+    let binary = format!("/proc/{pid}/exe");
+    let name_of_binary = || {
         if intact_releases.contains(&deployment.release)
-            && is_same_file(&installed, Path::new(&program))
+            && is_same_file(&installed, Path::new(&binary))
         {
             return Ok(Some(deployment.release.clone()));
         }
-        Ok(match fs::File::open(&program).and_then(|file| digest::of_program(&file)) {
+        Ok(match fs::File::open(&binary).and_then(|file| digest::of_binary(&file)) {
             Ok(digest) => Some(digest::name(&digest).to_owned()),
             Err(error) if is_missing(&error) => None,
             Err(_) => Some(NO_RELEASE.to_owned()),
         })
     };
-    let release = site.as_node(name_of_program).ok()??;
+    let release = site.as_node(name_of_binary).ok()??;
     Some(Process { pid, uptime_seconds, release, deployment })
 }
 
@@ -217,7 +217,7 @@ fn describe_watcher(
     // A power failure may have struck between a confirmation and the installation of its agent.
     let is_installed = supervisor.trial.is_some() || stored.as_ref() == Some(installed);
     supervisor.can_start_beside &= stored.as_ref() == Some(installed);
-    supervisor.is_outdated = !is_installed || stored.is_none_or(|it| it.program != own_digest);
+    supervisor.is_outdated = !is_installed || stored.is_none_or(|it| it.binary != own_digest);
     supervisor.is_changed = !installation::can_run(site, installed);
     supervisor.has_lost_boot_entry = !boot::is_intact(site, installed, state.boot);
     supervisor.boot = if supervisor.has_lost_boot_entry { Boot::None } else { state.boot };

@@ -280,8 +280,8 @@ impl Watcher {
 
     /// Starts the node with a fresh output file. The kernel kills the node when the agent exits.
     fn spawn(&self, deployment: &Deployment) -> io::Result<tokio::process::Child> {
-        let program = self.deploy.join(&layout::release(&deployment.release));
-        let mut command = tokio::process::Command::new(program);
+        let binary = self.deploy.join(&layout::release(&deployment.release));
+        let mut command = tokio::process::Command::new(binary);
         command.arg("--config").arg(self.deploy.join(&layout::settings(&deployment.settings)));
         command.stdin(Stdio::null());
         // Do not rotate the output while old processes are still writing to it.

@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn carried_program_is_written_once_and_again_if_damaged() {
+    fn embedded_binary_is_extracted_and_rewritten_if_corrupt() {
         let node = b"\x7fELF node\n\0\xff";
         let (directory, carried) = packed(node, &digest::of_bytes(node));
         assert_eq!((carried.bytes, &*carried.commit), (12, "169ae893f0c1"));
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn builds_for_all_processors_are_found_among_other_programs() {
+    fn builds_for_all_architectures_are_found_among_other_binaries() {
         let (directory, node) = packed(b"node", &digest::of_bytes(b"node"));
         let mut file =
             File::options().append(true).open(directory.path().join("paxosctl")).unwrap();
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_program_is_not_written() {
+    fn corrupt_binary_is_not_extracted() {
         let (directory, carried) = packed(b"damaged", &digest::of_bytes(b"intact"));
         let path = directory.path().join("cache/paxos-node");
         assert!(!carried.write(open(&directory), &path).unwrap());
@@ -217,13 +217,13 @@ mod tests {
     }
 
     #[test]
-    fn old_programs_leave_the_cache() {
+    fn unused_binaries_are_evicted_from_the_cache() {
         let cache = tempfile::tempdir().unwrap();
         for (name, days) in [("0123456789ab", 31), ("ba9876543210", 29), ("not-a-release", 31)] {
             fs::create_dir(cache.path().join(name)).unwrap();
-            let program = File::create(cache.path().join(name).join("paxos-node")).unwrap();
+            let binary = File::create(cache.path().join(name).join("paxos-node")).unwrap();
             let age = Duration::from_secs(days * 24 * 3600);
-            program.set_modified(SystemTime::now() - age).unwrap();
+            binary.set_modified(SystemTime::now() - age).unwrap();
         }
         remove_unused(cache.path());
         assert!(!cache.path().join("0123456789ab").exists());
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_compiled_program_carries_nothing() {
+    fn plain_cargo_build_embeds_no_binaries() {
         assert_eq!(all(NODE), []);
     }
 }

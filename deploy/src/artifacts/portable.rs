@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dynamic_programs_need_a_loader_but_texts_do_not() {
+    fn dynamic_binaries_need_a_loader_but_scripts_do_not() {
         let own = std::fs::read(std::env::current_exe().unwrap()).unwrap();
         let is_static = cfg!(target_feature = "crt-static");
         assert_eq!(needs_loader(&own), !is_static);

@@ -19,14 +19,14 @@ use crate::error::{Error, Result};
 
 const NAMED: &str = "check the path in the inventory (`binary` in [cluster])";
 /// The hint for a host whose architecture does not match the available binaries.
-pub(crate) const FOR_BOTH_PROCESSORS: &str = "use a `paxosctl` built by `make dist` without ARCH, \
+pub(crate) const ARCH_MISMATCH_HINT: &str = "use a `paxosctl` built by `make dist` without ARCH, \
     which embeds the binaries for both x86_64 and aarch64, and do not set `binary` in the \
     inventory";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Release {
     pub path: PathBuf,
-    /// The result of [`digest::of_program_for`].
+    /// The result of [`digest::of_binary_for`].
     pub digest: String,
     pub bytes: u64,
     /// `None` if the binary has no [`config::Marker`].
@@ -60,7 +60,7 @@ impl Release {
 
 /// Returns the node binary to use if the user specifies none: the one embedded in `paxosctl`, or
 /// else the one next to `paxosctl`, where `make compile` puts it.
-pub fn default_program() -> Result<PathBuf> {
+pub fn default_binary() -> Result<PathBuf> {
     if let Some(carried) = carried::find(carried::NODE, std::env::consts::ARCH) {
         return carried.unpack();
     }
@@ -84,10 +84,10 @@ pub fn find(binary: &hosts::Binary) -> Result<BTreeMap<String, Release>> {
     for (arch, release) in &mut releases {
         // A missing `paxos-host` is reported later, on the first connection to a host.
         if release.local_only.is_none()
-            && let Ok(program) = host_program(binary, arch)
+            && let Ok(executable) = host_binary(binary, arch)
         {
             release.local_only =
-                LocalOnly::of("the paxos-host that comes with this paxosctl", &program.bytes);
+                LocalOnly::of("the paxos-host that comes with this paxosctl", &executable.bytes);
         }
     }
     Ok(releases)
@@ -99,7 +99,7 @@ fn find_nodes(binary: &hosts::Binary) -> Result<BTreeMap<String, Release>> {
     }
     let carried = carried::all(carried::NODE);
     if carried.is_empty() {
-        let built = read(&default_program()?, "build the binary with `make compile`")?;
+        let built = read(&default_binary()?, "build the binary with `make compile`")?;
         return Ok(BTreeMap::from([built]));
     }
     carried.iter().map(|build| read(&build.unpack()?, "reinstall `paxosctl`")).collect()
@@ -107,22 +107,22 @@ fn find_nodes(binary: &hosts::Binary) -> Result<BTreeMap<String, Release>> {
 
 /// A `paxos-host` binary for one architecture.
 #[derive(Debug)]
-pub(crate) struct HostProgram {
+pub(crate) struct HostBinary {
     pub(crate) bytes: Vec<u8>,
     pub(crate) digest: String,
 }
 
 /// Returns the `paxos-host` binary for the architecture `arch`: the one that comes with this
 /// `paxosctl`, or else the one next to the inventory's node binary. The result is cached.
-pub(crate) fn host_program(binary: &hosts::Binary, arch: &str) -> Result<Arc<HostProgram>> {
-    static CACHE: Mutex<BTreeMap<String, Arc<HostProgram>>> = Mutex::new(BTreeMap::new());
+pub(crate) fn host_binary(binary: &hosts::Binary, arch: &str) -> Result<Arc<HostBinary>> {
+    static CACHE: Mutex<BTreeMap<String, Arc<HostBinary>>> = Mutex::new(BTreeMap::new());
     let mut cache = CACHE.lock().expect("no thread panics while holding this lock");
-    if let Some(program) = cache.get(arch) {
-        return Ok(program.clone());
+    if let Some(executable) = cache.get(arch) {
+        return Ok(executable.clone());
     }
     let beside = std::env::current_exe().into_iter().chain(binary.file().cloned());
-    let beside = beside.filter_map(|path| std::fs::read(path.with_file_name(layout::PROGRAM)).ok());
-    let carried = carried::find(layout::PROGRAM, arch).and_then(|carried| carried.read());
+    let beside = beside.filter_map(|path| std::fs::read(path.with_file_name(layout::BINARY)).ok());
+    let carried = carried::find(layout::BINARY, arch).and_then(|carried| carried.read());
     let is_for_arch =
         |bytes: &Vec<u8>| bytes.first_chunk().is_some_and(|head| elf_machine(head) == Ok(arch));
     let Some(bytes) = carried.into_iter().chain(beside).find(is_for_arch) else {
@@ -130,11 +130,11 @@ pub(crate) fn host_program(binary: &hosts::Binary, arch: &str) -> Result<Arc<Hos
         return Err(Error::usage("no paxos-host binary is available for this host")
             .because(format!("the host's architecture is {arch}"))
             .because("this `paxosctl` was built without binaries for it")
-            .hint(FOR_BOTH_PROCESSORS));
+            .hint(ARCH_MISMATCH_HINT));
     };
-    let program = Arc::new(HostProgram { digest: digest::of_bytes(&bytes), bytes });
-    cache.insert(arch.to_owned(), program.clone());
-    Ok(program)
+    let executable = Arc::new(HostBinary { digest: digest::of_bytes(&bytes), bytes });
+    cache.insert(arch.to_owned(), executable.clone());
+    Ok(executable)
 }
 
 /// Reads a node binary and returns its architecture and metadata. `hint` is attached to any error.
@@ -147,9 +147,9 @@ fn read(path: &Path, hint: &str) -> Result<(String, Release)> {
     let mut file = std::fs::File::open(path).map_err(unreadable)?;
     file.read_exact(&mut head).map_err(unreadable)?;
     let arch = elf_machine(&head).map_err(error)?.to_owned();
-    let digest = digest::of_program_for(&arch, &file).map_err(unreadable)?;
+    let digest = digest::of_binary_for(&arch, &file).map_err(unreadable)?;
     let binary = std::fs::read(path).map_err(unreadable)?;
-    let store_versions = StoreVersions::of_program(&binary);
+    let store_versions = StoreVersions::from_binary(&binary);
     let local_only = LocalOnly::of(path.display(), &binary);
     Ok((arch, Release { path: path.to_owned(), digest, bytes, store_versions, local_only }))
 }
@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_linux_programs_are_accepted_as_releases() {
+    fn only_linux_binaries_are_accepted_as_releases() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("paxos-node");
         let missing = read(&path, "a hint").unwrap_err();

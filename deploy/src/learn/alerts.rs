@@ -65,8 +65,8 @@ pub async fn check_own_config(member: &Member, facts: &Facts) -> Result<()> {
         return Ok(());
     };
     let path = path.display().to_string();
-    let program = if has_amtool(member).await? { "amtool check-config" } else { "head -c 0" };
-    let line = format!("{program} {}", quote(&path));
+    let command = if has_amtool(member).await? { "amtool check-config" } else { "head -c 0" };
+    let line = format!("{command} {}", quote(&path));
     let check = Exec { line, as_node: facts.has_settings(), seconds: 20 };
     let output = member.ask("check the Alertmanager configuration", check).await?;
     if output.status == 0 {

@@ -171,7 +171,7 @@ impl Facts {
 
     /// Returns whether the binary of the `current` release was modified or deleted after
     /// installation.
-    pub fn has_changed_program(&self) -> bool {
+    pub fn has_modified_binary(&self) -> bool {
         self.current.as_ref().is_some_and(|current| !self.releases.contains(&current.release))
     }
 
@@ -192,7 +192,7 @@ impl Facts {
     pub fn changed_part(&self) -> Option<&'static str> {
         let runs_other_release =
             self.process.as_ref().is_some_and(|it| it.release != it.deployment.release);
-        if self.has_changed_program() || runs_other_release {
+        if self.has_modified_binary() || runs_other_release {
             Some("binary")
         } else if self.supervisor.is_changed {
             Some("agent")

@@ -83,32 +83,32 @@ impl FormerCluster {
     }
 
     /// Identifies the sender of an HTTP response to a `/status` request.
-    fn recognise(&self, answer: &str) -> Program {
+    fn recognise(&self, answer: &str) -> Listener {
         let mut headers = [httparse::EMPTY_HEADER; 100];
         let mut head = httparse::Response::new(&mut headers);
         let parsed = head.parse(answer.as_bytes());
         // A node serves `/status` with this content type.
         let is_json = head.headers.iter().any(|it| it.value.starts_with(b"application/json"));
         match (parsed, head.code) {
-            (Err(httparse::Error::Version), _) => Program::Other,
+            (Err(httparse::Error::Version), _) => Listener::Other,
             (Ok(Complete(length)), Some(200)) if is_json => {
                 match serde_json::from_str(&answer[length..]) {
-                    Ok(status) if self.is_outside_member(&status) => Program::Member,
-                    Ok(_) => Program::Other,
-                    Err(_) => Program::Unknown,
+                    Ok(status) if self.is_outside_member(&status) => Listener::Member,
+                    Ok(_) => Listener::Other,
+                    Err(_) => Listener::Unknown,
                 }
             }
-            (Ok(Complete(_)), Some(200)) => Program::Other,
+            (Ok(Complete(_)), Some(200)) => Listener::Other,
             // The headers are incomplete, the node denies this machine access to the endpoint, or
             // the node is still replaying its journal.
-            (_, None | Some(200 | 403 | 500..)) => Program::Unknown,
-            (_, Some(_)) => Program::Other,
+            (_, None | Some(200 | 403 | 500..)) => Listener::Unknown,
+            (_, Some(_)) => Listener::Other,
         }
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Program {
+enum Listener {
     Member,
     /// Another process is using the port, so the member is not running.
     Other,
@@ -204,10 +204,10 @@ pub async fn refuse_living(
         reports.extend(to_reports(&member.host.name, &targets, &reach.connections));
     }
     let machines = from_hosts.len() + 1;
-    judge(lost, &reports, machines, former, stopped).map_err(|(name, report, program)| {
+    judge(lost, &reports, machines, former, stopped).map_err(|(name, report, listener)| {
         let Report { by, address, .. } = report;
         let error = Error::new(Kind::Guard, doing).on(name);
-        if program == Program::Member {
+        if listener == Listener::Member {
             let cause = format!("this member is not lost: {by} can reach it at {address}");
             return error.because(cause).hint(hint);
         }
@@ -254,9 +254,9 @@ fn judge<'a>(
     machines: usize,
     former: &FormerCluster,
     stopped: &[String],
-) -> Result<Vec<String>, (&'a str, &'a Report, Program)> {
+) -> Result<Vec<String>, (&'a str, &'a Report, Listener)> {
     let mut may_run = Vec::new();
-    let mut unknown_program = None;
+    let mut unknown_listener = None;
     for member in lost {
         let is_stopped = stopped.contains(&member.name);
         let mut by_machine: BTreeMap<&str, Vec<&Report>> = BTreeMap::new();
@@ -269,12 +269,12 @@ fn judge<'a>(
             let page = reports.iter().find(|report| report.address == member.http);
             let page = page.and_then(|page| Some((*page, former.recognise(page.answer.as_ref()?))));
             match (page, accepted) {
-                (Some((report, Program::Member)), _) => {
-                    return Err((&member.name, report, Program::Member));
+                (Some((report, Listener::Member)), _) => {
+                    return Err((&member.name, report, Listener::Member));
                 }
-                (Some((_, Program::Other)), _) => found_down_count += 1,
+                (Some((_, Listener::Other)), _) => found_down_count += 1,
                 (_, Some(report)) if !is_stopped => {
-                    unknown_program.get_or_insert((&*member.name, *report, Program::Unknown));
+                    unknown_listener.get_or_insert((&*member.name, *report, Listener::Unknown));
                 }
                 (_, Some(_)) => {}
                 // All reported connections were refused. An address without a report did not
@@ -288,7 +288,7 @@ fn judge<'a>(
             may_run.push(member.name.clone());
         }
     }
-    unknown_program.map_or(Ok(may_run), Err)
+    unknown_listener.map_or(Ok(may_run), Err)
 }
 
 /// Returns a report for each target that accepted or refused the connection from the machine `by`.
@@ -353,7 +353,7 @@ mod tests {
         let members = [lost("n1", "a:1", "a:2"), lost("n2", "b:1", "b:2")];
         let judge = |reports: &[Report], stopped: &[String]| {
             let judged = judge(&members, reports, 2, &former(), stopped);
-            judged.map_err(|(name, _, program)| (name.to_owned(), program))
+            judged.map_err(|(name, _, listener)| (name.to_owned(), listener))
         };
         let mut reports = ["a:1", "a:2", "b:1"].map(|address| report("n4", address, None)).to_vec();
         reports.extend(["a:1", "a:2"].map(|address| report("n5", address, None)));
@@ -361,32 +361,32 @@ mod tests {
         assert_eq!(judge(&reports[1..], &[]).unwrap(), ["n1", "n2"]);
         // Some process accepts connections at one of n2's addresses. It may or may not be n2.
         reports.push(report("n5", "b:2", Some("")));
-        assert_eq!(judge(&reports, &[]).unwrap_err(), ("n2".to_owned(), Program::Unknown));
+        assert_eq!(judge(&reports, &[]).unwrap_err(), ("n2".to_owned(), Listener::Unknown));
         let stopped = &["n2".to_owned()];
         assert!(judge(&reports, stopped).unwrap().is_empty());
         // The operator says that n2 is stopped, but it is running.
         reports.push(report("n5", "b:1", Some(&page(&status("c0", 2)))));
-        assert_eq!(judge(&reports, stopped).unwrap_err(), ("n2".to_owned(), Program::Member));
+        assert_eq!(judge(&reports, stopped).unwrap_err(), ("n2".to_owned(), Listener::Member));
     }
 
     /// Another process may be using a lost member's address. This must not block `recover` or
     /// `restore`.
     #[test]
-    fn other_programs_are_no_members() {
+    fn other_processes_are_not_mistaken_for_members() {
         let recognised = |answer: &str| former().recognise(answer);
-        assert_eq!(recognised(&page(&status("c0", 1))), Program::Member);
-        assert_eq!(recognised(&page(&status("d1", 1))), Program::Other);
+        assert_eq!(recognised(&page(&status("c0", 1))), Listener::Member);
+        assert_eq!(recognised(&page(&status("d1", 1))), Listener::Other);
         // This node runs on a host in the inventory, so it is not the lost member.
-        assert_eq!(recognised(&page(&status("c0", 5))), Program::Other);
+        assert_eq!(recognised(&page(&status("c0", 5))), Listener::Other);
         for other in ["SSH-2.0-OpenSSH_9.6", "-ERR unknown command", "HTTP/1.1 404 Not Found"] {
-            assert_eq!(recognised(other), Program::Other, "{other}");
+            assert_eq!(recognised(other), Listener::Other, "{other}");
         }
-        assert_eq!(recognised("HTTP/1.0 200 OK\r\n\r\n<html>"), Program::Other);
-        assert_eq!(recognised("HTTP/1.0 200 OK\r\ncontent-ty"), Program::Unknown);
+        assert_eq!(recognised("HTTP/1.0 200 OK\r\n\r\n<html>"), Listener::Other);
+        assert_eq!(recognised("HTTP/1.0 200 OK\r\ncontent-ty"), Listener::Unknown);
         let half = &page(&status("c0", 1))[..90];
         for unknown in ["", "HTTP/1", "HTTP/1.1 403 Forbidden", "HTTP/1.1 503 no status yet", half]
         {
-            assert_eq!(recognised(unknown), Program::Unknown, "{unknown}");
+            assert_eq!(recognised(unknown), Listener::Unknown, "{unknown}");
         }
         // The hosts have a new cluster UUID after an interrupted `restore`. This node lists one of
         // their addresses as a member, so it belongs to the previous cluster.
@@ -395,14 +395,14 @@ mod tests {
         let member = Member { id: 4, name, role: MemberRole::Voter, peer, client, http };
         let configuration = Configuration { members: vec![member], ..Configuration::default() };
         let other_uuid = NodeStatus { configuration, ..status("d1", 1) };
-        assert_eq!(recognised(&page(&other_uuid)), Program::Member);
+        assert_eq!(recognised(&page(&other_uuid)), Listener::Member);
     }
 
     #[test]
     fn cluster_of_a_backup_is_recognised_by_its_uuid() {
         let former = FormerCluster { in_backup: Some("b7".to_owned()), ..Default::default() };
-        assert_eq!(former.recognise(&page(&status("b7", 1))), Program::Member);
-        assert_eq!(former.recognise(&page(&status("d1", 1))), Program::Other);
+        assert_eq!(former.recognise(&page(&status("b7", 1))), Listener::Member);
+        assert_eq!(former.recognise(&page(&status("d1", 1))), Listener::Other);
     }
 
     #[tokio::test]

@@ -131,7 +131,7 @@ pub fn read_disks(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> 
         let full_install = host_plan(desired, host, found, Some(cluster))?;
         let deploys = full_install.activation() == Some(Activation::AtOnce);
         let is_needed_to_read = |step: &Step| match step {
-            Step::Upload { .. } => deploys || found.has_changed_program(),
+            Step::Upload { .. } => deploys || found.has_modified_binary(),
             Step::Deploy { .. } => deploys,
             Step::WriteAccess { .. } => !found.has_settings(),
             Step::SetUpSupervisor { .. } => true,

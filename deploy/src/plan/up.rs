@@ -159,7 +159,7 @@ fn release_for<'a>(desired: &DesiredState<'a>, host: &Host, facts: &Facts) -> Re
                 facts.arch,
                 have.join(", ")
             ))
-            .hint(crate::artifacts::release::FOR_BOTH_PROCESSORS)
+            .hint(crate::artifacts::release::ARCH_MISMATCH_HINT)
     })
 }
 
@@ -283,7 +283,7 @@ fn can_return(host: &Host, facts: &Facts, node_toml: &str) -> bool {
         && facts.values.is_same_node(&Values::parse(node_toml));
     facts.identity().is_some()
         && facts.has_settings()
-        && !facts.has_changed_program()
+        && !facts.has_modified_binary()
         && !facts.has_changed_settings()
         && (is_same_member || !host.is_node())
         && facts.has_data_dir_of(host)

@@ -8,7 +8,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use api::format::{duration, mebibytes};
 use api::receivers::{Mail, Receivers, Setting, hide_secrets_of_urls};
 use api::service::{
-    Access, GatewaySettings, Kind, MonitorSettings, ProgramSettings, ScrapeTarget, Settings,
+    Access, ComponentSettings, GatewaySettings, Kind, MonitorSettings, ScrapeTarget, Settings,
 };
 use hosts::{Host, Inventory, Monitor, Role, RoleSettings};
 use serde::Serialize;
@@ -45,7 +45,7 @@ pub(crate) fn settings_toml(inventory: &Inventory, host: &Host) -> Result<String
 
 pub fn monitor_settings(inventory: &Inventory, host: &Host, monitor: &Monitor) -> MonitorSettings {
     MonitorSettings {
-        programs: ProgramSettings {
+        components: ComponentSettings {
             prometheus: SocketAddr::new(host.listen, monitor.prometheus_port),
             grafana: SocketAddr::new(host.listen, monitor.grafana_port),
             scrape_interval: inventory.monitoring.scrape_interval,
@@ -120,10 +120,10 @@ pub(crate) fn named_values(text: &str) -> Option<Vec<(&'static str, String)>> {
         ]),
         Kind::Monitor(own) => values.extend([
             ("role", Role::Monitor.to_string()),
-            ("listen.prometheus", own.programs.prometheus.to_string()),
-            ("listen.grafana", own.programs.grafana.to_string()),
+            ("listen.prometheus", own.components.prometheus.to_string()),
+            ("listen.grafana", own.components.grafana.to_string()),
             ("listen.alertmanager", own.alertmanager.to_string()),
-            ("scrape_interval", duration(own.programs.scrape_interval.as_millis() as u64)),
+            ("scrape_interval", duration(own.components.scrape_interval.as_millis() as u64)),
             (
                 "alertmanager_config",
                 own.alertmanager_config.unwrap_or_default().display().to_string(),

@@ -191,9 +191,9 @@ impl Machine {
             .attempt(|| format!("run a script on host {}", self.name))
     }
 
-    pub(crate) fn processes(&self, program: &str) -> Vec<i32> {
+    pub(crate) fn processes(&self, binary: &str) -> Vec<i32> {
         // The kernel truncates process names to 15 bytes.
-        let kept = program.get(..15).unwrap_or(program);
+        let kept = binary.get(..15).unwrap_or(binary);
         let mut found = processes_in(&self.namespace);
         found.retain(|process| {
             let comm = fs::read_to_string(format!("/proc/{process}/comm")).unwrap_or_default();

@@ -67,10 +67,10 @@ fn ssh_output(lab: &Lab, host: &str, command: &str) -> String {
 
 /// Waits until a process that was started in the background is running on the host. Returns its
 /// pid.
-fn wait_for_process(lab: &Lab, host: &str, program: &str) -> i32 {
+fn wait_for_process(lab: &Lab, host: &str, name: &str) -> i32 {
     let mut processes = Vec::new();
-    until(&format!("{program} on {host}"), || {
-        processes = lab.processes(host, program).unwrap();
+    until(&format!("{name} on {host}"), || {
+        processes = lab.processes(host, name).unwrap();
         processes.len() == 1
     });
     processes[0]

@@ -69,7 +69,7 @@ const SLOW_WORKING_MIN: f64 = 0.01;
 /// A follower is recommended as leader only if it spends at most this fraction of its time waiting
 /// for a CPU.
 const FREE_WAITING_MAX: f64 = 0.1;
-const PROCESSOR_SUSPECTS: &str = "competing processes or a CPU limit";
+const CPU_STARVATION_CAUSES: &str = "competing processes or a CPU limit";
 /// Minimum number of restarts to report (PaxosNodeRestarting).
 const RESTARTS_MIN: usize = 3;
 /// A crash loop is always considered over once the node has been running this long.
@@ -104,7 +104,7 @@ pub(super) fn slow_leader(leader: &NodeStatus, followers: &[&NodeStatus]) -> Opt
     let is_fit = |status: &&NodeStatus| disk(status).is_none() && status.resignation.is_none();
     let candidates: Vec<&NodeStatus> = followers.iter().copied().filter(is_fit).collect();
     // Recommend only one new leader.
-    slow_processor(leader, &candidates).or_else(|| slower_disk(leader, &candidates))
+    slow_cpu(leader, &candidates).or_else(|| slower_disk(leader, &candidates))
 }
 
 /// Reports a running node whose data directory is gone (PaxosDataFolderLost).
@@ -252,9 +252,9 @@ fn restarts(status: &NodeStatus) -> Option<Finding> {
     })
 }
 
-pub(super) fn changed_program(sample: &Sample) -> Option<Finding> {
+pub(super) fn modified_binary(sample: &Sample) -> Option<Finding> {
     let status = &sample.outcome.as_ref().ok()?.status;
-    status.has_changed_program.then(|| Finding::changed(&sample.target.node, "binary"))
+    status.has_changed_binary.then(|| Finding::changed(&sample.target.node, "binary"))
 }
 
 /// Reports a disk that has run out of space or inodes, or is about to.
@@ -393,8 +393,11 @@ fn certificate(status: &NodeStatus) -> Option<Finding> {
 fn resignation(status: &NodeStatus) -> Option<Finding> {
     let (name, why) = (&status.name, status.resignation?);
     let ago = duration(status.time_ms.saturating_sub(why.time_ms));
-    let suspects =
-        if why.lacked_processor() { PROCESSOR_SUSPECTS } else { "network latency or packet loss" };
+    let suspects = if why.was_cpu_starved() {
+        CPU_STARVATION_CAUSES
+    } else {
+        "network latency or packet loss"
+    };
     Some(Finding {
         severity: Severity::Advice,
         what: message!("{name} stepped down as leader {ago} ago, because {why}"),
@@ -407,7 +410,7 @@ fn resignation(status: &NodeStatus) -> Option<Finding> {
 /// does not (PaxosLeaderSlow). If all nodes are waiting, as on a single busy machine, a different
 /// leader would not help. A lightly loaded leader does not need this advice, because it steps down
 /// automatically.
-fn slow_processor(leader: &NodeStatus, candidates: &[&NodeStatus]) -> Option<Finding> {
+fn slow_cpu(leader: &NodeStatus, candidates: &[&NodeStatus]) -> Option<Finding> {
     let leader_load = leader.loop_load?;
     let is_starved =
         leader_load.waiting >= SLOW_WAITING_MIN && leader_load.working >= SLOW_WORKING_MIN;
@@ -423,7 +426,7 @@ fn slow_processor(leader: &NodeStatus, candidates: &[&NodeStatus]) -> Option<Fin
         needs_up: false,
         next_step: message!(
             Verb::MemberLead.with(successor),
-            " speeds up requests. Then check the host of {name} for {PROCESSOR_SUSPECTS}"
+            " speeds up requests. Then check the host of {name} for {CPU_STARVATION_CAUSES}"
         ),
     })
 }

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use api::format::harmless_text;
-use api::service::ProgramSettings;
+use api::service::ComponentSettings;
 use serde_json::Value;
 
 use crate::http;
@@ -46,7 +46,7 @@ pub(crate) const DATA_DIR: &str = "grafana/data";
 /// Grafana's official packages put only a wrapper script in `PATH`. The real binary is listed
 /// first, because older versions of that script do not forward signals, which would prevent us from
 /// stopping Grafana.
-const PROGRAMS: &[&str] = &["/usr/share/grafana/bin/grafana", "grafana", "/usr/sbin/grafana"];
+const BINARIES: &[&str] = &["/usr/share/grafana/bin/grafana", "grafana", "/usr/sbin/grafana"];
 
 /// A Unix socket path is limited to 107 bytes.
 const SOCKET_DIR_BYTES_MAX: usize = 107 - "/plugin4294967295".len();
@@ -64,13 +64,13 @@ struct InstallDirs {
 
 impl InstallDirs {
     fn of_this_machine() -> InstallDirs {
-        InstallDirs::find(Path::new("/"), monitor::find_program(PROGRAMS).as_deref())
+        InstallDirs::find(Path::new("/"), monitor::find_binary(BINARIES).as_deref())
     }
 
-    /// Returns the directories that belong to `program`, in the file system rooted at `root`.
-    fn find(root: &Path, program: Option<&Path>) -> InstallDirs {
+    /// Returns the directories that belong to `binary`, in the file system rooted at `root`.
+    fn find(root: &Path, binary: Option<&Path>) -> InstallDirs {
         let package_home = root.join("usr/share/grafana");
-        let home = program.and_then(home_around).unwrap_or_else(|| package_home.clone());
+        let home = binary.and_then(home_around).unwrap_or_else(|| package_home.clone());
         let shipped = home.join("data/plugins-bundled");
         // Some packages move the plugins to this directory during installation.
         let moved = root.join("var/lib/grafana/plugins-bundled");
@@ -82,19 +82,19 @@ impl InstallDirs {
 
 /// Returns `HOME` if the binary is `HOME/bin/grafana` or a symlink to it, as in an unpacked
 /// archive.
-fn home_around(program: &Path) -> Option<PathBuf> {
-    let program = program.canonicalize().ok()?;
-    let home = program.parent()?.parent()?;
+fn home_around(binary: &Path) -> Option<PathBuf> {
+    let binary = binary.canonicalize().ok()?;
+    let home = binary.parent()?.parent()?;
     home.join("conf/defaults.ini").is_file().then(|| home.to_owned())
 }
 
 /// Returns the files for the Grafana installed on this machine.
-pub(crate) fn files(dir: &Path, settings: &ProgramSettings) -> Vec<File> {
+pub(crate) fn files(dir: &Path, settings: &ComponentSettings) -> Vec<File> {
     files_for(&InstallDirs::of_this_machine(), dir, settings)
 }
 
 /// Returns Grafana's files, with the real addresses and directories in place of the shipped ones.
-fn files_for(dirs: &InstallDirs, dir: &Path, settings: &ProgramSettings) -> Vec<File> {
+fn files_for(dirs: &InstallDirs, dir: &Path, settings: &ComponentSettings) -> Vec<File> {
     let (ip, port) = (settings.grafana.ip(), settings.grafana.port());
     let replacements = [
         ("http://127.0.0.1:9090", format!("http://{}", monitor::local(settings.prometheus))),
@@ -116,7 +116,7 @@ fn files_for(dirs: &InstallDirs, dir: &Path, settings: &ProgramSettings) -> Vec<
 }
 
 /// Returns the command line for the Grafana installed on this machine.
-pub fn command(dir: &Path, settings: &ProgramSettings) -> CommandLine {
+pub fn command(dir: &Path, settings: &ComponentSettings) -> CommandLine {
     // Each plugin listens on a Unix socket, in /tmp by default. However, systemd deletes old files
     // there, and makes /tmp read-only for a unit without `PrivateTmp`.
     let socket_dir = dir.join(DATA_DIR).display().to_string();
@@ -126,7 +126,7 @@ pub fn command(dir: &Path, settings: &ProgramSettings) -> CommandLine {
     }
     CommandLine {
         name: "grafana",
-        programs: PROGRAMS,
+        binaries: BINARIES,
         args: vec![
             "server".to_owned(),
             format!("--homepath={}", InstallDirs::of_this_machine().home.display()),

@@ -23,7 +23,7 @@ impl Host for Stopwatch {
             b"lrange" => &self.list,
             b"get" => b"$5\r\ntoken\r\n",
             b"time" => {
-                self.start_ns = processor_ns();
+                self.start_ns = cpu_ns();
                 b":1\r\n"
             }
             _ => b":1\r\n",
@@ -36,7 +36,7 @@ impl Host for Stopwatch {
     }
 }
 
-fn processor_ns() -> f64 {
+fn cpu_ns() -> f64 {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: The pointer is valid.
     unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &mut time) };
@@ -74,17 +74,17 @@ fn main() {
         let script = compile(&format!("{setup} redis.call('time') for i = 1, 1e15 do {work} end"));
         let outcome = script.run(&input(setup_steps + steps), &mut host);
         assert_eq!(outcome.reply.map(String::from_utf8), Err(Stop::OutOfSteps), "{name}");
-        println!("{:6.1} ns  {name}", (processor_ns() - host.start_ns) / steps as f64);
+        println!("{:6.1} ns  {name}", (cpu_ns() - host.start_ns) / steps as f64);
     }
 
     let script = compile(LOCK_SCRIPT);
     let mut shortest_ns = f64::MAX;
     for _ in 0..200 {
-        let start_ns = processor_ns();
+        let start_ns = cpu_ns();
         for _ in 0..500 {
             script.run(&input(STEPS), &mut host);
         }
-        shortest_ns = shortest_ns.min((processor_ns() - start_ns) / 500.0);
+        shortest_ns = shortest_ns.min((cpu_ns() - start_ns) / 500.0);
     }
     println!("{shortest_ns:6.0} ns  for a complete lock release script");
 }

@@ -42,9 +42,9 @@ async fn redis_server() -> Option<Redis> {
     let [.., high, low] = std::process::id().to_be_bytes();
     let count = COUNT.fetch_add(1, Ordering::Relaxed);
     let address = Ipv4Addr::new(127, 64 + count, high, low.clamp(1, 254)).to_string();
-    let program =
+    let binary =
         concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/servers/redis-8.0/bin/redis-server");
-    let started = Command::new(program)
+    let started = Command::new(binary)
         .args(["--port", "6379", "--bind", &address, "--save", ""])
         .stdout(Stdio::null())
         .spawn();

@@ -126,7 +126,7 @@ pub enum LinkKind {
 impl LinkKind {
     /// Returns the client address to show to operators. A loopback address does not identify a
     /// machine, so its IP is replaced with that of `link_address`.
-    pub fn program_address(self, link_address: &str) -> Option<String> {
+    pub fn client_address(self, link_address: &str) -> Option<String> {
         let LinkKind::Own(Some(mut address)) = self else { return None };
         if address.ip().to_canonical().is_loopback()
             && let Ok(link) = link_address.parse::<SocketAddr>()
@@ -489,14 +489,14 @@ mod tests {
     }
 
     #[test]
-    fn program_on_loopback_gets_the_host_of_its_gateway() {
+    fn client_on_loopback_is_shown_with_the_ip_of_its_gateway() {
         for (seen, shown) in [
             ("127.0.0.1:7", "10.0.0.5:7"),
             ("[::1]:7", "10.0.0.5:7"),
             ("[::ffff:127.0.0.1]:7", "10.0.0.5:7"),
             ("10.0.0.9:7", "10.0.0.9:7"),
         ] {
-            let address = LinkKind::Own(seen.parse().ok()).program_address("10.0.0.5:4711");
+            let address = LinkKind::Own(seen.parse().ok()).client_address("10.0.0.5:4711");
             assert_eq!(address.as_deref(), Some(shown));
         }
     }

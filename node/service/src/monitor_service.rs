@@ -3,10 +3,10 @@
 //! an outage would result in a notification.
 
 pub(crate) mod alerting;
+mod component;
 mod deliveries;
 mod own_alerts;
 mod periodic;
-mod program;
 mod samples;
 pub(crate) mod test_alert;
 mod web;
@@ -28,8 +28,8 @@ use monitoring::monitor::grafana;
 use tokio::net::TcpStream;
 
 use self::alerting::Alerting;
+use self::component::Component;
 use self::periodic::Periodic;
-use self::program::Program;
 use self::samples::Samples;
 use crate::service::Service;
 
@@ -45,9 +45,9 @@ const FREE_BYTES_MIN: u64 = 1 << 20;
 pub(crate) struct MonitorService {
     settings: Settings,
     own: MonitorSettings,
-    prometheus: Program,
-    grafana: Program,
-    alertmanager: Program,
+    prometheus: Component,
+    grafana: Component,
+    alertmanager: Component,
     alerting: Alerting,
     /// When Prometheus last had current samples, or when the monitor started if it has had none
     /// yet.
@@ -65,7 +65,7 @@ impl MonitorService {
         access: &Access,
     ) -> Result<MonitorService> {
         let [prometheus, grafana, alertmanager] =
-            monitor::commands(&settings.data_dir, own).map(Program::new);
+            monitor::commands(&settings.data_dir, own).map(Component::new);
         let service = MonitorService {
             settings: settings.clone(),
             own: own.clone(),
@@ -77,7 +77,7 @@ impl MonitorService {
             alertmanager: alertmanager.starting_without(monitor::NOTIFICATION_LOG),
             saw_nodes_at: Instant::now(),
             dashboard_check: Periodic::new(CHECK_GRAFANA_EVERY),
-            host_probes: Periodic::new(own.programs.scrape_interval),
+            host_probes: Periodic::new(own.components.scrape_interval),
             metrics: Arc::new(Exposition::new(TABLE)?),
         };
         service.write_files(access)?;
@@ -87,7 +87,7 @@ impl MonitorService {
     /// Writes the components' files. Prometheus picks up changed target lists automatically.
     fn write_files(&self, access: &Access) -> Result<()> {
         let Settings { cluster, data_dir, http, .. } = &self.settings;
-        let mut files = monitor::render(data_dir, &self.own.programs, cluster, &access.nodes);
+        let mut files = monitor::render(data_dir, &self.own.components, cluster, &access.nodes);
         files.push(monitor::gateways_file(cluster, &access.gateways));
         files.push(monitor::monitor_file(cluster, *http));
         files.push(monitor::alertmanagers_file(&self.alerting.alertmanagers(access)));
@@ -97,7 +97,7 @@ impl MonitorService {
 
     /// Starts any component that is not running. Returns the status fields that describe the
     /// components.
-    async fn keep_programs_running(&mut self, access: &Access) -> Status {
+    async fn keep_components_running(&mut self, access: &Access) -> Status {
         let mut status = Status::default();
         // The secrets can change even if `access` does not.
         if let Err(error) = self.alerting.write_config(access) {
@@ -105,21 +105,21 @@ impl MonitorService {
         }
         let has_receivers =
             self.own.alertmanager_config.is_some() || !access.receivers.integrations().is_empty();
-        for (program, is_needed) in [
+        for (component, is_needed) in [
             (&mut self.prometheus, true),
             (&mut self.grafana, false),
             (&mut self.alertmanager, has_receivers),
         ] {
-            let name = program.name();
-            if !program.is_installed() {
-                status.missing_programs.push(name.to_owned());
+            let name = component.name();
+            if !component.is_installed() {
+                status.missing_components.push(name.to_owned());
                 if is_needed {
                     status.problem.get_or_insert(format!("{name} is not installed"));
                 }
                 continue;
             }
-            match program.keep_running(&self.settings.data_dir).await {
-                Ok(()) => status.programs.push(name.to_owned()),
+            match component.keep_running(&self.settings.data_dir).await {
+                Ok(()) => status.components.push(name.to_owned()),
                 Err(why) => _ = status.problem.get_or_insert(format!("{name} {why}")),
             }
         }
@@ -146,7 +146,7 @@ impl MonitorService {
             self.saw_nodes_at = Instant::now();
             return true;
         }
-        if self.saw_nodes_at.elapsed() > STARTS_WITHIN + 2 * self.own.programs.scrape_interval {
+        if self.saw_nodes_at.elapsed() > STARTS_WITHIN + 2 * self.own.components.scrape_interval {
             let problem =
                 status.problem.get_or_insert("prometheus is not storing samples".to_owned());
             self.alerting.report_sick(access, problem);
@@ -158,7 +158,7 @@ impl MonitorService {
         if !self.grafana.is_ready() || !self.prometheus.is_ready() {
             return None;
         }
-        let address = monitor::local(self.own.programs.grafana);
+        let address = monitor::local(self.own.components.grafana);
         let check = async move { grafana::check(address).await.err().map(|it| it.to_string()) };
         self.dashboard_check.run(check)?.clone()
     }
@@ -194,11 +194,11 @@ impl Service for MonitorService {
     }
 
     async fn look(&mut self, access: &Access) -> Option<Status> {
-        let mut status = self.keep_programs_running(access).await;
+        let mut status = self.keep_components_running(access).await;
         // Unless our Prometheus is running, another cluster's may be listening on its port.
         let mut samples = Samples::default();
         if self.prometheus.is_ready() {
-            samples = samples::read(&self.own.programs).await.unwrap_or_default();
+            samples = samples::read(&self.own.components).await.unwrap_or_default();
         }
         let sees_nodes = self.check_prometheus(access, &samples, &mut status);
         self.probe_hosts_of_gateways(access, &samples);

@@ -45,11 +45,11 @@ impl Sender {
     /// running, and the host agent kills it together with its children. If they exited one by one,
     /// the last stage of a pipeline could store an incomplete backup.
     pub(super) fn send(&self, mut snapshot: &File, bytes: u64) -> Result<(), Failure> {
-        let program = self.words.first().map_or("", String::as_str);
+        let executable = self.words.first().map_or("", String::as_str);
         let cannot_run = |error| {
-            FailureKind::CommandNotStarted.because(format!("cannot run {program}: {error}"))
+            FailureKind::CommandNotStarted.because(format!("cannot run {executable}: {error}"))
         };
-        let (child, output) = self.start(program, snapshot).map_err(cannot_run)?;
+        let (child, output) = self.start(executable, snapshot).map_err(cannot_run)?;
         let (status, output) = self.wait(child, &output).map_err(cannot_run)?;
         let read = snapshot.stream_position().map_err(cannot_run)?;
         let (kind, what) = match status {
@@ -68,11 +68,11 @@ impl Sender {
         };
         let said = self.excerpt_without_secrets(&output);
         let colon = if said.is_empty() { "" } else { ": " };
-        Err(kind.because(format!("{program} {what}{colon}{said}")))
+        Err(kind.because(format!("{executable} {what}{colon}{said}")))
     }
 
     /// Returns the child process and a pipe that carries its stdout and stderr.
-    fn start(&self, program: &str, snapshot: &File) -> io::Result<(Child, PipeReader)> {
+    fn start(&self, executable: &str, snapshot: &File) -> io::Result<(Child, PipeReader)> {
         // The command gets its own temporary directory, because /tmp may be read-only or count
         // against the node's memory. Clear it first, because a killed command leaves files behind.
         let temporary = self.home.join("tmp");
@@ -80,7 +80,7 @@ impl Sender {
         fs::create_dir_all(&temporary)?;
         let (reader, writer) = io::pipe()?;
         fcntl_setfl(&reader, OFlags::NONBLOCK)?;
-        let mut command = Command::new(program);
+        let mut command = Command::new(executable);
         command.args(self.words.iter().skip(1)).current_dir(&self.home);
         command.env("HOME", &self.home).env("TMPDIR", temporary).envs(&self.environment);
         command.stdin(snapshot.try_clone()?).stdout(writer.try_clone()?).stderr(writer);
@@ -190,7 +190,7 @@ mod tests {
 
     #[test]
     fn missing_and_endless_commands_have_failed() {
-        let kind = |program| send(&[program], Duration::ZERO).unwrap_err().kind;
+        let kind = |executable| send(&[executable], Duration::ZERO).unwrap_err().kind;
         assert_eq!(kind("/no/such/program"), FailureKind::CommandNotStarted);
         assert_eq!(kind("yes"), FailureKind::TimeLimit);
     }

@@ -25,13 +25,13 @@ pub(super) struct WorkClock {
 
 impl WorkClock {
     /// Returns the CPU time of an iteration that just took `took_us`.
-    pub(super) fn worked_us(&mut self, took_us: u64, processor_us: impl FnOnce() -> u64) -> u64 {
+    pub(super) fn worked_us(&mut self, took_us: u64, cpu_us: impl FnOnce() -> u64) -> u64 {
         if self.since_us + took_us < WAIT_US_MIN {
             self.since_us += took_us;
             return took_us;
         }
         let before_us = self.read_us + std::mem::take(&mut self.since_us);
-        self.read_us = processor_us();
+        self.read_us = cpu_us();
         self.read_us.saturating_sub(before_us).min(took_us)
     }
 }
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn processor_clock_is_read_only_after_a_millisecond_of_iterations() {
+    fn cpu_clock_is_read_only_after_a_millisecond_of_iterations() {
         let mut clock = WorkClock::default();
         for _ in 0..9 {
             assert_eq!(clock.worked_us(100, || panic!("unexpected system call")), 100);

@@ -18,7 +18,7 @@ use crate::consensus::{Consensus, Effects};
 use crate::disk::recent_starts;
 use crate::disk::retired::{self, Outvoted, RetiredError};
 use crate::mailboxes::{Order, REFUSES_AFTER_US};
-use crate::os::{clock, program};
+use crate::os::{binary, clock};
 use crate::peers::OlderCopy;
 
 /// A stopping leader waits at most this long for a new leader.
@@ -221,7 +221,7 @@ impl ConsensusThread {
             if let Some(copy) = self.peer_with_older_copy() {
                 let contradiction = format!("{copy} ran on a stale disk, and {contradiction}");
                 let confirmed = self.consensus.first_unpassed().previous();
-                let mark = Outvoted { release: program::RELEASE.clone(), confirmed, contradiction };
+                let mark = Outvoted { release: binary::RELEASE.clone(), confirmed, contradiction };
                 if let Err(error) = mark.write(&self.setup.scrubber.data_dir()) {
                     tracing::error!(%error, "cannot record the divergence on disk; do not restart this node");
                 }
@@ -272,7 +272,7 @@ impl ConsensusThread {
             return failure;
         };
         let mark = Outvoted {
-            release: program::RELEASE.clone(),
+            release: binary::RELEASE.clone(),
             confirmed: self.consensus.confirmed_slot().min(divergence.slot.previous()),
             contradiction: divergence.to_string(),
         };

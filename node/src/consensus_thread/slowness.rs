@@ -14,7 +14,7 @@ impl ConsensusThread {
         let peer_bytes: u64 =
             peers.map(|peer| peer.sent_bytes.get() + peer.received_bytes.get()).sum();
         let network_bytes = peer_bytes + self.consensus.report.network_bytes;
-        self.consensus.replica.set_work(Work { processor_us: clock::process_us(), network_bytes });
+        self.consensus.replica.set_work(Work { cpu_us: clock::process_us(), network_bytes });
     }
 
     pub(super) fn on_resigning(&mut self, now: Now, to: NodeId, own_us: u64, successor_us: u64) {

@@ -9,7 +9,7 @@ use std::path::Path;
 use api::start_error::StartError;
 use serde::{Deserialize, Serialize};
 
-use crate::os::program::RELEASE;
+use crate::os::binary::RELEASE;
 
 /// `format` tolerates files ending in `.log` in the data directory.
 const NAME: &str = "last_error.log";

@@ -12,7 +12,7 @@ use paxos::Slot;
 
 use super::Damaged;
 use super::small_file::SmallFile;
-use crate::os::program::RELEASE;
+use crate::os::binary::RELEASE;
 
 const TOMBSTONE: SmallFile = SmallFile { name: "tombstone", version: 2 };
 const OUTVOTED: SmallFile = SmallFile { name: "outvoted", version: 1 };

@@ -19,7 +19,7 @@ pub fn mono_us() -> u64 {
 }
 
 /// Returns the CPU time of this thread.
-pub(crate) fn processor_us() -> u64 {
+pub(crate) fn thread_cpu_us() -> u64 {
     micros(clock_gettime(ClockId::ThreadCPUTime))
 }
 

@@ -21,9 +21,9 @@ pub use self::guard::{CopyGuard, MemoryGuard};
 /// Maximum memory for all clients combined, unless the settings specify another limit.
 const CLIENTS_BYTES_MAX: u64 = 1 << 30;
 /// Baseline memory for the binary, its threads and the buffers that every node has.
-const PROGRAM_BYTES: u64 = 32 << 20;
+const BASELINE_BYTES: u64 = 32 << 20;
 // Script images use at most two thirds of it, across the data thread and four background threads.
-const _: () = assert!(5 * store::IMAGES_BYTES_MAX as u64 <= 2 * PROGRAM_BYTES / 3);
+const _: () = assert!(5 * store::IMAGES_BYTES_MAX as u64 <= 2 * BASELINE_BYTES / 3);
 
 /// The computed `command_bytes_max` is a multiple of this.
 const COMMAND_STEP_BYTES: u64 = 8 << 20;
@@ -76,7 +76,7 @@ pub fn share_out(behaviour: &mut Behaviour, available_bytes: Option<u64>) -> u64
     let (clients, window) = (behaviour.clients_bytes_max, behaviour.window_bytes);
     // While the stores assemble a large write, only a few of its parts are in flight.
     let in_transit = (4 * window).max(window + command_bytes);
-    let others = PROGRAM_BYTES + available / 8 + log + clients.min(clients_most) + in_transit;
+    let others = BASELINE_BYTES + available / 8 + log + clients.min(clients_most) + in_transit;
     let rest = available.saturating_sub(others);
     if rest < available / 8 {
         tracing::warn!(
@@ -254,7 +254,7 @@ mod tests {
     fn all_shares_fit_into_the_memory() {
         for available in [256, 300, 512, 1_000, 2_048, 4_096, 100_000] {
             let [store, clients, window] = shared(Behaviour::default(), available);
-            let all = store + available / 4 + clients + 4 * window + PROGRAM_BYTES / MIB;
+            let all = store + available / 4 + clients + 4 * window + BASELINE_BYTES / MIB;
             assert!(all <= available - available / 8, "{all} of {available} MiB");
         }
     }

@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn no_other_program_can_listen_on_the_same_port_with_the_other_version_of_ip() {
+    fn port_is_blocked_for_the_other_ip_version() {
         use std::net::{TcpListener, TcpStream};
 
         for (own, twin) in [("127.0.0.1", "::1"), ("127.0.0.2", "::1"), ("::1", "127.0.0.1")] {

@@ -34,7 +34,7 @@ impl Watchdog {
         let watch = move || {
             let mut checks = Checks::default();
             while let Some(iterations) = watched.upgrade().map(|count| count.load(Relaxed)) {
-                if checks.is_blocked(iterations, || processor_ticks(thread_id)) {
+                if checks.is_blocked(iterations, || cpu_ticks(thread_id)) {
                     end_process(name);
                 }
                 std::thread::sleep(CHECK_EVERY);
@@ -53,21 +53,17 @@ impl Watchdog {
 #[derive(Debug, Default)]
 struct Checks {
     iterations: u64,
-    processor_ticks: Option<u64>,
+    cpu_ticks: Option<u64>,
     without_progress: u32,
 }
 
 impl Checks {
-    fn is_blocked(
-        &mut self,
-        iterations: u64,
-        processor_ticks: impl FnOnce() -> Option<u64>,
-    ) -> bool {
+    fn is_blocked(&mut self, iterations: u64, cpu_ticks: impl FnOnce() -> Option<u64>) -> bool {
         let has_iterated = std::mem::replace(&mut self.iterations, iterations) != iterations;
         self.without_progress = if has_iterated { 0 } else { self.without_progress + 1 };
         if self.without_progress >= IDLE_CHECKS_MAX {
-            let ticks = processor_ticks();
-            if ticks.is_none() || std::mem::replace(&mut self.processor_ticks, ticks) != ticks {
+            let ticks = cpu_ticks();
+            if ticks.is_none() || std::mem::replace(&mut self.cpu_ticks, ticks) != ticks {
                 self.without_progress = IDLE_CHECKS_MAX;
             }
         }
@@ -76,7 +72,7 @@ impl Checks {
 }
 
 /// Returns the CPU time used by a thread of this process, in kernel clock ticks.
-fn processor_ticks(thread_id: i32) -> Option<u64> {
+fn cpu_ticks(thread_id: i32) -> Option<u64> {
     let stat = std::fs::read_to_string(format!("/proc/self/task/{thread_id}/stat")).ok()?;
     // The `utime` and `stime` fields; see proc_pid_stat(5).
     let fields = stat.rsplit_once(") ")?.1.split(' ').skip(11).take(2);
@@ -111,6 +107,6 @@ mod tests {
         assert_eq!(first_alarm(|_| 0, |check| Some(check / 5)), None, "busy");
         assert_eq!(first_alarm(|_| 0, |_| None), None, "unknown");
         assert_eq!(first_alarm(|_| 0, |_| Some(7)), Some(10));
-        assert!(processor_ticks(rustix::thread::gettid().as_raw_pid()).is_some());
+        assert!(cpu_ticks(rustix::thread::gettid().as_raw_pid()).is_some());
     }
 }

@@ -68,7 +68,7 @@ impl JobFiles<'_> {
 
 /// Returns the report for the running node's status. `None` if this host does not run backups.
 pub(crate) fn installed_report() -> Option<Report> {
-    let (deploy_dir, data_dir) = crate::os::program::installed_dirs()?;
+    let (deploy_dir, data_dir) = crate::os::binary::installed_dirs()?;
     let files = JobFiles { deploy_dir, data_dir };
     Some(files.report(&files.settings().ok()?))
 }

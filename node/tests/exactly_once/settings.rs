@@ -146,7 +146,7 @@ pub(crate) fn failed_shared_link_does_not_pause_other_databases() {
 }
 
 #[test]
-fn operator_finds_a_program_by_its_address() {
+fn operator_finds_a_client_by_its_address() {
     let mut rig = Rig::new();
     let field = format!(" addr={ADDRESS} ");
     assert!(rig.tell("CLIENT LIST").contains(&field));

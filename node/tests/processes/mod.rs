@@ -136,7 +136,7 @@ impl Site {
         let path = copy.path().join("node.toml");
         std::fs::write(&path, config.to_toml()).unwrap();
         std::fs::copy(self.file(id, "members.toml"), copy.path().join("members.toml")).unwrap();
-        start(program(&path), copy.path().join("stderr"))
+        start(node_command(&path), copy.path().join("stderr"))
     }
 
     /// Makes node `id` connect to the address `to` instead of the peer address `from`. This works
@@ -160,12 +160,12 @@ impl Site {
         self.configs[id as usize - 1].data_dir.with_file_name(name)
     }
 
-    fn program(&self, id: u32) -> Command {
-        program(&self.file(id, "node.toml"))
+    fn node_command(&self, id: u32) -> Command {
+        node_command(&self.file(id, "node.toml"))
     }
 
     pub(crate) fn start(&self, id: u32, variables: &[(&str, &str)]) -> Process {
-        let mut command = self.program(id);
+        let mut command = self.node_command(id);
         command.envs(variables.iter().copied());
         start(command, self.file(id, "stderr"))
     }
@@ -173,10 +173,10 @@ impl Site {
     /// Starts a node with a hard limit of `files` open files. The soft limit is lower, so the node
     /// must raise it first.
     pub(crate) fn start_with_files(&self, id: u32, files: u32) -> Process {
-        let program = self.program(id);
+        let node_command = self.node_command(id);
         let mut command = Command::new("prlimit");
-        command.arg(format!("--nofile={}:{files}", files / 4)).arg(program.get_program());
-        command.args(program.get_args()).stdin(Stdio::null());
+        command.arg(format!("--nofile={}:{files}", files / 4)).arg(node_command.get_program());
+        command.args(node_command.get_args()).stdin(Stdio::null());
         start(command, self.file(id, "stderr"))
     }
 
@@ -189,11 +189,11 @@ impl Site {
 
     /// Runs `paxos-node` with these arguments and the settings of node `id`.
     pub(crate) fn ask(&self, id: u32, words: &[&str]) -> Output {
-        self.program(id).args(words).output().unwrap()
+        self.node_command(id).args(words).output().unwrap()
     }
 }
 
-pub(crate) fn program(config: &Path) -> Command {
+pub(crate) fn node_command(config: &Path) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_paxos-node"));
     command.arg("--config").arg(config).stdin(Stdio::null());
     command

@@ -8,7 +8,7 @@ use monitoring::http;
 use redis_client::resp::Reply;
 use redis_client::{Client, Connection, Lost};
 
-use crate::clients::{Program, python, script};
+use crate::clients::{ClientProcess, python, script};
 use e2e::local_cluster::{
     APP, PASSWORD, SOON, TestCluster, admin, as_by_default, call, counter, start, start_patient,
     start_with_users, status_of,
@@ -92,11 +92,11 @@ async fn redis_py_with_sentinels_leaves_a_node_that_is_cut_off() {
     addresses.swap(0, old as usize - 1);
     let mut command = script(python, "redis_py_sentinel.py");
     command.args(["sentinel", "300"]).args(addresses);
-    let program = Program::start("redis-py", command);
+    let application = ClientProcess::start("redis-py", command);
     let mut ours = Client::new(cluster.target(), 0);
     until("some increments", async || counter(&mut ours, "sentinel").await >= 10).await;
     cut(&cluster, old, &others(old));
-    assert_eq!(program.result().await, "ok");
+    assert_eq!(application.result().await, "ok");
 }
 
 /// The follower is missing only a few slots, but they are large.

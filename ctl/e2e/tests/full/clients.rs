@@ -25,23 +25,23 @@ use test_support::wait::until;
 const INCREMENTS: i64 = 300;
 
 /// A running client process. Dropping it kills the process.
-pub(crate) struct Program {
+pub(crate) struct ClientProcess {
     child: Child,
     name: &'static str,
 }
 
-impl Drop for Program {
+impl Drop for ClientProcess {
     fn drop(&mut self) {
         drop(self.child.kill());
         drop(self.child.wait());
     }
 }
 
-impl Program {
-    pub(crate) fn start(name: &'static str, mut command: Command) -> Program {
+impl ClientProcess {
+    pub(crate) fn start(name: &'static str, mut command: Command) -> ClientProcess {
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::inherit());
         let child = command.spawn().unwrap_or_else(|error| panic!("start {name}: {error}"));
-        Program { child, name }
+        ClientProcess { child, name }
     }
 
     /// Waits for the process to exit successfully, and returns its last line of output.
@@ -75,7 +75,7 @@ async fn through_a_leader_change(name: &'static str, mut command: Command, kille
     let mut cluster = start(3, |_| ()).await;
     let key = format!("counter:{name}");
     command.arg(&key).arg(INCREMENTS.to_string()).args(cluster.follower_addresses().await);
-    let program = Program::start(name, command);
+    let program = ClientProcess::start(name, command);
     let leader = kill_leader_when_a_third_is_done(&mut cluster, &key).await;
     if killed == Killed::ComesBack {
         cluster.wait_for_leader(SOON, |id| id != leader).await.unwrap();

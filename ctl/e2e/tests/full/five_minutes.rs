@@ -207,8 +207,8 @@ fn as_in_guide(site: &Site, password: &str) {
     let (get, _) = get.split_once("```").expect("a closing fence");
 
     let (Some(python), true) = (python(), has_redis_cli()) else { return };
-    for (program, command, expected) in [("sh", set, "OK\n"), (python, get, "hello\n")] {
-        let said = Command::new(program).args(["-c", command]).output().unwrap();
+    for (interpreter, command, expected) in [("sh", set, "OK\n"), (python, get, "hello\n")] {
+        let said = Command::new(interpreter).args(["-c", command]).output().unwrap();
         assert_eq!(String::from_utf8_lossy(&said.stdout), expected, "{command}: {said:?}");
     }
 }

@@ -99,7 +99,7 @@ fn inventory_on_stdin_is_never_taken_for_a_directory() {
 }
 
 #[test]
-fn paths_that_other_programs_would_misread_are_refused() {
+fn paths_that_other_tools_would_misread_are_rejected() {
     let (directory, path) = initialised();
     let run = |current: &Path, line: &str| {
         let mut command = Command::new(paxosctl_binary());
@@ -119,7 +119,7 @@ fn paths_that_other_programs_would_misread_are_refused() {
 }
 
 #[test]
-fn paxosctl_without_a_node_program_says_how_to_build_it() {
+fn paxosctl_without_a_node_binary_explains_how_to_build_it() {
     let directory = tempfile::tempdir().unwrap();
     let alone = directory.path().join("paxosctl");
     std::fs::copy(paxosctl_binary(), &alone).unwrap();

@@ -273,8 +273,8 @@ impl Site {
     /// Returns the name of the release that a host's node is running.
     pub(crate) fn running_release(&self, host: &str) -> Option<String> {
         let [pid] = self.lab.processes(host, "paxos-node").unwrap()[..] else { return None };
-        let program = fs::read_link(format!("/proc/{pid}/exe")).ok()?;
-        Some(program.parent()?.file_name()?.to_str()?.to_owned())
+        let binary = fs::read_link(format!("/proc/{pid}/exe")).ok()?;
+        Some(binary.parent()?.file_name()?.to_str()?.to_owned())
     }
 
     /// Kills a host's node and waits until the agent has restarted it.
@@ -499,9 +499,9 @@ impl Releases {
     /// Creates a new release by appending bytes to the binary, which changes its digest. Returns
     /// the release name.
     pub(crate) fn build(&self, name: &str) -> String {
-        let mut program = fs::read(e2e::binaries::node_binary()).unwrap();
-        program.extend_from_slice(name.as_bytes());
-        fs::write(&self.binary, &program).unwrap();
+        let mut binary = fs::read(e2e::binaries::node_binary()).unwrap();
+        binary.extend_from_slice(name.as_bytes());
+        fs::write(&self.binary, &binary).unwrap();
         self.name()
     }
 

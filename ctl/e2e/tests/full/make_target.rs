@@ -5,7 +5,7 @@ use std::net::{TcpListener, UdpSocket};
 use std::os::unix::fs::MetadataExt;
 use std::process::{Command, Stdio};
 
-use e2e::binaries::{programs, static_programs};
+use e2e::binaries::{binary_dir, static_binary_dir};
 pub(crate) use test_support::cargo::checkout;
 
 use crate::guides;
@@ -36,7 +36,7 @@ pub(crate) fn make(words: &[&str]) -> Said {
     let mut command = Command::new("sh");
     command.args(["-c", &format!("umask {umask:03o}; exec make \"$@\""), "sh"]);
     let is_for_docker = words.iter().any(|word| ["gen", "up"].contains(word));
-    let binaries = if is_for_docker { static_programs() } else { programs() };
+    let binaries = if is_for_docker { static_binary_dir() } else { binary_dir() };
     command.arg("--assume-old=compile").arg(format!("BIN={}", binaries.display()));
     command.current_dir(checkout()).args(words).stdin(Stdio::null()).env_clear();
     let kept = ["PATH", "HOME", "USER", "CARGO_HOME", "RUSTUP_HOME", "RUSTUP_TOOLCHAIN", "TMPDIR"];

@@ -6,7 +6,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use crate::clients::{
-    Program, has_redis_cli, has_ruby_redis, node_js, path_of, python, run_redis_cli, script,
+    ClientProcess, has_redis_cli, has_ruby_redis, node_js, path_of, python, run_redis_cli, script,
 };
 use e2e::local_cluster::{
     APP, PASSWORD, SOON, TestCluster, admin, call, counter, start, start_patient, start_with_users,
@@ -35,12 +35,12 @@ async fn libraries_at_a_follower_count_exactly_when_the_leader_is_killed() {
         ("node-redis", node_js(&path_of("node_redis_exact.js"))),
         ("ruby-redis", has_ruby_redis().then(|| script("ruby", "ruby_redis_exact.rb"))),
     ];
-    let (mut keys, mut programs) = (vec!["redis-rs"], Vec::new());
+    let (mut keys, mut processes) = (vec!["redis-rs"], Vec::new());
     for (name, command) in commands {
         let Some(mut command) = command else { continue };
         command.args([name, &follower]);
         keys.push(name);
-        programs.push((name, Program::start(name, command)));
+        processes.push((name, ClientProcess::start(name, command)));
     }
     let redis_rs = tokio::task::spawn_blocking(move || {
         let client = redis::Client::open(format!("redis://{follower}")).unwrap();
@@ -57,8 +57,8 @@ async fn libraries_at_a_follower_count_exactly_when_the_leader_is_killed() {
         call(&mut ours, &[b"INCRBY", key.as_bytes(), JUMP.as_bytes()]).await;
     }
     assert_eq!(redis_rs.await.unwrap().to_string(), JUMP, "redis-rs");
-    for (name, program) in programs {
-        assert_eq!(program.result().await, JUMP, "{name}");
+    for (name, process) in processes {
+        assert_eq!(process.result().await, JUMP, "{name}");
     }
 }
 

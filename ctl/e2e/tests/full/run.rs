@@ -89,8 +89,8 @@ pub(crate) fn nodes_of(dir: &Path) -> Vec<u32> {
     pids.filter(|pid| {
         let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         let line = String::from_utf8_lossy(&line).into_owned();
-        let program = line.split('\0').next().unwrap_or_default();
-        program.ends_with("/paxos-node") && line.contains(mark)
+        let script = line.split('\0').next().unwrap_or_default();
+        script.ends_with("/paxos-node") && line.contains(mark)
     })
     .collect()
 }
@@ -153,11 +153,11 @@ fn lines_until(voice: &mut impl BufRead, word: &str) -> String {
 
 /// Runs the Python example from the README.
 pub(crate) fn connect_as_in_readme(page: &str, gateway_port: u16) {
-    let (_, program) = page.split_once("```python\n").expect("a Python example");
-    let (program, _) = program.split_once("```").expect("a closing fence");
-    let program = program.replace("7500", &gateway_port.to_string());
+    let (_, script) = page.split_once("```python\n").expect("a Python example");
+    let (script, _) = script.split_once("```").expect("a closing fence");
+    let script = script.replace("7500", &gateway_port.to_string());
     let Some(python) = python() else { return };
-    let output = Command::new(python).args(["-c", &program]).output().unwrap();
+    let output = Command::new(python).args(["-c", &script]).output().unwrap();
     assert_eq!(String::from_utf8_lossy(&output.stdout), "True hello\n", "{output:?}");
 }
 

@@ -181,8 +181,8 @@ async fn pitfall_95_remote_command_ends_at_its_timeout() {
     let error = exec(&session, &script, 2).await.unwrap_err();
     assert_eq!(error.kind, Kind::Remote);
     let pid = fs::read_to_string(&pid_file).unwrap();
-    let program = format!("/proc/{}/exe", pid.trim());
-    test_support::wait::until("the remote command exits", async || !Path::new(&program).exists())
+    let binary = format!("/proc/{}/exe", pid.trim());
+    test_support::wait::until("the remote command exits", async || !Path::new(&binary).exists())
         .await;
 }
 

@@ -16,10 +16,10 @@ const WIDTHS: [usize; 5] = [80, 200, 60, 200, 80];
 
 /// Opens a terminal in `dir`, where `paxosctl` has the same path as after `make run`.
 fn open(dir: &Path, columns: usize) -> Option<Tmux> {
-    let programs = dir.join("target/debug");
-    if !programs.exists() {
-        std::fs::create_dir_all(&programs).unwrap();
-        std::os::unix::fs::symlink(paxosctl_binary(), programs.join("paxosctl")).unwrap();
+    let binaries = dir.join("target/debug");
+    if !binaries.exists() {
+        std::fs::create_dir_all(&binaries).unwrap();
+        std::os::unix::fs::symlink(paxosctl_binary(), binaries.join("paxosctl")).unwrap();
         std::os::unix::fs::symlink(node_binary(), dir.join("paxos-node")).unwrap();
     }
     Tmux::open(dir, columns)

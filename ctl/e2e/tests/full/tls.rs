@@ -1,6 +1,6 @@
 //! Tests of TLS on the client port, with nodes on this machine.
 
-mod programs;
+mod clients;
 mod scenarios;
 
 use std::fs;

@@ -36,8 +36,8 @@ fn users_are_added_limited_rotated_and_removed_at_once() {
 }
 
 impl Cluster<'_> {
-    fn command(&self, program: impl AsRef<Path>, args: &[&str]) -> Command {
-        let mut command = Command::new(program.as_ref());
+    fn command(&self, binary: impl AsRef<Path>, args: &[&str]) -> Command {
+        let mut command = Command::new(binary.as_ref());
         command.arg("-i").arg(self.0).args(args);
         command
     }

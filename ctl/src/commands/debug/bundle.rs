@@ -115,11 +115,11 @@ mod tests {
         // The name field of a tar header has only 100 bytes.
         let long_name = "b".repeat(120);
         let items = [item("n1/a.txt", "x".repeat(513)), item(&long_name, String::new())];
-        let mut program = Command::new("tar");
-        program.args(["-tvf", "-"]).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut tar_program = program.spawn().unwrap();
-        tar_program.stdin.take().unwrap().write_all(&tar("demo-debug", &items).unwrap()).unwrap();
-        let output = tar_program.wait_with_output().unwrap();
+        let mut command = Command::new("tar");
+        command.args(["-tvf", "-"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut tar_process = command.spawn().unwrap();
+        tar_process.stdin.take().unwrap().write_all(&tar("demo-debug", &items).unwrap()).unwrap();
+        let output = tar_process.wait_with_output().unwrap();
         let listed = String::from_utf8(output.stdout).unwrap();
         assert!(output.status.success(), "{listed}");
         assert!(listed.contains(" 513 ") && listed.contains("demo-debug/n1/a.txt"), "{listed}");

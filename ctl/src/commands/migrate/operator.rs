@@ -113,7 +113,7 @@ impl Operator for Terminal<'_> {
                 ui.tick(self.verb, &text);
                 self.log_if_due(&text);
             }
-            Event::StopPrograms { expected_pause } => {
+            Event::StopApplications { expected_pause } => {
                 self.enter.replace(Some(ui.next_line()));
                 ui.say_wrapped(format!(
                     "==> ready ({}). When convenient, stop your programs, then press Enter",
@@ -131,7 +131,7 @@ impl Operator for Terminal<'_> {
                 }
             }
             Event::LastCheck => self.log("checking that no client is writing"),
-            Event::StartPrograms { skipped } => {
+            Event::StartApplications { skipped } => {
                 self.switched_at.set(Some(Instant::now()));
                 let verdict = match skipped {
                     0 => "the target matches the source".to_owned(),
@@ -184,7 +184,7 @@ impl Operator for Terminal<'_> {
     }
 
     /// Returns whether the user has pressed Enter, or `None` if stdin cannot provide an answer.
-    fn has_stopped_programs(&self) -> Option<bool> {
+    fn has_stopped_applications(&self) -> Option<bool> {
         match self.enter.borrow().as_ref()?.try_recv() {
             Ok(()) => {
                 self.context.ui.step(

@@ -59,8 +59,8 @@ pub async fn show(context: &Context, inventory: &Inventory, hosts: &[&Host]) {
 }
 
 /// Forwards a local port to one of the services on the monitor until Ctrl-C.
-pub async fn run_tunnel(context: &Context, inventory: &Inventory, program: &str) -> Result<()> {
-    let doing = format!("cannot open {program}");
+pub async fn run_tunnel(context: &Context, inventory: &Inventory, service: &str) -> Result<()> {
+    let doing = format!("cannot open {service}");
     let Some((host, monitor)) = inventory.monitor_host().and_then(|it| Some((it, it.monitor()?)))
     else {
         return Err(Error::usage(doing)
@@ -69,7 +69,7 @@ pub async fn run_tunnel(context: &Context, inventory: &Inventory, program: &str)
     };
     let report =
         report::read_through_ssh(&report::connect(inventory, host).await?.members[0]).await?;
-    if !matches!(report, Report::Running(status) if status.programs.iter().any(|it| it == program))
+    if !matches!(report, Report::Running(status) if status.components.iter().any(|it| it == service))
     {
         let error = Error::new(Kind::Remote, doing)
             .on(&*host.name)
@@ -78,10 +78,10 @@ pub async fn run_tunnel(context: &Context, inventory: &Inventory, program: &str)
     }
     let commands =
         monitoring::monitor::commands(&host.data_dir, &monitor_settings(inventory, host, monitor));
-    let command = commands.iter().find(|it| it.name == program).expect("clap validated the name");
+    let command = commands.iter().find(|it| it.name == service).expect("clap validated the name");
     let local = free_local_address();
     let url = command.url.replace(&command.listen.to_string(), &local.to_string());
-    context.ui.say(format!("{program}: {url} while this tunnel is open; Ctrl-C closes it"));
+    context.ui.say(format!("{service}: {url} while this tunnel is open; Ctrl-C closes it"));
     let tunnel = format!("exec {}", deploy::reach::tunnel::command(host, local, command.listen));
     let mut ssh = tokio::process::Command::new("sh");
     let status = ssh.args(["-c", &tunnel]).kill_on_drop(true).status().await;

@@ -68,8 +68,8 @@ impl Places {
     fn commands(&self) -> String {
         let has_variable = std::env::var_os("PAXOS_INVENTORY").is_some();
         let paxosctl = match has_variable || loopback::state() == State::Running {
-            true => format!("{} -i {}", program(), quote(&self.dir)),
-            false => program(),
+            true => format!("{} -i {}", invoked_as(), quote(&self.dir)),
+            false => invoked_as(),
         };
         let example = match self.has_redis_cli {
             true => format!("redis-cli -p {}", self.gateway.port()),
@@ -210,6 +210,6 @@ impl Reading<'_> {
 }
 
 /// Returns this binary's name as the user invoked it, because `make run` does not add it to PATH.
-pub(super) fn program() -> String {
+pub(super) fn invoked_as() -> String {
     quote(&std::env::args_os().next().unwrap_or_default().to_string_lossy())
 }

@@ -20,9 +20,11 @@ pub(super) fn facts(status: &Status) -> Vec<Cell> {
             Cell::new(format!("is not scraping {count} of {targets}: {names}"), Style::Warn)
         }
     }];
-    for (verb, programs) in [("runs", &status.programs), ("is missing", &status.missing_programs)] {
-        if !programs.is_empty() {
-            facts.push(format!("{verb} {}", list(programs)).into());
+    for (verb, services) in
+        [("runs", &status.components), ("is missing", &status.missing_components)]
+    {
+        if !services.is_empty() {
+            facts.push(format!("{verb} {}", list(services)).into());
         }
     }
     if status.dashboard_problem.is_some() {

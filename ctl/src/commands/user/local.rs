@@ -14,13 +14,13 @@ use crate::local::LocalNode;
 
 pub struct RunNode {
     node: LocalNode,
-    program: PathBuf,
+    binary: PathBuf,
 }
 
 pub fn nodes(cluster: &RunCluster, hosts: &[&Host]) -> Result<Vec<RunNode>> {
     cluster.check_running()?;
-    let program = deploy::artifacts::release::default_program()?;
-    let node = |host: &&Host| RunNode { node: cluster.node(host.id), program: program.clone() };
+    let binary = deploy::artifacts::release::default_binary()?;
+    let node = |host: &&Host| RunNode { node: cluster.node(host.id), binary: binary.clone() };
     Ok(hosts.iter().map(node).collect())
 }
 
@@ -41,10 +41,10 @@ impl Node for RunNode {
     /// Runs the node binary with this node's settings and `arguments`. Termination by a signal is
     /// reported as status 1.
     async fn run(&self, arguments: Vec<String>) -> Result<Output> {
-        let mut command = tokio::process::Command::new(&self.program);
+        let mut command = tokio::process::Command::new(&self.binary);
         command.arg("--config").arg(self.node.config_path()).args(arguments);
         command.stdin(Stdio::null()).kill_on_drop(true);
-        let output = command.output().await.map_err(file_error("start", &self.program))?;
+        let output = command.output().await.map_err(file_error("start", &self.binary))?;
         Ok(Output {
             status: output.status.code().unwrap_or(1),
             stdout: String::from_utf8_lossy(&output.stdout).into_owned(),

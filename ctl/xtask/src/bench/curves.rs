@@ -62,8 +62,8 @@ fn throughput(load: &Load) -> Vec<(f64, f64)> {
     vec![(load.x, load.per_second)]
 }
 
-fn processor(load: &Load) -> Vec<(f64, f64)> {
-    vec![(load.x, load.processor_us)]
+fn cpu(load: &Load) -> Vec<(f64, f64)> {
+    vec![(load.x, load.cpu_us)]
 }
 
 fn p50(load: &Load) -> Vec<(f64, f64)> {
@@ -99,7 +99,7 @@ pub(super) const CURVES: [Curve; 7] = [
             panel("Latency p50, ms", RANDOM, Scale::Log, p50),
             panel("Latency p99, ms", RANDOM, Scale::Log, p99),
             panel("Latency p99.9, ms", RANDOM, Scale::Log, |it| vec![(it.x, it.p999_ms)]),
-            panel("CPU time per write, µs", RANDOM, Scale::Log, processor),
+            panel("CPU time per write, µs", RANDOM, Scale::Log, cpu),
         ],
     },
     Curve {
@@ -123,7 +123,7 @@ pub(super) const CURVES: [Curve; 7] = [
         panels: &[
             panel("Writes per second, 64 clients", MANY, Scale::Linear, throughput),
             panel("Writes per second, 64 × pipeline 16", PIPELINED, Scale::Linear, throughput),
-            panel("CPU time per pipelined write, all nodes, µs", PIPELINED, Scale::Log, processor),
+            panel("CPU time per pipelined write, all nodes, µs", PIPELINED, Scale::Log, cpu),
             panel("CPU time per pipelined write, leader, µs", PIPELINED, Scale::Log, |it| {
                 vec![(it.x, it.leader_us)]
             }),
@@ -151,7 +151,7 @@ pub(super) const CURVES: [Curve; 7] = [
             panel("MB of values per second", MANY, Scale::Log, |it| {
                 vec![(it.x, it.x * it.per_second / 1e6)]
             }),
-            panel("CPU time per write, µs", MANY, Scale::Log, processor),
+            panel("CPU time per write, µs", MANY, Scale::Log, cpu),
             panel("Latency p99, ms", MANY, Scale::Log, p99),
         ],
     },
@@ -172,7 +172,7 @@ pub(super) const CURVES: [Curve; 7] = [
         },
         panels: &[
             panel("Writes per second", MANY, Scale::Log, throughput),
-            panel("CPU time per write, µs", MANY, Scale::Log, processor),
+            panel("CPU time per write, µs", MANY, Scale::Log, cpu),
         ],
     },
     Curve {
@@ -197,7 +197,7 @@ pub(super) const CURVES: [Curve; 7] = [
         },
         panels: &[
             panel("Writes per second", PIPELINED, Scale::Linear, throughput),
-            panel("CPU time per write, µs", PIPELINED, Scale::Linear, processor),
+            panel("CPU time per write, µs", PIPELINED, Scale::Linear, cpu),
         ],
     },
     Curve {

@@ -73,7 +73,7 @@ pub(super) fn table(results: &Results) -> Table {
             for (key, number) in [
                 ("p50_ms", median(|it| it.p50_ms)),
                 ("p99_ms", median(|it| it.p99_ms)),
-                ("processor_us", median(|it| it.processor_us)),
+                ("processor_us", median(|it| it.cpu_us)),
                 ("leader_us", median(|it| it.leader_us)),
             ] {
                 json[key] = json!(number);

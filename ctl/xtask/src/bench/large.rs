@@ -78,7 +78,7 @@ pub(super) fn keys(results: &Results) -> Table {
                 own.server.to_owned(),
                 grouped(own.per_second as u64),
                 format!("{:.0} %", share * 100.0),
-                format!("{:.2}", own.processor_us),
+                format!("{:.2}", own.cpu_us),
             ],
         });
     }

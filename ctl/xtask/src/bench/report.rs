@@ -64,7 +64,7 @@ impl Report<'_> {
     pub(super) fn servers(&self) -> String {
         let versions = self.versions.iter().map(|(name, version)| format!("{name} {version}"));
         let mut text = format!("Server versions: {}.", Vec::from_iter(versions).join(", "));
-        if let Ok(node) = self.args.program.path() {
+        if let Ok(node) = self.args.binary.path() {
             text += &format!(" The nodes and their gateway ran {}.", node.display());
         }
         if let Some(node) = &self.args.baseline {
@@ -160,7 +160,7 @@ impl Report<'_> {
                             tr {
                                 td { (it.server) } td { (it.label) }
                                 td { (grouped(it.x as u64)) } td { (grouped(it.per_second as u64)) }
-                                @for number in [it.p50_ms, it.p99_ms, it.p999_ms, it.processor_us, it.leader_us] {
+                                @for number in [it.p50_ms, it.p99_ms, it.p999_ms, it.cpu_us, it.leader_us] {
                                     td { (short(number)) }
                                 }
                                 td { (or_dash(it.wait.clone())) }

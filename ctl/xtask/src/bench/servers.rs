@@ -202,20 +202,20 @@ pub(super) fn versions(
             Product::Etcd => ("etcd Version: ", Some("etcd-server")),
         };
         let name = server.name;
-        let (program, option) = match server.product {
+        let (binary, option) = match server.product {
             Product::Paxos(Layout::Haproxy) => (haproxy(), "-v"),
-            _ => (server.program(args)?, "--version"),
+            _ => (server.binary(args)?, "--version"),
         };
-        match (version_of(&program, option, text_before), package) {
+        match (version_of(&binary, option, text_before), package) {
             (Some(version), _) => drop(versions.insert(name, version)),
             (None, Some(package)) => context.ui.say(format!(
                 "skipped {name}: {} is not installed (Debian: apt-get install {package})",
-                program.display()
+                binary.display()
             )),
             (None, None) => {
                 return Err(Error::usage(format!(
                     "{} is not a paxos-node binary",
-                    program.display()
+                    binary.display()
                 ))
                 .hint("`make compile` builds one"));
             }
@@ -224,8 +224,8 @@ pub(super) fn versions(
     Ok(versions)
 }
 
-fn version_of(program: &Path, option: &str, text_before: &str) -> Option<String> {
-    let output = Command::new(program).arg(option).stdin(Stdio::null()).output().ok()?;
+fn version_of(binary: &Path, option: &str, text_before: &str) -> Option<String> {
+    let output = Command::new(binary).arg(option).stdin(Stdio::null()).output().ok()?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let (_, version) = text.lines().next()?.split_once(text_before)?;
     version.split_whitespace().next().map(str::to_owned)
@@ -255,13 +255,13 @@ impl Server {
         }
     }
 
-    fn program(self, args: &Args) -> Result<PathBuf> {
+    fn binary(self, args: &Args) -> Result<PathBuf> {
         let current = |directory: &str, name: &str| {
             let path = args.installed.join(directory).join("bin").join(name);
             if path.exists() { path } else { name.into() }
         };
         match self.product {
-            Product::Paxos(_) => args.program.path(),
+            Product::Paxos(_) => args.binary.path(),
             Product::Baseline(_) => {
                 let path =
                     args.baseline.as_ref().expect("a baseline is only selected with --baseline");
@@ -292,7 +292,7 @@ impl Server {
             base_port: args.base_port,
             behaviour: setup::behaviour(preset)?,
             peers: if layout == Layout::Tls { PeerSecurity::Tls } else { PeerSecurity::Plain },
-            ..Spec::new(self.processes.into(), dir, self.program(args)?)
+            ..Spec::new(self.processes.into(), dir, self.binary(args)?)
         };
         setup::prepare(&spec, false)?;
         let mut cluster = LocalCluster::prepare(spec)?;
@@ -318,7 +318,7 @@ impl Server {
         let socket = (layout == Layout::Socket).then(|| path.display().to_string());
         let command = match layout {
             Layout::Gateway | Layout::Socket => {
-                let node = self.program(args)?;
+                let node = self.binary(args)?;
                 Some(processes::installed_gateway(
                     &node,
                     listen,
@@ -399,7 +399,7 @@ impl Server {
             fs::create_dir_all(&dir).map_err(file_error("create the directory", &dir))?;
             let users = dir.join("users.conf");
             write_users(&users, &password).map_err(file_error("write", &users))?;
-            let mut command = Command::new(self.program(args)?);
+            let mut command = Command::new(self.binary(args)?);
             command.arg(&users).args(["--maxclients", "11000"]);
             command.args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""]);
             command.args(["--repl-diskless-sync-delay", "0", "--dir"]).arg(&dir).args(settings);

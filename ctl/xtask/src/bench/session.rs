@@ -112,7 +112,8 @@ pub(super) struct Load {
     pub(super) is_overloaded: bool,
     /// CPU time per request across all of the server's processes. `leader_us` covers only the
     /// leader.
-    pub(super) processor_us: f64,
+    #[serde(rename = "processor_us")]
+    pub(super) cpu_us: f64,
     pub(super) leader_us: f64,
     pub(super) wakes_per_command: f64,
     pub(super) commands_per_sync: Option<f64>,
@@ -267,7 +268,7 @@ async fn run(
         Work::Idle(time) => {
             let before = Usage::of(&running.pids);
             tokio::time::sleep(time).await;
-            let used = Duration::from_nanos(Usage::of(&running.pids).since(before).processor_ns);
+            let used = Duration::from_nanos(Usage::of(&running.pids).since(before).cpu_ns);
             let percent = 100.0 * used.div_duration_f64(time) / f64::from(server.processes);
             results.costs.push((name, server.name, percent));
         }
@@ -352,7 +353,7 @@ async fn observe(
         read_p99_ms: p99_ms(&measured.read_latencies),
         write_p99_ms: p99_ms(&measured.write_latencies),
         is_overloaded: false,
-        processor_us: used.processor_ns as f64 / 1e3 / commands,
+        cpu_us: used.cpu_ns as f64 / 1e3 / commands,
         leader_us: used.leader_ns as f64 / 1e3 / commands,
         wakes_per_command: used.switches as f64 / commands,
         commands_per_sync: syncs.filter(|syncs| *syncs > 0.0).map(|syncs| commands / syncs),

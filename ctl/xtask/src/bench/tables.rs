@@ -201,7 +201,7 @@ fn comparison(results: &Results) -> Table {
             let numbers = [
                 ("p50_ms", 2, median(|it| Some(it.p50_ms))),
                 ("p99_ms", 2, median(|it| Some(it.p99_ms))),
-                ("processor_us", 1, median(|it| Some(it.processor_us))),
+                ("processor_us", 1, median(|it| Some(it.cpu_us))),
                 ("leader_us", 2, median(|it| Some(it.leader_us))),
                 ("wakes_per_command", 2, median(|it| Some(it.wakes_per_command))),
                 ("commands_per_sync", 1, median(|it| it.commands_per_sync)),

@@ -7,7 +7,7 @@ use std::fs;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Usage {
     /// CPU time of all processes.
-    pub(super) processor_ns: u64,
+    pub(super) cpu_ns: u64,
     /// CPU time of the leader.
     pub(super) leader_ns: u64,
     /// Voluntary context switches: how often a thread went to sleep and had to be woken.
@@ -17,18 +17,18 @@ pub(super) struct Usage {
 impl Usage {
     /// The first process is the leader.
     pub(super) fn of(pids: &[u32]) -> Usage {
-        let processor_ns = |pid| sum_over_threads(pid, "schedstat", "");
+        let cpu_ns = |pid| sum_over_threads(pid, "schedstat", "");
         let switches = |pid| sum_over_threads(pid, "status", "voluntary_ctxt_switches:");
         Usage {
-            processor_ns: pids.iter().copied().map(processor_ns).sum(),
-            leader_ns: processor_ns(pids[0]),
+            cpu_ns: pids.iter().copied().map(cpu_ns).sum(),
+            leader_ns: cpu_ns(pids[0]),
             switches: pids.iter().copied().map(switches).sum(),
         }
     }
 
     pub(super) fn since(self, before: Usage) -> Usage {
         Usage {
-            processor_ns: self.processor_ns.saturating_sub(before.processor_ns),
+            cpu_ns: self.cpu_ns.saturating_sub(before.cpu_ns),
             leader_ns: self.leader_ns.saturating_sub(before.leader_ns),
             switches: self.switches.saturating_sub(before.switches),
         }

@@ -3,7 +3,7 @@
 use paxos_host::digest;
 use paxos_host::protocol::{Place, Put, Select, TextFile, WriteFile};
 
-use crate::host::{Host, SURVEY, former, name, program};
+use crate::host::{Host, SURVEY, binary, former, name};
 
 fn put(bytes: &[u8]) -> Put {
     Put { place: Place::Release, bytes: bytes.len() as u64, digest: digest::of_bytes(bytes) }
@@ -12,9 +12,9 @@ fn put(bytes: &[u8]) -> Put {
 #[test]
 fn partial_or_damaged_copy_replaces_no_file() {
     let host = Host::plain();
-    let (mut serve, good) = (host.locked(), program("good"));
+    let (mut serve, good) = (host.locked(), binary("good"));
     serve.put(Place::Release, &good).unwrap();
-    serve.send(put(&good), &program("evil"));
+    serve.send(put(&good), &binary("evil"));
     let failure = serve.answer::<()>().unwrap_err();
     assert!(failure.to_string().contains("its digest is"), "{failure}");
     serve.send(put(&good), &good[..100]);

@@ -91,8 +91,8 @@ impl Host {
         };
         // Copy the binary, because other accounts may not be able to access Cargo's target
         // directory.
-        let program = env!("CARGO_BIN_EXE_paxos-host");
-        host.sh(&format!("chmod 755 . && mkdir disk bin && cp '{program}' bin/paxos-host"));
+        let binary = env!("CARGO_BIN_EXE_paxos-host");
+        host.sh(&format!("chmod 755 . && mkdir disk bin && cp '{binary}' bin/paxos-host"));
         host.sh("touch crontab && chmod 666 crontab");
         let table = host.path("crontab").display().to_string();
         // The sleep gives a second writer time to read the old table, unless it waits for a lock.
@@ -158,10 +158,10 @@ impl Host {
     /// Uploads a release and its settings. Both are derived from `word`; some words make the node
     /// misbehave.
     pub(crate) fn deployment(&self, serve: &mut Serve, word: &str) -> Deployment {
-        let (program, text) = (program(word), format!("data_dir = {:?}\n# {word}\n", self.data));
-        serve.put(Place::Release, &program).unwrap();
+        let (executable, text) = (binary(word), format!("data_dir = {:?}\n# {word}\n", self.data));
+        serve.put(Place::Release, &executable).unwrap();
         let deployment = Deployment {
-            release: name(&program),
+            release: name(&executable),
             settings: name(text.as_bytes()),
             watcher: name(&fs::read(self.path("bin/paxos-host")).unwrap()),
             setup: self.setup().name(),
@@ -258,7 +258,7 @@ fn sh(directory: &Path, line: &str) -> String {
 }
 
 /// Returns a binary of the simulated node. Each `word` yields a different release.
-pub(crate) fn program(word: &str) -> Vec<u8> {
+pub(crate) fn binary(word: &str) -> Vec<u8> {
     [&NODE, word.as_bytes()].concat()
 }
 

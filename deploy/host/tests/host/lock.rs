@@ -5,7 +5,7 @@ use paxos_host::protocol::{
     TextFile, Wipe, WriteFile,
 };
 
-use crate::host::{Host, START, SURVEY, program};
+use crate::host::{Host, START, SURVEY, binary};
 use test_support::wait::blocking::eventually;
 
 fn mark() -> WriteFile {
@@ -80,7 +80,7 @@ fn changes_without_the_lock_are_refused() {
     bob.refuses(Format, refusal);
     bob.refuses(mark(), refusal);
     bob.refuses(Wipe { incarnation: Some("1f".to_owned()) }, refusal);
-    assert_eq!(bob.put(Place::Release, &program("second")), Err(Failure::LockLost));
+    assert_eq!(bob.put(Place::Release, &binary("second")), Err(Failure::LockLost));
     let survey = bob.ask(SURVEY);
     assert!(survey.process.is_some() && survey.releases.len() == 1, "{survey:?}");
 }

@@ -25,7 +25,7 @@ fn prepared() -> (Host, Serve, Deployment, Trial) {
 }
 
 fn installed(host: &Host) -> String {
-    name(&fs::read(host.deploy.join(layout::PROGRAM)).unwrap())
+    name(&fs::read(host.deploy.join(layout::BINARY)).unwrap())
 }
 
 /// Waits until the agent of `deployment` is the only one running, and then until its node is
@@ -87,12 +87,12 @@ fn host_returns_without_paxosctl_from_a_watcher_that_crashes_hangs_or_is_not_con
 fn watcher_that_never_answers_is_killed() {
     let (host, mut serve, first, trial) = prepared();
     let Deployment { watcher, setup, .. } = &trial.deployment;
-    let [program, setup] =
+    let [binary, setup] =
         [layout::watcher(watcher), layout::setup(watcher, setup)].map(|it| host.deploy.join(it));
     let hangs = b"#!/bin/sh\nkill -STOP $$\n";
-    let digests = (digest::of_file(&program).unwrap(), digest::of_bytes(hangs));
+    let digests = (digest::of_file(&binary).unwrap(), digest::of_bytes(hangs));
     fs::write(&setup, fs::read_to_string(&setup).unwrap().replace(&digests.0, &digests.1)).unwrap();
-    fs::write(program, hangs).unwrap();
+    fs::write(binary, hangs).unwrap();
     serve.as_node(&format!("mv watchers/{watcher} watchers/{}", name(hangs)));
     let deployment = Deployment { watcher: name(hangs), ..first.clone() };
     serve.refuses(on_trial(&Trial { deployment, is_rollback: false }, 600), "is not responding");

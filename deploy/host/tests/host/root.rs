@@ -18,7 +18,7 @@ use paxos_host::protocol::{
 use rustix::process::Uid;
 use serde_json::{Value, json};
 
-use crate::host::{Host, OPS, OUTSIDER, PAXOS, START, SURVEY, program};
+use crate::host::{Host, OPS, OUTSIDER, PAXOS, START, SURVEY, binary};
 use crate::serve::Serve;
 use test_support::wait::blocking::eventually;
 
@@ -265,7 +265,7 @@ fn root_rejects_a_deploy_directory_that_another_account_can_replace() {
         let (before, mut serve) = (host.sh(files), host.connect());
         let place = host.path(place).display().to_string();
         let trouble = Trouble { directory: Directory::Deploy, place, cause };
-        let installed = serve.lock("ann").and_then(|()| serve.put(Place::Release, &program("")));
+        let installed = serve.lock("ann").and_then(|()| serve.put(Place::Release, &binary("")));
         assert_eq!(installed, Err(Failure::Trouble(trouble)), "{prepare}");
         assert_eq!(host.sh(files), before, "{prepare}");
     }

@@ -10,7 +10,7 @@ use paxos_host::protocol::{
 };
 use rustix::process::Signal;
 
-use crate::host::{Host, RESTART, START, SURVEY, await_end, kill, name, program, signal};
+use crate::host::{Host, RESTART, START, SURVEY, await_end, binary, kill, name, signal};
 use test_support::wait::blocking::eventually;
 
 #[test]
@@ -156,7 +156,7 @@ fn node_is_found_and_replaced_after_the_deploy_directory_is_lost() {
 }
 
 #[test]
-fn changed_program_and_changed_watcher_are_noticed() {
+fn modified_node_and_agent_binaries_are_detected() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
     let node = host.await_node(&mut serve, &first);
@@ -164,7 +164,7 @@ fn changed_program_and_changed_watcher_are_noticed() {
         serve.as_node(&format!("cp {file} new && printf x >> new && mv new {file}"));
     }
     kill(node.pid);
-    assert_eq!(host.await_node(&mut serve, &first).release, name(&program("firstx")));
+    assert_eq!(host.await_node(&mut serve, &first).release, name(&binary("firstx")));
     let survey = serve.ask(SURVEY);
     assert!(survey.releases.is_empty() && survey.supervisor.is_changed, "{survey:?}");
 }

@@ -11,18 +11,18 @@ use crate::reach::fleet::{Fleet, Member};
 /// environment file is available on this machine.
 pub(super) async fn check(inventory: &Inventory, fleet: &Fleet) -> Vec<Finding> {
     let Some(backup) = &inventory.backup else { return Vec::new() };
-    let program = &backup.send[0];
+    let executable = &backup.send[0];
     let search = async |member: Member| {
-        member.ask("look up the backup executable", FindProgram(program.clone())).await
+        member.ask("look up the backup executable", FindProgram(executable.clone())).await
     };
     let mut findings = Vec::from_iter(missing_environment(backup));
     for (member, is_found) in fleet.each(|host| host.votes(), search).await {
         let (result, message) = match is_found {
-            Ok(true) => (Outcome::Pass, format!("{program} is installed")),
+            Ok(true) => (Outcome::Pass, format!("{executable} is installed")),
             Ok(false) => (
                 Outcome::Fail,
                 format!(
-                    "the node cannot run {program}: install it, or use its full path in `send`"
+                    "the node cannot run {executable}: install it, or use its full path in `send`"
                 ),
             ),
             Err(error) => (Outcome::Fail, error.to_string()),

@@ -81,7 +81,7 @@ fn arch(architectures: &[String], arch: &str) -> Judgement {
     fail(format!(
         "the host's architecture is {arch}, but the binary is built for {}: {}",
         architectures.join(", "),
-        crate::artifacts::release::FOR_BOTH_PROCESSORS
+        crate::artifacts::release::ARCH_MISMATCH_HINT
     ))
 }
 

@@ -81,9 +81,9 @@ async fn check_packages(
     for (command, is_needed) in [(prometheus, true), (grafana, false), (alertmanager, sends_alerts)]
     {
         let mut is_found = false;
-        for program in command.programs {
+        for binary in command.binaries {
             is_found |=
-                member.ask("look up an executable", FindProgram((*program).to_owned())).await?;
+                member.ask("look up an executable", FindProgram((*binary).to_owned())).await?;
         }
         let (name, get_it) = (command.name, command.get_it);
         let if_missing = if is_needed { Outcome::Fail } else { Outcome::Warn };

@@ -114,12 +114,12 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
                     if let Some(turn) = self.turn.take() {
                         turn.record_success();
                     }
-                    let host_program = release::host_program(&self.destination.binary, arch);
-                    let host_program =
-                        host_program.map_err(|error| error.on(&*self.destination.name))?;
+                    let host_binary = release::host_binary(&self.destination.binary, arch);
+                    let host_binary =
+                        host_binary.map_err(|error| error.on(&*self.destination.name))?;
                     let line = match digest.first() {
-                        Some(digest) if host_program.digest == *digest => "installed".to_owned(),
-                        _ => to_upload.insert(host_program).bytes.len().to_string(),
+                        Some(digest) if host_binary.digest == *digest => "installed".to_owned(),
+                        _ => to_upload.insert(host_binary).bytes.len().to_string(),
                     };
                     self.send(format!("{line}\n").as_bytes()).await?;
                 }

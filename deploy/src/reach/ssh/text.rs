@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quoted_word_reaches_the_program_unchanged() {
+    fn quoted_word_passes_through_the_shell_unchanged() {
         assert_eq!(quote("/opt/paxos"), "/opt/paxos");
         for word in ["", "it's; echo $HOME `id` \"!\\^", "two\nlines *"] {
             let script = format!("printf '[%s]' {}", quote(word));

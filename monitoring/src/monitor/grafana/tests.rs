@@ -9,9 +9,9 @@ const OVERVIEW_PAGE: &str = "/api/dashboards/uid/paxos-cluster";
 const DETAILS_PAGE: &str = "/api/dashboards/uid/paxos-details";
 const HEALTH_PAGE: &str = "/api/datasources/uid/paxos-prometheus/health";
 
-fn settings() -> ProgramSettings {
+fn settings() -> ComponentSettings {
     let [prometheus, grafana] = [19_090, 13_000].map(|port| ([127, 0, 0, 1], port).into());
-    ProgramSettings { prometheus, grafana, scrape_interval: Duration::from_secs(1) }
+    ComponentSettings { prometheus, grafana, scrape_interval: Duration::from_secs(1) }
 }
 
 /// Runs the check against a server that returns this response for `page`, and responds like a

@@ -26,7 +26,7 @@ const MARGINS_PER_SILENCE: u64 = 15;
 const SLOW_SECONDS_MIN: u32 = 5;
 /// If a node reaches either of these amounts in one second, its own load may be what is slowing it
 /// down.
-const BUSY: Work = Work { processor_us: 200_000, network_bytes: 1 << 20 };
+const BUSY: Work = Work { cpu_us: 200_000, network_bytes: 1 << 20 };
 /// How long a replaced leader keeps being evaluated, because an election may replace a slow leader
 /// before it is detected as slow.
 const JUDGED_US: u64 = 10 * SECOND_US;
@@ -37,7 +37,7 @@ const RESIGNED_US: u64 = 3_600 * SECOND_US;
 /// The resources that a node's entire process has used.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Work {
-    pub processor_us: u64,
+    pub cpu_us: u64,
     /// Bytes sent to and received from all peers and clients.
     pub network_bytes: u64,
 }
@@ -79,7 +79,7 @@ impl Slowness {
 
     fn is_busy(&self) -> bool {
         let (now, before) = (self.work, self.work_before);
-        now.processor_us >= before.processor_us + BUSY.processor_us
+        now.cpu_us >= before.cpu_us + BUSY.cpu_us
             || now.network_bytes >= before.network_bytes + BUSY.network_bytes
     }
 }

@@ -277,8 +277,8 @@ impl Stage {
             "lossy" => drop(self.loss_percent.insert(node(1), number(words[2], ""))),
             "starve" => drop(self.starved_percent.insert(node(1), number(words[2], ""))),
             "work" => {
-                let [processor_us, network_bytes] = [2, 3].map(|at| number(words[at], ""));
-                self.work_per_ms.insert(node(1), Work { processor_us, network_bytes });
+                let [cpu_us, network_bytes] = [2, 3].map(|at| number(words[at], ""));
+                self.work_per_ms.insert(node(1), Work { cpu_us, network_bytes });
             }
             "heal" => {
                 self.cut.clear();

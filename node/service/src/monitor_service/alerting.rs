@@ -110,7 +110,7 @@ impl Alerting {
                 };
             }
         }
-        if let Some(page) = read_local(self.settings.programs.prometheus, "/metrics").await {
+        if let Some(page) = read_local(self.settings.components.prometheus, "/metrics").await {
             self.to_alertmanagers.update(deliveries::of_prometheus(&page));
         }
         status.failing.extend(self.to_receivers.failing().iter().cloned());

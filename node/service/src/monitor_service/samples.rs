@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::service::ProgramSettings;
+use api::service::ComponentSettings;
 use serde_json::Value;
 
 use super::read_local;
@@ -18,7 +18,7 @@ pub(super) struct Samples {
     pub(super) critical_alerts: BTreeSet<String>,
 }
 
-pub(super) async fn read(settings: &ProgramSettings) -> Option<Samples> {
+pub(super) async fn read(settings: &ComponentSettings) -> Option<Samples> {
     let age_max = (2 * settings.scrape_interval + Duration::from_secs(5)).as_secs();
     let current = |series: &str| format!("time() - timestamp({series}) < {age_max}");
     let (scraped, recorded) = (current("up"), current("cluster:up:sum"));
@@ -34,7 +34,7 @@ pub(super) async fn read(settings: &ProgramSettings) -> Option<Samples> {
 }
 
 /// Returns the values of `label` in the result.
-async fn query(settings: &ProgramSettings, query: &str, label: &str) -> Option<BTreeSet<String>> {
+async fn query(settings: &ComponentSettings, query: &str, label: &str) -> Option<BTreeSet<String>> {
     let encoded = String::from_iter(query.bytes().map(|byte| format!("%{byte:02X}")));
     let page = read_local(settings.prometheus, &format!("/api/v1/query?query={encoded}")).await?;
     let answer: Value = serde_json::from_str(&page).ok()?;

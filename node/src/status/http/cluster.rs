@@ -29,9 +29,9 @@ impl Pages {
         Ok(NodeStatus {
             memory_free_bytes: memory::left_bytes().unwrap_or(0),
             memory_total_bytes: memory::available_bytes().unwrap_or(0),
-            has_changed_program: crate::os::program::is_changed(),
+            has_changed_binary: crate::os::binary::is_changed(),
             backup: crate::status::backup_files::installed_report(),
-            needs_host_check: crate::os::program::needs_host_check(),
+            needs_host_check: crate::os::binary::needs_host_check(),
             events: self.history.lock().expect("lock is not poisoned").events(),
             ..self.latest_status.newest()?
         })

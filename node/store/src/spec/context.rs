@@ -44,7 +44,7 @@ pub struct ConnectionState {
     pub link_kind: Option<LinkKind>,
     /// The address of the client behind a gateway. Only the gateway vouches for it, so log output
     /// uses `address` instead.
-    pub program_address: Option<String>,
+    pub application_address: Option<String>,
     /// Whether the client is blocked on a key, as in `BLPOP`.
     pub is_blocked: bool,
     /// The number of subscriptions for each [`Topic`](crate::Topic).
@@ -146,18 +146,18 @@ impl ConnectionState {
 
     pub fn become_link(&mut self, kind: LinkKind) {
         self.link_kind = Some(kind);
-        self.program_address = kind.program_address(&self.address);
+        self.application_address = kind.client_address(&self.address);
     }
 
     /// Returns the `addr` field of `CLIENT LIST`.
     pub(crate) fn shown_address(&self) -> &str {
-        self.program_address.as_ref().unwrap_or(&self.address)
+        self.application_address.as_ref().unwrap_or(&self.address)
     }
 
     /// Returns the `laddr` field of `CLIENT LIST`. For a client behind a gateway, this is the
     /// gateway's end of the upstream connection.
     pub(crate) fn shown_local_address(&self) -> &str {
-        if self.program_address.is_some() { &self.address } else { &self.local_address }
+        if self.application_address.is_some() { &self.address } else { &self.local_address }
     }
 
     pub fn caller(&self) -> Caller<'_> {

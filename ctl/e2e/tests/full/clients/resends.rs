@@ -78,7 +78,7 @@ impl Relayed {
     }
 
     /// Runs a client that prints its library version, attempts the write once, and exits.
-    async fn check_program(&self, name: &str, mut command: Command) {
+    async fn check_client(&self, name: &str, mut command: Command) {
         command.args([self.relay.to_string(), KEY.to_owned()]);
         command.stdin(Stdio::null()).stderr(Stdio::inherit());
         let output = tokio::task::spawn_blocking(move || command.output()).await.unwrap().unwrap();
@@ -150,7 +150,7 @@ try:
 except (redis.RedisError, redis.exceptions.RedisClusterException):
     pass
 "#;
-    Relayed::start().await.check_program("redis-py", inline(python, "-c", text)).await;
+    Relayed::start().await.check_client("redis-py", inline(python, "-c", text)).await;
 }
 
 #[tokio::test]
@@ -170,7 +170,7 @@ cluster.connect()
   .then(() => process.exit(1), () => process.exit(0));
 "#;
     command.arg(text);
-    Relayed::start().await.check_program("node-redis", command).await;
+    Relayed::start().await.check_client("node-redis", command).await;
 }
 
 #[tokio::test]
@@ -188,7 +188,7 @@ begin
 rescue Redis::BaseError
 end
 "#;
-    Relayed::start().await.check_program("ruby-redis", inline("ruby", "-e", text)).await;
+    Relayed::start().await.check_client("ruby-redis", inline("ruby", "-e", text)).await;
 }
 
 #[tokio::test]
@@ -197,7 +197,7 @@ async fn redis_cli_resends() {
         return;
     }
     let text = r#"redis-cli --version | cut -d ' ' -f 2; redis-cli -c -u "redis://$0" INCR "$1" >&2; true"#;
-    Relayed::start().await.check_program("redis-cli", inline("sh", "-c", text)).await;
+    Relayed::start().await.check_client("redis-cli", inline("sh", "-c", text)).await;
 }
 
 #[tokio::test]

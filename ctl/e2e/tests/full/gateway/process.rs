@@ -27,10 +27,10 @@ impl Gateway {
     /// `limits` are `prlimit` options. The process runs without an inventory or `HOME`, in a
     /// read-only working directory.
     pub(crate) fn start_with(limits: &[&str], arguments: &str) -> Gateway {
-        Gateway::start_program(paxosctl_binary(), limits, arguments)
+        Gateway::start_binary(paxosctl_binary(), limits, arguments)
     }
 
-    pub(crate) fn start_program(paxosctl: &str, limits: &[&str], arguments: &str) -> Gateway {
+    pub(crate) fn start_binary(paxosctl: &str, limits: &[&str], arguments: &str) -> Gateway {
         let log_file = NamedTempFile::new().unwrap();
         let mut command = Command::new("prlimit");
         command.args(limits).args([paxosctl, "gateway", "--http=127.0.0.1:0"]);

@@ -29,7 +29,7 @@ impl Operator for Script<'_> {
         false
     }
 
-    fn has_stopped_programs(&self) -> Option<bool> {
+    fn has_stopped_applications(&self) -> Option<bool> {
         self.0("stop");
         Some(true)
     }
@@ -168,7 +168,7 @@ async fn expiry_and_other_databases_are_no_writes() {
 }
 
 #[tokio::test]
-async fn program_that_still_runs_is_noticed_and_its_write_arrives() {
+async fn application_that_is_still_running_is_detected_and_its_write_is_copied() {
     let Some(pair) = Pair::of("redis-8.8") else { return };
     for (key, write) in [
         ("new", "SET new 1"),
@@ -231,7 +231,7 @@ async fn keys_outside_the_move_stay_as_they_are() {
 }
 
 #[tokio::test]
-async fn missing_key_that_a_program_creates_meanwhile_is_not_replaced() {
+async fn missing_key_created_concurrently_by_an_application_is_not_replaced() {
     let Some(mut pair) = Pair::start() else { return };
     pair.plan.existing = Existing::Keep;
     pair.source.call("MSET a old b old");

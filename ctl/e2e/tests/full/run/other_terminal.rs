@@ -42,10 +42,10 @@ impl Terminal<'_> {
     /// `talk` is what `run` printed at startup.
     pub(super) fn uses_the_cluster(&self, talk: &str) {
         let [n1, n2, n3] = [0, 10, 20].map(|offset| self.port + offset);
-        let program = paxosctl_binary();
+        let binary = paxosctl_binary();
         let places = format!("gateway: 127.0.0.1:{}\nnodes: ports {n1}, {n2}, {n3}\n", n1 + 3);
         assert!(talk.contains(&places), "{talk}");
-        assert!(talk.contains(&format!("`{program} call SET greeting hello`")), "{talk}");
+        assert!(talk.contains(&format!("`{binary} call SET greeting hello`")), "{talk}");
         self.ctl("status --wait healthy -o wide").expect(0).says("3 voters, 2 needed");
         self.ctl("call SET greeting hello").expect(0);
         let said = self.ctl("call GET greeting").expect(0);

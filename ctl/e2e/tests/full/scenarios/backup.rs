@@ -89,8 +89,10 @@ fn refused_recover_leaves_the_last_node_running(site: &Site, inventory: &Path) {
         recover().expect(2).says("--accept-data-loss");
         return;
     }
-    let listen = |program: &str| {
-        site.lab.output("n1", &format!("setsid {program} >/dev/null 2>&1 </dev/null &")).unwrap();
+    let listen = |command_line: &str| {
+        site.lab
+            .output("n1", &format!("setsid {command_line} >/dev/null 2>&1 </dev/null &"))
+            .unwrap();
         eventually("the process is listening", || {
             let connect = "bash -c 'exec 3<>/dev/tcp/127.0.0.1/7381'";
             site.lab.run("n1", connect).unwrap().status.success().then_some(())

@@ -68,11 +68,11 @@ fn all_installed_servers_are_measured_in_turns() {
     let output = bench(&path(), dir.path(), "1 client", &more);
     let (report, said) = (json(&output), String::from_utf8_lossy(&output.stderr).into_owned());
     let redis = Some("redis-server");
-    for (server, program) in
+    for (server, binary) in
         [("paxos", None), ("redis-replicated", redis), ("etcd", Some("etcd")), ("redis", redis)]
     {
-        let installed = program.is_none_or(|program| {
-            Command::new(program).arg("--version").output().is_ok_and(|o| o.status.success())
+        let installed = binary.is_none_or(|binary| {
+            Command::new(binary).arg("--version").output().is_ok_and(|o| o.status.success())
         });
         let Some(numbers) = row(&report["comparison"], "1 client", server) else {
             assert!(!installed && said.contains(&format!("skipped {server}: ")), "{said}");

@@ -25,16 +25,16 @@ impl Cluster {
         let releases = Releases::of(Site::new(purpose, count)?);
         releases.site.ctl(&releases.inventory, &["up"]).expect(0);
         let good = releases.site.running_release("n1").unwrap();
-        let mut program = fs::read(&releases.binary).unwrap();
+        let mut binary = fs::read(&releases.binary).unwrap();
         let text = b"ERR no such key";
-        let places = (0..program.len())
-            .filter(|at| program[*at] == b'E' && program[*at..].starts_with(text));
+        let places =
+            (0..binary.len()).filter(|at| binary[*at] == b'E' && binary[*at..].starts_with(text));
         let places = Vec::from_iter(places);
         assert!(!places.is_empty(), "the binary does not contain the error message");
         for at in places {
-            program[at + 4] = b'N';
+            binary[at + 4] = b'N';
         }
-        fs::write(&releases.binary, program).unwrap();
+        fs::write(&releases.binary, binary).unwrap();
         Some(Cluster { releases, hosts: &["n1", "n2", "n3"][..count], good })
     }
 

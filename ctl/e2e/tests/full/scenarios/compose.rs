@@ -121,8 +121,8 @@ fn page(address: &str) -> Option<serde_json::Value> {
 
 /// Returns the reason why this machine cannot run containers, or `None` if it can.
 fn missing() -> Option<&'static str> {
-    let answers = |program: &str, args: &[&str]| {
-        Command::new(program).args(args).output().is_ok_and(|output| output.status.success())
+    let answers = |binary: &str, args: &[&str]| {
+        Command::new(binary).args(args).output().is_ok_and(|output| output.status.success())
     };
     if !answers("docker", &["info"]) {
         return Some("no Docker engine is running (Debian: apt-get install docker.io)");

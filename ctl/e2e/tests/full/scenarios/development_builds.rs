@@ -1,7 +1,7 @@
 //! Tests that a debug build of `paxos-node` or `paxos-host` can be installed only on this machine
 //! and its labs.
 
-use e2e::binaries::{node_that_can_break_rules, static_programs};
+use e2e::binaries::{node_that_can_break_rules, static_binary_dir};
 
 use crate::lab_site::{Said, Site};
 
@@ -25,7 +25,7 @@ fn debug_node_is_rejected_for_another_machine_before_any_change() {
     site.ctl(&inventory, &["up", "--dry-run", "-n", "n1,n3"]).never_says(defect);
 
     // A debug `paxosctl` would install its own `paxos-host` alongside a release node.
-    let binary = format!("[cluster]\nbinary = {:?}", static_programs().join("paxos-node"));
+    let binary = format!("[cluster]\nbinary = {:?}", static_binary_dir().join("paxos-node"));
     std::fs::write(&inventory, text.replace("[cluster]", &binary)).unwrap();
     let debug = node_that_can_break_rules().with_file_name("paxosctl");
     let mut debug = site.command_of(debug.to_str().unwrap(), &inventory, &["up", "--yes"]);

@@ -12,7 +12,7 @@ use e2e::binaries::{host_binary, paxosctl_binary};
 use test_support::wait::blocking::eventually;
 
 /// A shell script that appends a byte to the node binary of the only release on a host.
-const CHANGE_PROGRAM: &str =
+const MODIFY_BINARY: &str =
     "cd /opt/paxos/releases/* && cp -p paxos-node new && echo >> new && mv new paxos-node";
 /// The directory of the `/status` responses that `posing_node.c` serves.
 const POSE: &str = "/tmp/pose";
@@ -25,10 +25,10 @@ fn attacker_on_a_host_cannot_harm_the_machine_of_the_operator() {
     site.ctl(inventory, &["up"]).expect(0);
     control_characters_are_escaped(&site);
     host_suggests_no_command(&site);
-    changed_program_is_replaced(&site);
-    hidden_program_is_replaced(&site);
-    wrapped_program_is_replaced(&site);
-    silent_program_is_named(&site);
+    modified_binary_is_replaced(&site);
+    hidden_binary_is_replaced(&site);
+    wrapped_binary_is_replaced(&site);
+    unresponsive_binary_is_reported(&site);
     json_of_a_long_answer_takes_little_memory(&site);
 
     // From now on, every command on the host first produces endless output.
@@ -55,16 +55,16 @@ fn forged_removal_page(site: &Site, host: &str, removed_id: u32) -> serde_json::
 
 /// Makes the stopped host run `posing_node.c` as its release, reporting `page` as its status.
 fn pose_as_node(site: &Site, host: &str, page: &serde_json::Value) {
-    let (disk, program) = (site.disk(host), site.path("posing_node"));
+    let (disk, binary) = (site.disk(host), site.path("posing_node"));
     let source =
         concat!(env!("CARGO_MANIFEST_DIR"), "/tests/full/scenarios/hostile_hosts/posing_node.c");
     let mut compiler = Command::new("cc");
-    compiler.args([&format!("-DFOLDER=\"{POSE}\""), source, "-o"]).arg(&program);
+    compiler.args([&format!("-DFOLDER=\"{POSE}\""), source, "-o"]).arg(&binary);
     Said::of(compiler.output().unwrap()).expect(0);
-    let digest = deploy::digest::of_file(&program).unwrap();
+    let digest = deploy::digest::of_file(&binary).unwrap();
     let (name, directory) = (deploy::digest::name(&digest), disk.join("opt/paxos"));
     fs::create_dir(directory.join("releases").join(name)).unwrap();
-    fs::copy(program, directory.join(deploy::layout::release(name))).unwrap();
+    fs::copy(binary, directory.join(deploy::layout::release(name))).unwrap();
     // Removing the member deleted this binary.
     fs::copy(host_binary(), directory.join("paxos-host")).unwrap();
     let path = directory.join("state.json");
@@ -90,7 +90,7 @@ fn host_hides_no_warning_about_another_host() {
     let Some(site) = Site::new("pretend", 2) else { return };
     let inventory = &site.open_inventory();
     site.ctl(inventory, &["up"]).expect(0);
-    site.lab.output("n1", CHANGE_PROGRAM).unwrap();
+    site.lab.output("n1", MODIFY_BINARY).unwrap();
     site.lab.kill_processes("n1", "paxos-node").unwrap();
     let forge = r#"cd /opt/paxos && tail -n 1 audit.ndjson |
         sed 's/"what":"[^"]*"/"what":"rollback"/; s/"result":"[^"]*"/"result":"running"/' >> audit.ndjson"#;
@@ -323,7 +323,7 @@ fn json_of_a_long_answer_takes_little_memory(site: &Site) {
 
 /// The attacker runs a modified binary, and either makes it unreadable or puts the installed file
 /// back.
-fn hidden_program_is_replaced(site: &Site) {
+fn hidden_binary_is_replaced(site: &Site) {
     let on = |script: &str| site.lab.output("n1", script).unwrap();
     let inventory = &site.open_inventory();
     for (mode, then) in [("111", ":"), ("755", "mv kept paxos-node")] {
@@ -344,7 +344,7 @@ fn hidden_program_is_replaced(site: &Site) {
 }
 
 /// The attacker replaces the binary with a script that runs a renamed copy from another directory.
-fn wrapped_program_is_replaced(site: &Site) {
+fn wrapped_binary_is_replaced(site: &Site) {
     let on = |script: &str| site.lab.output("n1", script).unwrap();
     let inventory = &site.open_inventory();
     on(r#"cd /opt/paxos/releases/* && cp -p paxos-node new && cp -p paxos-node /opt/paxos/copy &&
@@ -357,7 +357,7 @@ fn wrapped_program_is_replaced(site: &Site) {
     site.ctl(inventory, &HEALTHY).expect(0).never_says("n1 was modified");
 }
 
-fn changed_program_is_replaced(site: &Site) {
+fn modified_binary_is_replaced(site: &Site) {
     let on = |script: &str| site.lab.output("n1", script).unwrap();
     let inventory = &site.open_inventory();
     let status_warns = || site.ctl(inventory, &["status"]).stdout.contains("n1 was modified");
@@ -366,14 +366,14 @@ fn changed_program_is_replaced(site: &Site) {
             .expect(0)
             .says("the node binary on n1 was modified");
     };
-    let program = format!("/opt/paxos/releases/{}/paxos-node", site.running_release("n1").unwrap());
+    let binary = format!("/opt/paxos/releases/{}/paxos-node", site.running_release("n1").unwrap());
 
     // Reading a named pipe would block forever.
-    on(&format!("mv {program} /opt/kept; mkfifo -m 755 {program}"));
+    on(&format!("mv {binary} /opt/kept; mkfifo -m 755 {binary}"));
     plan_warns();
     assert!(status_warns());
     site.ctrl_c_at(inventory, &["status", "--watch"], "n1 was modified").says("n1 was modified");
-    on(&format!("mv /opt/kept {program}"));
+    on(&format!("mv /opt/kept {binary}"));
 
     for (file, part) in [("node-*.toml", "settings file"), ("paxos-host", "agent")] {
         on(&format!("cd /opt/paxos; cp -p {file} new; echo >> new; mv new {file}"));
@@ -382,13 +382,13 @@ fn changed_program_is_replaced(site: &Site) {
     }
 
     assert!(!status_warns());
-    on(CHANGE_PROGRAM);
+    on(MODIFY_BINARY);
     assert!(status_warns());
     plan_warns();
     site.ctl(inventory, &["restart"]).expect(7).says("the node binary was modified");
 
     // The host starts the modified binary after a crash.
-    let changed = on(&format!("sha256sum < {program} | cut -c1-12"));
+    let changed = on(&format!("sha256sum < {binary} | cut -c1-12"));
     let changed = changed.trim();
     site.crash_node("n1");
     eventually("the modified binary is running", || {
@@ -407,7 +407,7 @@ fn changed_program_is_replaced(site: &Site) {
 
     // The node is down, and its modified binary cannot read the data directory.
     site.ctl(inventory, &["stop", "-n", "n1", "--yes"]).expect(0);
-    on(&format!("cat /bin/false > {program}"));
+    on(&format!("cat /bin/false > {binary}"));
     assert!(status_warns());
     site.ctl(inventory, &["up", "--yes", "--allow=undo-stop"])
         .expect(0)
@@ -416,7 +416,7 @@ fn changed_program_is_replaced(site: &Site) {
 }
 
 /// The modified binary runs, but it is not a node and cannot read the data directory.
-fn silent_program_is_named(site: &Site) {
+fn unresponsive_binary_is_reported(site: &Site) {
     let on = |script: &str| site.lab.output("n1", script).unwrap();
     let inventory = &site.open_inventory();
     on(

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use crate::lab_site::Said;
 use crate::make_target::{checkout, free_base_port};
-use e2e::binaries::programs;
+use e2e::binaries::binary_dir;
 
 const USER: u32 = 54_323;
 const INVENTORY: &str = ".run/ssh/inventory.toml";
@@ -28,7 +28,7 @@ impl Newcomer {
         let directory = tempfile::tempdir().unwrap();
         let mut copy = Command::new("sh");
         copy.args(["-ec", include_str!("loopback/copy.sh"), "sh"]).current_dir(checkout());
-        copy.arg(directory.path()).arg(programs()).arg(uid.to_string());
+        copy.arg(directory.path()).arg(binary_dir()).arg(uid.to_string());
         Said::of(copy.output().unwrap()).expect(0);
         Some(Newcomer { directory, uid, port: free_base_port(), has_prometheus: false })
     }

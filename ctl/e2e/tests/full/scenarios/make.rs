@@ -7,7 +7,7 @@ use std::process::Command;
 use crate::lab_site::Said;
 use crate::make_target::{checkout, documented, documented_xtask, free_base_port, make};
 use crate::skipped;
-use e2e::binaries::{node_binary, paxosctl_binary, programs, static_programs};
+use e2e::binaries::{binary_dir, node_binary, paxosctl_binary, static_binary_dir};
 use e2e::local_cluster::PATIENT;
 use lab::{Lab, LabSettings};
 use test_support::wait::blocking::eventually;
@@ -32,9 +32,9 @@ fn own_port() -> (String, Leftovers) {
 
 #[test]
 #[ignore = "needs the release build"]
-fn programs_are_static_and_help_lists_the_targets() {
-    for program in ["paxos-node", "paxos-host", "paxosctl"] {
-        deploy::artifacts::portable::check(&static_programs().join(program)).unwrap();
+fn binaries_are_static_and_help_lists_the_targets() {
+    for binary in ["paxos-node", "paxos-host", "paxosctl"] {
+        deploy::artifacts::portable::check(&static_binary_dir().join(binary)).unwrap();
     }
     let help = documented("make help", &[]).expect(0);
     for target in
@@ -146,7 +146,7 @@ fn lab_commands_create_and_remove_a_cluster() {
 
 /// Runs `make ssh_down` in a terminal, and types `answer`.
 fn in_terminal(hosts: &str, answer: &str) -> Said {
-    let make = format!("make -o compile ssh_down {hosts} BIN={}", programs().display());
+    let make = format!("make -o compile ssh_down {hosts} BIN={}", binary_dir().display());
     let mut shell = Command::new("sh");
     shell.args(["-c", &format!("echo {answer} | script -qec '{make}' /dev/null")]);
     Said::of(shell.current_dir(checkout()).output().unwrap())

@@ -12,14 +12,14 @@ use std::process::{Command, Stdio};
 use crate::lab_site::{HEALTHY, Said, Site};
 use crate::make_target::{checkout, free_base_port, shown};
 use crate::skipped;
-use e2e::binaries::{node_that_can_break_rules, static_programs};
+use e2e::binaries::{node_that_can_break_rules, static_binary_dir};
 use emulation::Emulation;
 
 /// Copies the binaries under test to `programs/ARCH` in `directory`. Returns the other
 /// architecture, if there are binaries for it.
-fn copy_programs(directory: &Path) -> Option<String> {
+fn copy_binaries(directory: &Path) -> Option<String> {
     let to = format!("{}/programs", directory.display());
-    let own = static_programs().display().to_string();
+    let own = static_binary_dir().display().to_string();
     sh(&match std::env::var("PAXOS_DIST_BIN") {
         Ok(all) => format!("cp -r {all} {to}"),
         Err(_) => format!("cd {own} && install -D -t {to}/{ARCH} paxosctl paxos-host paxos-node"),
@@ -27,7 +27,7 @@ fn copy_programs(directory: &Path) -> Option<String> {
     sh(&format!("ls {to}")).lines().find(|arch| *arch != ARCH).map(str::to_owned)
 }
 
-/// Packs the result of [`copy_programs`] into `folder/dist`.
+/// Packs the result of [`copy_binaries`] into `folder/dist`.
 fn pack(directory: &Path) -> Said {
     let at = directory.display();
     crate::dev_tools::xtask(&[
@@ -62,7 +62,7 @@ fn check(run: &str) {
 fn each_package_works_in_an_empty_environment() {
     let directory = tempfile::tempdir().unwrap();
     let at = directory.path().display();
-    let other = copy_programs(directory.path());
+    let other = copy_binaries(directory.path());
     pack(directory.path()).expect(0);
     sh(&format!("cd {at}/dist && sha256sum --check --strict SHA256SUMS"));
     let alone = format!("cd {at} && env -i HOME={at}");
@@ -113,8 +113,8 @@ fn each_package_works_in_an_empty_environment() {
     let inside_root = inside(&root);
     sh(&format!("tar -xzf {at}/dist/paxosctl-*-{ARCH}.tar.gz -C {root}"));
     has_notices("tarball/paxosctl-*/NOTICES.txt");
-    let program = sh(&format!("cd {root} && echo paxosctl-*/paxosctl"));
-    assert_eq!(sh(&format!("{inside_root} /{} --version", program.trim())), version);
+    let binary = sh(&format!("cd {root} && echo paxosctl-*/paxosctl"));
+    assert_eq!(sh(&format!("{inside_root} /{} --version", binary.trim())), version);
 
     let root = format!("{at}/debian");
     let inside_root = inside(&root);
@@ -136,7 +136,7 @@ fn development_builds_are_not_packed() {
         ("paxosctl", dynamic, "is not statically linked"),
     ] {
         let directory = tempfile::tempdir().unwrap();
-        copy_programs(directory.path());
+        copy_binaries(directory.path());
         fs::copy(binary, directory.path().join("programs").join(ARCH).join(name)).unwrap();
         pack(directory.path()).expect(2).says(&format!("{name} {defect}"));
         assert!(!directory.path().join("dist").exists());
@@ -168,7 +168,7 @@ fn shipped_crate_without_a_notice_is_an_error() {
 fn release_has_one_name_on_all_hosts_through_join_update_and_rollback() {
     let Some(site) = Site::new("packed", 3) else { return };
     let at = site.directory.path().display();
-    let other = copy_programs(site.directory.path());
+    let other = copy_binaries(site.directory.path());
     let emulate = |arch| Emulation::start(&site, "n3", arch, &site.path("programs").join(arch));
     let _emulation = other.as_deref().map(emulate);
     let inventory = site.open_inventory();

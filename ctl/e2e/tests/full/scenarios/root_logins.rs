@@ -94,7 +94,7 @@ fn account_of_a_node_gets_no_root_rights_from_an_operator_who_logs_in_as_root() 
 /// root.
 #[test]
 #[ignore = "needs root"]
-fn root_runs_no_program_of_a_plain_login() {
+fn root_never_runs_binaries_of_an_unprivileged_login() {
     let Some(site) = Site::new("planted", 1) else { return };
     let (of_ops, of_root) = (&inventory_of(&site, "ops"), &site.open_inventory());
     site.lab.output("n1", VICTIM).unwrap();

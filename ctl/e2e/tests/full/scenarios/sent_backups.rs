@@ -48,9 +48,9 @@ struct Operator<'a> {
 
 impl<'a> Operator<'a> {
     fn new(site: &'a Site, variables: &str) -> Option<Operator<'a>> {
-        for program in ["restic", "prometheus", "prometheus-alertmanager"] {
-            if Command::new(program).arg("--help").output().is_err() {
-                skipped(&format!("{program} is not installed (Debian: {program})"));
+        for binary in ["restic", "prometheus", "prometheus-alertmanager"] {
+            if Command::new(binary).arg("--help").output().is_err() {
+                skipped(&format!("{binary} is not installed (Debian: {binary})"));
                 return None;
             }
         }
@@ -66,11 +66,11 @@ impl<'a> Operator<'a> {
     }
 
     fn shell(&self, line: &str) -> Command {
-        let programs = Path::new(paxosctl_binary()).parent().unwrap().display();
+        let binaries = Path::new(paxosctl_binary()).parent().unwrap().display();
         let mut command = Command::new("sh");
         command.args(["-ec", line]).current_dir(&self.site.directory).stdin(Stdio::null());
         command.env("HOME", self.site.directory.path()).env("PAXOS_INVENTORY", &self.inventory);
-        command.env("PATH", format!("{programs}:{}", std::env::var("PATH").unwrap()));
+        command.env("PATH", format!("{binaries}:{}", std::env::var("PATH").unwrap()));
         command
     }
 

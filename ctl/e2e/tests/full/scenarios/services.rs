@@ -100,8 +100,8 @@ fn whole_system_runs(system: &System) {
     assert!(system.socket_answers("n4"));
 
     system.ctl("stop --all --yes").expect(0);
-    for (host, program) in [("n1", "paxos-node"), ("n4", "paxos-node"), ("n5", "prometheus")] {
-        assert!(site.lab.processes(host, program).unwrap().is_empty(), "{program} on {host}");
+    for (host, binary) in [("n1", "paxos-node"), ("n4", "paxos-node"), ("n5", "prometheus")] {
+        assert!(site.lab.processes(host, binary).unwrap().is_empty(), "{binary} on {host}");
     }
 }
 
@@ -110,8 +110,8 @@ fn whole_system_runs(system: &System) {
 const GRAFANA_PLUGIN: &str = "/var/lib/grafana/plugins-bundled/prometheus/plugin.json";
 
 fn install_grafana(system: &System, host: &str) {
-    let program = system.site().disk(host).join("opt/grafana");
-    fs::write(program, include_str!("services/grafana")).unwrap();
+    let binary = system.site().disk(host).join("opt/grafana");
+    fs::write(binary, include_str!("services/grafana")).unwrap();
     system.sh(
         host,
         "mount -t tmpfs -o mode=755 none /usr/local/bin && install /opt/grafana /usr/local/bin",

@@ -15,8 +15,8 @@ const MEMORY_BYTES: u64 = 64 << 20;
 /// Moves the agent and the node into the cgroup. The node has already computed its limits, so it
 /// accepts more data than it can hold.
 fn take_memory_away(site: &Site, host: &str, group: &Group) {
-    for program in ["paxos-host", "paxos-node"] {
-        for pid in site.lab.processes(host, program).unwrap() {
+    for binary in ["paxos-host", "paxos-node"] {
+        for pid in site.lab.processes(host, binary).unwrap() {
             // A `paxos-host` process from the last command may be exiting right now.
             let _ = fs::write(group.processes(), pid.to_string());
         }

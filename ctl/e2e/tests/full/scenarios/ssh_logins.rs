@@ -301,11 +301,11 @@ fn usual_ssh_setup_of_an_operator_works() {
     keys_of_the_operator_reach_a_colleague(&site, inventory);
     proxy_command_has_the_terminal_and_its_memory(&site, inventory);
 
-    let programs = site.path("only-ssh");
-    fs::create_dir(&programs).unwrap();
-    std::os::unix::fs::symlink("/usr/bin/ssh", programs.join("ssh")).unwrap();
+    let binaries = site.path("only-ssh");
+    fs::create_dir(&binaries).unwrap();
+    std::os::unix::fs::symlink("/usr/bin/ssh", binaries.join("ssh")).unwrap();
     let mut exec = site.command(inventory, &["exec", "true"]);
-    Said::of(exec.env("PATH", programs).output().unwrap()).expect(0);
+    Said::of(exec.env("PATH", binaries).output().unwrap()).expect(0);
 }
 
 fn keys_of_the_operator_reach_a_colleague(site: &Site, inventory: &Path) {

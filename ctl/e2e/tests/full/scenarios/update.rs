@@ -105,10 +105,10 @@ fn restore_does_not_finish_an_update() {
 fn kept_run_follows_each_release_but_skips_none() {
     let directory = tempfile::tempdir().unwrap();
     let port = free_base_port();
-    let run = |program: &Path| {
+    let run = |binary: &Path| {
         let mut command = Command::new(paxosctl_binary());
         command.args("run --keep --servers 1 --clients 0 --duration 1s --base-port".split(' '));
-        command.arg(port.to_string()).arg("--binary").arg(program).current_dir(&directory);
+        command.arg(port.to_string()).arg("--binary").arg(binary).current_dir(&directory);
         Said::of(command.output().unwrap())
     };
     let data = || {

@@ -210,8 +210,8 @@ impl Cluster {
         self.releases.site.lab.output("n2", "install -d -o paxos /var/lib/paxos-data").unwrap();
         for step in steps {
             // The command must contain `-i`, because the inventory is not in this directory.
-            let program = paxosctl_binary();
-            let line = step.replacen("paxosctl", &format!("{program} --yes"), 1);
+            let binary = paxosctl_binary();
+            let line = step.replacen("paxosctl", &format!("{binary} --yes"), 1);
             let line = line.replace("OLD/", "/var/lib/paxos/");
             Said::of(Command::new("sh").args(["-c", &line]).output().unwrap()).expect(0);
         }

@@ -47,19 +47,19 @@ impl Cluster {
             .await
             .unwrap();
         let setup = render::setup(&inventory, &n1.host);
-        let program = digest::of_file(&host_binary()).unwrap();
+        let binary = digest::of_file(&host_binary()).unwrap();
         let deploy = async |name: &str| {
             let text = format!("data_dir = {:?}\n[behaviour]\n# {name}\n", path("n1-data"));
             let settings = digest::name(&digest::of_bytes(text.as_bytes())).to_owned();
             n1.session.ask("write", WriteSettings(text)).await.unwrap();
-            let [release, watcher] = [&release, &program].map(|it| digest::name(it).to_owned());
+            let [release, watcher] = [&release, &binary].map(|it| digest::name(it).to_owned());
             Deployment { release, settings, watcher, setup: setup.name() }
         };
         let (old, new) = (deploy("old").await, deploy("new").await);
 
         // The `SetUp` request could modify a crontab on this machine, so install the agent by hand.
         fs::copy(host_binary(), path("n1/paxos-host")).unwrap();
-        let installation = json!({ "setup": setup, "unit": "", "program": program });
+        let installation = json!({ "setup": setup, "unit": "", "program": binary });
         let stored = path("n1").join(layout::watcher(&new.watcher));
         fs::create_dir_all(stored.parent().unwrap()).unwrap();
         fs::copy(host_binary(), stored).unwrap();

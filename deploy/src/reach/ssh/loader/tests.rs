@@ -64,7 +64,7 @@ impl Host {
         let destination = Destination {
             deploy_dir: home.path().join("it's $HOME"),
             data_dir: home.path().join("data"),
-            binary: hosts::Binary::File(program()),
+            binary: hosts::Binary::File(binary()),
             // In a user namespace no directory is owned by root, so `Rights::Owner` would be
             // rejected.
             rights: Rights::Login,
@@ -121,13 +121,13 @@ impl Login {
     }
 
     /// Returns a response that contains the path and arguments of the running `paxos-host`.
-    async fn program(&mut self) -> String {
+    async fn binary(&mut self) -> String {
         self.exec("readlink /proc/$PPID/exe; cat /proc/$PPID/cmdline").await
     }
 }
 
 /// Returns the path of an up-to-date `paxos-host`.
-fn program() -> PathBuf {
+fn binary() -> PathBuf {
     static DIR: LazyLock<PathBuf> = LazyLock::new(|| test_support::cargo::build(&["paxos-host"]));
     DIR.join("paxos-host")
 }
@@ -149,7 +149,7 @@ async fn log_in_after(host: &Host, mounts: &str) -> Option<Result<Login>> {
 
 #[tokio::test]
 #[ignore = "needs sudo and other shells"]
-async fn program_starts_under_every_login_shell_and_profile() {
+async fn binary_starts_under_every_login_shell_and_profile() {
     assert!(!login_command(MARK).contains(['!', '\\', '\n', '`']));
     let host = Host::new();
     host.write(".bashrc", PROFILE.as_bytes());
@@ -158,7 +158,7 @@ async fn program_starts_under_every_login_shell_and_profile() {
         let shell = Vec::from_iter(shell.split(' '));
         if works(&[&shell[..], &["-c", "true"]].concat()) {
             let login = host.log_in(&shell).await;
-            let said = login.unwrap_or_else(|error| panic!("{shell:?}: {error}")).program().await;
+            let said = login.unwrap_or_else(|error| panic!("{shell:?}: {error}")).binary().await;
             assert!(said.contains("(deleted)") && said.contains("it's $HOME"), "{shell:?}: {said}");
         }
     }
@@ -176,7 +176,7 @@ async fn login_that_runs_no_command_is_explained() {
 
 #[tokio::test]
 #[ignore = "needs sudo and other shells"]
-async fn program_starts_with_the_tools_of_busybox() {
+async fn binary_starts_with_busybox_tools() {
     let Some(busybox) = ["/bin/busybox", "/usr/bin/busybox"].into_iter().find(|it| works(&[it]))
     else {
         return;
@@ -186,15 +186,15 @@ async fn program_starts_with_the_tools_of_busybox() {
         symlink(busybox, host.path("bin").join(tool)).unwrap();
     }
     let runs_from = async |place: &str| {
-        assert!(host.log_in(&["sh"]).await.unwrap().program().await.contains(place));
+        assert!(host.log_in(&["sh"]).await.unwrap().binary().await.contains(place));
         if let Some(login) = log_in_after(&host, &format!("mount --bind {busybox} /bin/sh")).await {
-            assert!(login.unwrap().program().await.contains(place));
+            assert!(login.unwrap().binary().await.contains(place));
         }
     };
     runs_from("(deleted)").await;
     let directory = &host.destination.deploy_dir;
     fs::create_dir_all(directory).unwrap();
-    assert!(works(&["cp", program().to_str().unwrap(), directory.to_str().unwrap()]));
+    assert!(works(&["cp", binary().to_str().unwrap(), directory.to_str().unwrap()]));
     runs_from("$HOME/paxos-host").await;
 }
 
@@ -206,7 +206,7 @@ async fn full_and_noexec_temporary_directories_are_skipped() {
     let mounts = format!("{two} && mount -t tmpfs none /dev/shm");
     let Some(login) = log_in_after(&host, &mounts).await else { return };
     let mut login = login.unwrap();
-    assert!(login.program().await.contains("/dev/shm/paxos-host."));
+    assert!(login.binary().await.contains("/dev/shm/paxos-host."));
     assert!(login.exec("find /tmp /var/tmp /dev/shm -type f").await.contains(r#""stdout":"""#));
 
     let mounts = format!("{two} && mount -t tmpfs -o size=4k none /dev/shm && HOME=/tmp");
@@ -220,11 +220,11 @@ async fn installed_copy_runs_only_if_it_is_unchanged() {
     let host = Host::new();
     let directory = &host.destination.deploy_dir;
     fs::create_dir(directory).unwrap();
-    assert!(works(&["cp", program().to_str().unwrap(), directory.to_str().unwrap()]));
-    assert!(host.log_in(&["sh"]).await.unwrap().program().await.contains("$HOME/paxos-host"));
+    assert!(works(&["cp", binary().to_str().unwrap(), directory.to_str().unwrap()]));
+    assert!(host.log_in(&["sh"]).await.unwrap().binary().await.contains("$HOME/paxos-host"));
     fs::remove_file(directory.join("paxos-host")).unwrap();
     host.write("it's $HOME/paxos-host", b"#!/bin/sh\ntouch $HOME/has-run\n");
-    assert!(host.log_in(&["sh"]).await.unwrap().program().await.contains("(deleted)"));
+    assert!(host.log_in(&["sh"]).await.unwrap().binary().await.contains("(deleted)"));
     assert!(!host.path("has-run").exists());
 }
 
@@ -271,7 +271,7 @@ async fn sudo_is_used_only_if_the_login_needs_it_or_the_inventory_says_so() {
         if owns_dirs {
             host.destination.deploy_dir = host.path("deploy");
         }
-        assert!(host.log_in(&["sh"]).await.unwrap().program().await.contains("serve"));
+        assert!(host.log_in(&["sh"]).await.unwrap().binary().await.contains("serve"));
         assert_eq!(host.path("sudo.log").exists(), is_used, "{owns_dirs} {sudo:?}");
     }
 }
@@ -284,7 +284,7 @@ async fn sudo_gets_the_password_once_and_its_refusal_is_explained() {
     host.write("password", b"it's $ecret");
     assert!(refusal().await.contains("none was entered on a terminal"));
     sudo::ask_with(|_| Some("it's $ecret".to_owned()));
-    assert!(!host.log_in(&["sh"]).await.unwrap().program().await.contains("ecret"));
+    assert!(!host.log_in(&["sh"]).await.unwrap().binary().await.contains("ecret"));
     host.write("forbidden", b"");
     assert!(refusal().await.contains("not in the sudoers file"));
     host.write("password", b"another");

@@ -63,7 +63,7 @@ impl Stage {
         for (id, rate) in self.work_per_ms.clone() {
             let process = self.cluster().node(id).process.as_mut().expect("a running node");
             process.replica.set_work(Work {
-                processor_us: rate.processor_us * now_ms,
+                cpu_us: rate.cpu_us * now_ms,
                 network_bytes: rate.network_bytes * now_ms,
             });
         }

@@ -33,7 +33,7 @@ impl Fleet {
     }
 
     fn slow_down(&self, node: u32) -> Evidence {
-        let said = self.program(node, &format!("admin chaos disk {SLOWER_MS} {SECONDS}"));
+        let said = self.run_cli(node, &format!("admin chaos disk {SLOWER_MS} {SECONDS}"));
         let hangs = |status: &NodeStatus| {
             let reason = status.can_accept_reason.as_deref();
             reason.is_some_and(|reason| reason.contains("an fsync has taken"))
@@ -48,7 +48,7 @@ impl Fleet {
     /// Shifts the wall clock of a node by a year, forward or backward.
     pub(crate) fn shift_clock(&mut self, node: u32) -> Evidence {
         let off_ms = if self.rng.random_bool(0.5) { YEAR_MS } else { -YEAR_MS };
-        let said = self.program(node, &format!("admin chaos clock {off_ms} {SECONDS}"));
+        let said = self.run_cli(node, &format!("admin chaos clock {off_ms} {SECONDS}"));
         let here = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is later than 1970");
         let is_off = |status: &NodeStatus| {
             (status.time_ms as i64 - here.as_millis() as i64 - off_ms).abs() < YEAR_MS / 2
@@ -61,7 +61,7 @@ impl Fleet {
     pub(crate) fn heal(&self, node: u32) -> Evidence {
         // The command fails only if the node just restarted, in which case there is no fault to
         // clear.
-        let _ = self.program(node, "admin chaos heal");
+        let _ = self.run_cli(node, "admin chaos heal");
         let healed = within(SOON, || {
             self.statuses().get(&node).filter(|s| s.chaos.is_empty() && s.can_accept).map(drop)
         });

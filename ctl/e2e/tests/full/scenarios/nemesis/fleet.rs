@@ -88,12 +88,12 @@ impl Fleet {
         let all = BTreeMap::new();
         let (placed, running, paused) = Default::default();
         let mut fleet = Fleet { site, runtime, rng, uuid, all, placed, running, paused };
-        let program =
+        let run_cli =
             std::env::var_os("NEMESIS_NODE").map_or_else(node_that_can_break_rules, PathBuf::from);
         for host in fleet.site.lab.host_names() {
             let place = fleet.opt(&host).join("paxos-node");
-            if std::fs::hard_link(&program, &place).is_err() {
-                std::fs::copy(&program, &place).expect("copy the node binary to the host");
+            if std::fs::hard_link(&run_cli, &place).is_err() {
+                std::fs::copy(&run_cli, &place).expect("copy the node binary to the host");
             }
             let mount =
                 format!("mkdir -p {DISK} && mount -t tmpfs -o size={DISK_MIB}m,mode=755 d {DISK}");
@@ -164,7 +164,7 @@ impl Fleet {
         std::fs::write(dir.join("node.toml"), config.to_toml()).expect("write node.toml");
         self.all.insert(id, node);
         self.placed.insert(id);
-        let said = self.program(id, "format").expect("format a node");
+        let said = self.run_cli(id, "format").expect("format a node");
         let Identity { incarnation, public_key } =
             serde_json::from_str(&said).expect("an identity");
         let (peer, client, http) = (7380, 6379, 7381);
@@ -194,7 +194,7 @@ impl Fleet {
     }
 
     /// Runs `paxos-node <words>` on the node's host, and waits for it to exit.
-    pub(crate) fn program(&self, id: u32, words: &str) -> Result<String, String> {
+    pub(crate) fn run_cli(&self, id: u32, words: &str) -> Result<String, String> {
         let node = &self.all[&id];
         // The timeout kills the command if the node is paused and does not respond.
         let script =

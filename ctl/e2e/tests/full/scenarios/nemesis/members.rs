@@ -97,7 +97,7 @@ impl Fleet {
         self.change(&words, |now| has(now, id));
         let members = self.eventually("the exported member list", || {
             let leader = self.leader()?.id;
-            let said = self.program(leader, "admin member export").ok()?;
+            let said = self.run_cli(leader, "admin member export").ok()?;
             let said: serde_json::Value = serde_json::from_str(&said).ok()?;
             said["members_toml"].as_str().map(str::to_owned)
         });
@@ -121,7 +121,7 @@ impl Fleet {
             if is_done(&leader.configuration) {
                 return Some(leader.configuration);
             }
-            if let Err(error) = self.program(leader.id, &format!("admin member {words}")) {
+            if let Err(error) = self.run_cli(leader.id, &format!("admin member {words}")) {
                 said = error;
             }
             None
@@ -166,7 +166,7 @@ impl Fleet {
             let (leader, others) = self.leader_and_voters();
             let to = others[0];
             let before = self.wait_for_leader().ballot;
-            match self.program(leader, &format!("admin transfer {to}")) {
+            match self.run_cli(leader, &format!("admin transfer {to}")) {
                 Ok(answer) => {
                     let after = within(SOON, || self.leader().filter(|now| now.ballot > before));
                     let leads = answer.contains("took_us") && after.is_some();

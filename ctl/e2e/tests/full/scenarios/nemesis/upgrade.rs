@@ -40,7 +40,7 @@ use crate::gateway::process::Gateway;
 use crate::lab_site::{Releases, Said, Site};
 use crate::scenarios::backup::SNAPSHOT;
 use crate::show;
-use e2e::binaries::{paxosctl_binary, programs, store_versions_of, write_later_release};
+use e2e::binaries::{binary_dir, paxosctl_binary, store_versions_of, write_later_release};
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 /// After each step, the clients must complete this many writes.
@@ -227,7 +227,7 @@ struct Cluster {
 impl Cluster {
     fn of_older_release(site: Site) -> Cluster {
         let releases = Releases::of(site);
-        let older = older_programs();
+        let older = older_binaries();
         build_newer(&releases);
         let old = store_versions_of(&older.join("paxos-node"));
         let new = store_versions_of(&releases.binary);
@@ -268,11 +268,7 @@ impl Cluster {
             Release::Newer => paxosctl_binary(),
         };
         let (seed, hold) = (self.site.address("n1"), SOON.as_secs());
-        Gateway::start_program(
-            paxosctl,
-            &[],
-            &format!("{seed} --listen 127.0.0.1:0 --hold {hold}s"),
-        )
+        Gateway::start_binary(paxosctl, &[], &format!("{seed} --listen 127.0.0.1:0 --hold {hold}s"))
     }
 
     fn target(&self) -> Target {
@@ -340,8 +336,8 @@ impl Cluster {
     }
 }
 
-fn older_programs() -> PathBuf {
-    std::env::var_os("UPGRADE_FROM").map_or_else(programs, PathBuf::from)
+fn older_binaries() -> PathBuf {
+    std::env::var_os("UPGRADE_FROM").map_or_else(binary_dir, PathBuf::from)
 }
 
 fn build_newer(releases: &Releases) {

@@ -17,8 +17,8 @@ const TABLE: &str = "/proc/sys/fs/binfmt_misc";
 const ELF_HEADER_BYTES: usize = 64;
 
 impl<'a> Emulation<'a> {
-    /// `programs` is the directory of the binaries for `arch`.
-    pub(super) fn start(site: &'a Site, host: &'a str, arch: &str, programs: &Path) -> Self {
+    /// `binaries` is the directory of the binaries for `arch`.
+    pub(super) fn start(site: &'a Site, host: &'a str, arch: &str, binaries: &Path) -> Self {
         let uname = format!("#!/bin/sh\necho {arch}\n");
         for (name, script) in [("uname", &*uname), ("emulate", include_str!("emulate.sh"))] {
             let path = site.disk(host).with_file_name("bin").join(name);
@@ -28,7 +28,7 @@ impl<'a> Emulation<'a> {
         site.lab.output(host, &format!("mount -t binfmt_misc none {TABLE}")).unwrap();
         let emulation = Emulation { site, host };
         for name in ["paxos-host", "paxos-node"] {
-            let header = &fs::read(programs.join(name)).unwrap()[..ELF_HEADER_BYTES];
+            let header = &fs::read(binaries.join(name)).unwrap()[..ELF_HEADER_BYTES];
             let magic: String = header.iter().map(|byte| format!("\\x{byte:02x}")).collect();
             let entry = format!(":{}-{name}:M::{magic}::/mnt/bin/emulate:", site.lab.name());
             site.lab.output(host, &format!("printf %s '{entry}' > {TABLE}/register")).unwrap();

@@ -89,11 +89,11 @@ impl Net {
     /// Writes a `paxos-host` with one string replaced next to the copy of `paxosctl`. Returns its
     /// digest.
     fn build_watcher(&self, [old, new]: [&str; 2]) -> String {
-        let mut program = fs::read(host_binary()).unwrap();
-        let at = program.windows(old.len()).position(|it| it == old.as_bytes()).unwrap();
-        program[at..at + old.len()].copy_from_slice(new.as_bytes());
-        fs::write(self.hosts.site().path("paxos-host"), &program).unwrap();
-        digest::of_bytes(&program)
+        let mut binary = fs::read(host_binary()).unwrap();
+        let at = binary.windows(old.len()).position(|it| it == old.as_bytes()).unwrap();
+        binary[at..at + old.len()].copy_from_slice(new.as_bytes());
+        fs::write(self.hosts.site().path("paxos-host"), &binary).unwrap();
+        digest::of_bytes(&binary)
     }
 
     fn new_up(&self, options: &[&str]) -> Command {
@@ -129,8 +129,8 @@ impl Net {
     fn until_all_have(&self, wanted: &str) {
         for host in FIRST_HOSTS {
             eventually(&format!("{host} runs the confirmed agent"), || {
-                let program = format!("/proc/{}/exe", self.watcher_of(host)?.as_raw_nonzero());
-                digest::of_file(program.as_ref()).ok().filter(|running| running == wanted)
+                let binary = format!("/proc/{}/exe", self.watcher_of(host)?.as_raw_nonzero());
+                digest::of_file(binary.as_ref()).ok().filter(|running| running == wanted)
             });
             let installed = self.hosts.site().disk(host).join("opt/paxos/paxos-host");
             assert_eq!(digest::of_file(&installed).unwrap(), wanted, "on {host}");

@@ -100,9 +100,9 @@ pub(super) struct MixedHosts {
 impl MixedHosts {
     /// Creates one host of each kind. The inventory has the first three of them.
     pub(super) fn new(purpose: &str, kinds: &[HostKind]) -> Option<MixedHosts> {
-        for program in ["sudo", "busybox", "fish", "tcsh"] {
-            if !Path::new("/usr/bin").join(program).exists() {
-                skipped(&format!("no {program} (Debian: {program})"));
+        for binary in ["sudo", "busybox", "fish", "tcsh"] {
+            if !Path::new("/usr/bin").join(binary).exists() {
+                skipped(&format!("no {binary} (Debian: {binary})"));
                 return None;
             }
         }

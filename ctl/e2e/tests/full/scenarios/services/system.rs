@@ -116,9 +116,9 @@ impl System {
         crate::show(&format!("{} jobs went through the gateways", queue.join().unwrap()));
     }
 
-    pub(crate) fn open_tunnel(&self, program: &str) -> Tunnel {
+    pub(crate) fn open_tunnel(&self, component: &str) -> Tunnel {
         let mut command =
-            self.site().command(&self.releases.inventory, &["monitor", "page", program]);
+            self.site().command(&self.releases.inventory, &["monitor", "page", component]);
         let mut paxosctl = command.stderr(Stdio::piped()).spawn().unwrap();
         let mut line = String::new();
         BufReader::new(paxosctl.stderr.as_mut().unwrap()).read_line(&mut line).unwrap();

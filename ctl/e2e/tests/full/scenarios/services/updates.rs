@@ -17,14 +17,14 @@ const HOST: &str = "n2";
 
 #[test]
 #[ignore = "needs root"]
-fn programs_notice_no_update_of_their_gateway_with_systemd() {
+fn clients_do_not_notice_a_gateway_upgrade_with_systemd() {
     let Some(site) = Site::with_systemd("gwupsys", 2) else { return };
     update_and_end(&System::of(site), "stop -n gw --yes");
 }
 
 #[test]
 #[ignore = "needs root"]
-fn programs_notice_no_update_of_their_gateway_with_cron() {
+fn clients_do_not_notice_a_gateway_upgrade_with_cron() {
     let Some(site) = Site::new("gwupcron", 2) else { return };
     update_and_end(&System::of(site), "destroy -n gw --yes");
 }
@@ -35,7 +35,7 @@ fn update_and_end(system: &System, last_command: &str) {
     system.ctl("up --yes").expect(0).says("redis.sock");
     let first_pid = processes()[0];
     let mut at_first = system.connect(HOST);
-    with_programs(system, first_pid, || {
+    with_clients(system, first_pid, || {
         system.releases.build("second");
         system.ctl("up -n gw --yes").expect(0).says("without closing connections");
         await_siblings(system, "retired", 1);
@@ -83,7 +83,7 @@ fn await_siblings(system: &System, state: &str, count: usize) {
 
 /// Runs `work` alongside a queue workload and a client that reconnects for each write and never
 /// retries. That client alternates between the TCP port and the Unix socket.
-fn with_programs(system: &System, gateway_pid: i32, work: impl FnOnce()) {
+fn with_clients(system: &System, gateway_pid: i32, work: impl FnOnce()) {
     let directory =
         File::open(format!("/proc/{gateway_pid}/root{}", system.gateway_data_dir())).unwrap();
     let socket = format!("unix:///proc/self/fd/{}/redis.sock", directory.as_raw_fd());

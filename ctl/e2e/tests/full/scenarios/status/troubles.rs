@@ -32,7 +32,7 @@ fn status_names_troubles_of_running_nodes_and_its_next_step_helps() {
     one_small_memory_limit_refuses_all_writes(&cluster);
     crashes_count_but_planned_restarts_do_not(&cluster);
     frozen_node_needs_a_restart(&cluster);
-    leader_without_a_processor_is_slow(&cluster);
+    cpu_starved_leader_is_slow(&cluster);
     full_disks_are_read_only(&cluster, "cat /dev/zero > filler", "is full", "df -h");
     let small_files = "for n in $(seq 500); do touch filler$n || break; done";
     full_disks_are_read_only(&cluster, small_files, "has no inodes left", "df -i");
@@ -157,7 +157,7 @@ impl Drop for EndsThreads<'_> {
     }
 }
 
-fn leader_without_a_processor_is_slow(cluster: &Cluster) {
+fn cpu_starved_leader_is_slow(cluster: &Cluster) {
     cluster.ctl(&["member", "lead", "n1"]).expect(0);
     // Other tests use the same CPUs. With this priority, the nodes run as if they had dedicated
     // hosts.

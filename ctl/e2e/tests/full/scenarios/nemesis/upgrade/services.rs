@@ -5,7 +5,7 @@ use std::fs;
 use redis::Commands;
 use test_support::wait::blocking::until;
 
-use super::{build_newer, older_programs};
+use super::{build_newer, older_binaries};
 use crate::lab_site::{Said, Site};
 use crate::scenarios::services::has_alertmanager;
 use crate::scenarios::services::inbox::Inbox;
@@ -92,9 +92,9 @@ impl Installation {
             + "alertmanager_config = '/opt/am.yml'\n";
         system.write_inventory(&[1, 2, 3], &services);
 
-        fs::copy(older_programs().join("paxos-node"), &releases.binary).unwrap();
+        fs::copy(older_binaries().join("paxos-node"), &releases.binary).unwrap();
         let old_release = releases.name();
-        let paxosctl = older_programs().join("paxosctl").display().to_string();
+        let paxosctl = older_binaries().join("paxosctl").display().to_string();
         let mut up = site.command_of(&paxosctl, &releases.inventory, &["up", "--yes"]);
         Said::of(up.output().unwrap()).expect(0);
 

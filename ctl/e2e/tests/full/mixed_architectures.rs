@@ -104,11 +104,11 @@ mod manual {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "it needs a node for ARM; `cargo xtask test-arm` runs it"]
     async fn arm_node_keeps_the_state_hash_as_follower_as_leader_and_through_snapshots() {
-        let program =
+        let binary =
             std::env::var_os("EMULATED_NODE").expect("`cargo xtask test-arm` sets EMULATED_NODE");
         let mut cluster = start(3, |spec| spec.peers = config::PeerSecurity::Tls).await;
         cluster.node(ARM).kill();
-        cluster.node(ARM).binary = program.into();
+        cluster.node(ARM).binary = binary.into();
         cluster.node(ARM).start().unwrap();
         cluster.wait_until_caught_up(SOON).await.unwrap();
         for node in &cluster.nodes {

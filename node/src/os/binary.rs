@@ -53,9 +53,9 @@ fn deploy_dir(config_path: &Path) -> Option<PathBuf> {
     directory.join("releases").exists().then_some(directory)
 }
 
-fn release_name(program: &Path) -> Option<String> {
-    let file = File::open(program).ok()?;
-    let digest = config::label::program_digest(file, std::env::consts::ARCH, sha256).ok()?;
+fn release_name(binary: &Path) -> Option<String> {
+    let file = File::open(binary).ok()?;
+    let digest = config::label::binary_digest(file, std::env::consts::ARCH, sha256).ok()?;
     Some(digest[..NAME_DIGITS].to_owned())
 }
 
@@ -112,16 +112,16 @@ fn has_insecure_dir(directory: &Path, data_dir: &Path) -> bool {
 
 /// Returns a binary's release name, or `None` if it is not a regular file. Rereads the binary only
 /// if its inode or ctime has changed.
-fn name_of_installed(program: &Path) -> Option<String> {
+fn name_of_installed(binary: &Path) -> Option<String> {
     type FileVersion = (u64, i64, i64);
     static LAST_READ: Mutex<BTreeMap<PathBuf, (FileVersion, String)>> = Mutex::new(BTreeMap::new());
-    let file = program.metadata().ok().filter(|file| file.is_file())?;
+    let file = binary.metadata().ok().filter(|file| file.is_file())?;
     let version = (file.ino(), file.ctime(), file.ctime_nsec());
     let mut last_read = LAST_READ.lock().expect("lock is not poisoned");
-    if last_read.get(program).is_none_or(|(known, _)| *known != version) {
-        last_read.insert(program.to_owned(), (version, release_name(program)?));
+    if last_read.get(binary).is_none_or(|(known, _)| *known != version) {
+        last_read.insert(binary.to_owned(), (version, release_name(binary)?));
     }
-    last_read.get(program).map(|(_, name)| name.clone())
+    last_read.get(binary).map(|(_, name)| name.clone())
 }
 
 #[cfg(test)]

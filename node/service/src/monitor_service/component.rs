@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 const START_EVERY: Duration = Duration::from_secs(5);
 
-pub(super) struct Program {
+pub(super) struct Component {
     command: CommandLine,
     /// False if the component was not installed when the monitor started.
     is_installed: bool,
@@ -29,10 +29,10 @@ pub(super) struct Program {
     last_error: watch::Sender<Option<String>>,
 }
 
-impl Program {
-    pub(super) fn new(command: CommandLine) -> Program {
-        Program {
-            is_installed: command.find_program().is_some(),
+impl Component {
+    pub(super) fn new(command: CommandLine) -> Component {
+        Component {
+            is_installed: command.find_binary().is_some(),
             command,
             stale_file: None,
             child: None,
@@ -44,8 +44,8 @@ impl Program {
     }
 
     /// Removes the file at `path` before each start. `path` is relative to the monitor's directory.
-    pub(super) fn starting_without(self, path: &'static str) -> Program {
-        Program { stale_file: Some(path), ..self }
+    pub(super) fn starting_without(self, path: &'static str) -> Component {
+        Component { stale_file: Some(path), ..self }
     }
 
     pub(super) fn name(&self) -> &'static str {
@@ -56,7 +56,7 @@ impl Program {
         self.is_installed
     }
 
-    /// Returns true if the last [`Program::keep_running`] succeeded.
+    /// Returns true if the last [`Component::keep_running`] succeeded.
     pub(super) fn is_ready(&self) -> bool {
         self.is_ready
     }

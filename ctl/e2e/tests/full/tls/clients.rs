@@ -5,7 +5,9 @@ use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 
 use super::{Encrypted, PASSWORD, issue};
-use crate::clients::{Program, has_redis_cli, has_ruby_redis, node_js, path_of, python, script};
+use crate::clients::{
+    ClientProcess, has_redis_cli, has_ruby_redis, node_js, path_of, python, script,
+};
 use crate::lab_site::Said;
 use e2e::binaries::paxosctl_binary;
 use test_support::wait::blocking::eventually;
@@ -22,7 +24,7 @@ async fn client_libraries_work_with_rediss() {
     for (name, command) in scripts {
         let Some(mut command) = command else { continue };
         command.arg(&site.ca).args([PASSWORD, &follower]);
-        assert_eq!(Program::start(name, command).result().await, "ok", "{name}");
+        assert_eq!(ClientProcess::start(name, command).result().await, "ok", "{name}");
     }
     if has_redis_cli() {
         let run = |scheme: &str| {
@@ -76,7 +78,7 @@ async fn call_and_import_verify_the_certificates() {
     );
     let mut server = Command::new("redis-server");
     server.current_dir(directory).args(options.split(' '));
-    let _server = Program::start("redis-server", server);
+    let _server = ClientProcess::start("redis-server", server);
     eventually("Redis accepts connections", || TcpStream::connect(("127.0.0.1", port)).ok());
     let url = format!("rediss://127.0.0.1:{port}");
     let mut cli = Command::new("redis-cli");
