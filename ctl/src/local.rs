@@ -150,12 +150,13 @@ impl LocalCluster {
             (1..=spec.servers).map(|id| LocalNode::new(&spec, id)).collect();
         let peers: Vec<String> = nodes.iter().map(|node| node.listen.peer.to_string()).collect();
         let hint = "to start a new cluster, omit `--keep` (with `make`: do not set KEEP)";
-        let former = former_members(&members_path, &peers, hint)?;
-        let uuid = former.as_ref().map_or_else(random_uuid, |former| former.cluster_uuid.clone());
+        let previous = previous_members(&members_path, &peers, hint)?;
+        let uuid =
+            previous.as_ref().map_or_else(random_uuid, |previous| previous.cluster_uuid.clone());
         let mut members = Members { cluster_uuid: uuid.clone(), ..Members::default() };
         for node in &nodes {
             write_node_toml(&spec, node, &uuid)?;
-            if former.is_none() {
+            if previous.is_none() {
                 node.command("format")?;
                 copy_backup(&spec, node)?;
             }
@@ -376,7 +377,7 @@ fn member_of(node: &LocalNode) -> Result<MemberConfig> {
 
 /// Reads the members of an existing cluster, or returns `None` if there is none. Fails with `hint`
 /// if its peer addresses differ from `wanted`.
-pub fn former_members(path: &Path, wanted: &[String], hint: &str) -> Result<Option<Members>> {
+pub fn previous_members(path: &Path, wanted: &[String], hint: &str) -> Result<Option<Members>> {
     if !path.exists() {
         return Ok(None);
     }

@@ -108,11 +108,11 @@ impl Run<'_> {
         match step {
             Step::Claim => Box::pin(self.on_each(hosts, service::claim)),
             Step::Upload { .. } => Box::pin(self.on_each(hosts, install::upload)),
-            Step::SetAside | Step::SetAsideFormer => Box::pin(data::set_aside(self, hosts)),
+            Step::SetAside | Step::SetAsidePrevious => Box::pin(data::set_aside(self, hosts)),
             Step::Record => Box::pin(install::record(self, hosts)),
             Step::Stop => Box::pin(start_stop::stop(self, hosts)),
-            Step::StopFormer { pid } => Box::pin(self.on_each(hosts, async |run, member, _| {
-                start_stop::stop_former(run, member, *pid).await
+            Step::StopPrevious { pid } => Box::pin(self.on_each(hosts, async |run, member, _| {
+                start_stop::stop_previous(run, member, *pid).await
             })),
             Step::CheckNotApplied { position, unchecked } => {
                 Box::pin(skip::check(self, hosts, *position, unchecked))

@@ -4,7 +4,7 @@
 use crate::world::{
     World, configure, data_trouble, leave_on_trial, refused, select_release, steps_of, text,
 };
-use deploy::learn::facts::{Data, Facts, Former};
+use deploy::learn::facts::{Data, Facts, PreviousDeployment};
 use deploy::plan::{self, Plan, Step};
 use deploy::protocol::{Boot, Cause, Deployment};
 
@@ -17,14 +17,14 @@ fn changed(releases: [&str; 3]) -> World {
     let mut world = World::running();
     for (id, pair) in (1..).zip(releases) {
         let facts = world.of(id);
-        let (present, former) = pair.split_at(1);
-        facts.releases = vec![former.repeat(12)];
+        let (present, previous) = pair.split_at(1);
+        facts.releases = vec![previous.repeat(12)];
         select_release(facts, present);
         configure(facts, SETTINGS);
         let text = SETTINGS.to_owned();
         let deployment =
-            Deployment { release: former.repeat(12), ..facts.current.clone().unwrap() };
-        facts.former = Some(Former { deployment, text });
+            Deployment { release: previous.repeat(12), ..facts.current.clone().unwrap() };
+        facts.previous = Some(PreviousDeployment { deployment, text });
         facts.supervisor.boot = Boot::System;
     }
     world
@@ -61,11 +61,11 @@ fn rollback_restarts_only_updated_nodes() {
     assert_eq!(going_back(&changed(["ba", "ac", "ac"])), ["n1"]);
     // A rollback was interrupted after n1 and n2, so only n3 still needs a restart.
     let mut world = changed(["aa", "aa", "ba"]);
-    world.of(1).former = None;
+    world.of(1).previous = None;
     assert_eq!(going_back(&world), ["n3"]);
     // Only n3 has a new paxos-host. The other nodes were last changed by an earlier deployment.
     let mut world = changed(["aa", "aa", "aa"]);
-    world.of(1).former.as_mut().unwrap().deployment.watcher = "older".to_owned();
+    world.of(1).previous.as_mut().unwrap().deployment.watcher = "older".to_owned();
     world.of(3).current.as_mut().unwrap().watcher = "new".to_owned();
     assert_eq!(going_back(&world), ["n3"]);
     // All nodes run the same release, but n2 has new settings.
@@ -138,7 +138,7 @@ fn rollback_compares_releases_across_architectures() {
     ~ n3  restart the node
     ! the current release stays on n1,n2. To roll back there too, run `paxosctl rollback -n n1,n2`
     ");
-    world.of(3).former = None;
+    world.of(3).previous = None;
     assert!(roll_back(&world).unwrap_err().to_string().contains("different releases"));
 }
 
@@ -146,7 +146,7 @@ fn rollback_compares_releases_across_architectures() {
 fn rollback_to_different_releases_is_refused() {
     // After a rollback, n1 has no previous release, and the other nodes' previous release is older.
     let mut world = changed(["aa", "ac", "ac"]);
-    world.of(1).former = None;
+    world.of(1).previous = None;
     for world in [world, changed(["ba", "ba", "bc"]), changed(["ab", "ba", "ba"])] {
         let error = roll_back(&world).unwrap_err();
         assert!(error.to_string().contains("different releases"), "{error}");

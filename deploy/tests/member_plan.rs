@@ -228,7 +228,7 @@ fn member_is_replaced_in_one_step() {
 /// n3's machine gets the new name n4 and the new id 4. n3's data was wiped, but its process is
 /// still running there.
 #[test]
-fn host_with_a_new_id_stops_its_former_node_first() {
+fn host_with_a_new_id_stops_its_previous_node_first() {
     let mut world = serving();
     rewrite(&mut world, |text| {
         let n4 = "[[host]]\nname = \"n4\"\nid = 4\naddress = \"10.0.0.14\"\n";

@@ -10,7 +10,7 @@ use deploy::artifacts::backup_file::BackupFile;
 use deploy::artifacts::release::LocalOnly;
 use deploy::artifacts::render;
 use deploy::learn::differences::Values;
-use deploy::learn::facts::{AllFacts, Data, Facts, Former};
+use deploy::learn::facts::{AllFacts, Data, Facts, PreviousDeployment};
 use deploy::learn::history::Author;
 use deploy::plan::{
     DesiredState, Group, MemberChange, Operation, Plan, Quorum, Request, RiskKind, Stage,
@@ -50,7 +50,7 @@ impl Case {
             facts.supervisor.offered = Boot::Cron;
             facts.releases.push("0".repeat(12));
             let deployment = deployment("0", &facts.settings);
-            facts.former = Some(Former { deployment, text: facts.settings.clone() });
+            facts.previous = Some(PreviousDeployment { deployment, text: facts.settings.clone() });
         }
         case
     }
@@ -343,7 +343,7 @@ fn busy_gateway() -> Case {
     facts.supervisor.can_start_beside = true;
     facts.supervisor.is_outdated = true;
     facts.offered_watcher = "c".repeat(12);
-    facts.former.as_mut().unwrap().deployment.setup = facts.current.clone().unwrap().setup;
+    facts.previous.as_mut().unwrap().deployment.setup = facts.current.clone().unwrap().setup;
     case
 }
 
@@ -382,7 +382,7 @@ fn update_of_a_gateway_keeps_its_clients_or_asks() {
         row("two draining", |case| case.facts().supervisor.retired_count = 2),
         row("from 0.2", |case| case.facts().service_status.as_mut().unwrap().pid = 0),
         row("back to 0.2", |case| {
-            case.facts().former_store_versions =
+            case.facts().previous_store_versions =
                 Some(config::StoreVersions { oldest: 1, newest: 2 });
         }),
         row("old agent", |case| case.facts().supervisor.can_start_beside = false),

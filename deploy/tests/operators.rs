@@ -5,7 +5,7 @@ use std::path::Path;
 use crate::world::{UUID, World, configure, select_release, text};
 use api::status::{Configuration, Member, MemberRole, NodeStatus, Role};
 use deploy::Result;
-use deploy::learn::facts::{Facts, Former};
+use deploy::learn::facts::{Facts, PreviousDeployment};
 use deploy::learn::history::{Author, History};
 use deploy::plan::{DesiredState, Plan, Step, member};
 use hosts::{ClientSecurity, Inventory};
@@ -59,7 +59,7 @@ pub(crate) fn up(world: &mut World, who: &str) {
         let found = world.of(host.id);
         found.supervisor.setup = Some(setup);
         let deployment = found.current.clone().unwrap();
-        found.former = Some(Former { deployment, text: found.settings.clone() });
+        found.previous = Some(PreviousDeployment { deployment, text: found.settings.clone() });
         found.current.clone_from(&host.deployment);
         configure(found, &host.node_toml);
         select_release(found, &release.name()[..1]);

@@ -338,14 +338,14 @@ fn interrupted_up_with_wrong_addresses_can_be_wiped() {
 #[test]
 fn new_addresses_are_found_while_all_nodes_are_down() {
     let mut world = World::running();
-    let former = world.inventory.text.replace("10.0.0.1", "10.9.9.1");
+    let previous = world.inventory.text.replace("10.0.0.1", "10.9.9.1");
     for id in [1, 2, 3] {
         world.of(id).process = None;
-        world.of(id).former_inventory.clone_from(&former);
+        world.of(id).previous_inventory.clone_from(&previous);
     }
     let plan = text(&world.plan().unwrap());
     assert!(plan.contains("clients 10.9.9.12:6379 -> 10.0.0.12:6379"), "{plan}");
-    world.of(2).former_inventory.clear();
+    world.of(2).previous_inventory.clear();
     assert!(!text(&world.plan().unwrap()).contains("10.9.9.12"));
 }
 

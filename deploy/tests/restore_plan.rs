@@ -325,12 +325,12 @@ fn recover_refuses_disks_that_do_not_belong_together() {
 /// The inventory may omit some members of the old cluster, but the hosts still have copies of the
 /// previous inventory that list them. `restore` must check whether they are still running.
 #[test]
-fn former_members_outside_of_the_inventory_are_known() {
+fn old_members_outside_the_inventory_are_found() {
     let mut world = World::running();
     let (outside, moved) = ("n4", "10.9.9.11");
     let text = world.inventory.text.replace("10.0.0.11", moved);
     let text = format!("{text}[[host]]\nname = \"{outside}\"\nid = 4\naddress = \"10.0.0.14\"\n");
-    world.of(2).former_inventory = text;
+    world.of(2).previous_inventory = text;
     let names = |world: &World| {
         let found = lost_members::outside(&world.inventory, &world.facts);
         found.into_iter().map(|member| member.name).collect::<Vec<_>>()

@@ -86,7 +86,7 @@ fn new_member_is_compared_with_the_other_members() {
 }
 
 #[test]
-fn restored_cluster_is_compared_with_the_former_one() {
+fn restored_cluster_is_compared_with_the_previous_one() {
     let mut world = World::running();
     for found in world.facts.values_mut() {
         found.process = None;

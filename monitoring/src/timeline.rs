@@ -12,7 +12,7 @@ const EVENTS_MAX: usize = 100;
 /// The events that a node has observed since startup, going back at most [`WINDOW_MS`].
 #[derive(Debug, Default)]
 pub struct History {
-    former: Option<NodeStatus>,
+    previous: Option<NodeStatus>,
     /// Ids of the peers that have disconnected and not yet reconnected.
     disconnected: BTreeSet<u32>,
     events: VecDeque<Event>,
@@ -29,30 +29,30 @@ impl History {
     pub fn observe(&mut self, status: NodeStatus) {
         // The first status is compared with an empty one, but its `can_accept` must not count as a
         // change.
-        let former = self.former.take().unwrap_or_else(|| NodeStatus {
+        let previous = self.previous.take().unwrap_or_else(|| NodeStatus {
             can_accept: status.can_accept,
             ..NodeStatus::default()
         });
         self.observe_leader(&status);
-        if former.leader.is_some() && status.leader.is_none() {
+        if previous.leader.is_some() && status.leader.is_none() {
             self.record(status.time_ms, EventKind::NoLeader, &status.name, "");
         }
         for peer in &status.peers {
-            let was_connected = former.peers.iter().any(|p| p.id == peer.id && p.connected);
+            let was_connected = previous.peers.iter().any(|p| p.id == peer.id && p.connected);
             if was_connected && !peer.connected && self.disconnected.insert(peer.id) {
                 self.record(status.time_ms, EventKind::Disconnected, &peer.name, "");
             } else if peer.connected && self.disconnected.remove(&peer.id) {
                 self.record(status.time_ms, EventKind::Reconnected, &peer.name, "");
             }
         }
-        if former.can_accept && !status.can_accept {
+        if previous.can_accept && !status.can_accept {
             let reason = status.can_accept_reason.as_deref().unwrap_or_default();
             self.record(status.time_ms, EventKind::AcceptsNoWrites, &status.name, reason);
-        } else if !former.can_accept && status.can_accept {
+        } else if !previous.can_accept && status.can_accept {
             self.record(status.time_ms, EventKind::AcceptsWrites, &status.name, "");
         }
         self.forget_old_events(status.time_ms);
-        self.former = Some(status);
+        self.previous = Some(status);
     }
 
     /// Records an event if the leader's ballot differs from the last recorded one.

@@ -444,7 +444,7 @@ fn isolated_member_gets_a_next_step() {
 }
 
 #[test]
-fn update_is_unfinished_until_no_node_needs_the_former_version() {
+fn upgrade_is_unfinished_until_no_node_needs_the_previous_version() {
     let hints = |in_effect, on_disk_of_n3| {
         let mut samples = cluster(3);
         for id in 1..=3 {
@@ -522,7 +522,7 @@ fn leader_is_slow_only_if_it_has_work_and_a_follower_has_a_free_cpu() {
 }
 
 #[test]
-fn slow_former_leader_is_named_with_the_cause_and_is_not_recommended() {
+fn slow_previous_leader_is_reported_with_the_cause_and_is_not_recommended() {
     for (waiting, cause) in [(0.0, "its network was slow"), (0.5, "it was starved of CPU")] {
         let mut samples = cluster(3);
         status(&mut samples, LEADER).sync_p99_us = Some(60_000);

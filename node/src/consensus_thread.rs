@@ -279,7 +279,7 @@ impl ConsensusThread {
         let now = clock::now();
         self.take_synced(now);
         self.log_reader.finish(now, &mut self.consensus);
-        let former_service = self.consensus.to_data.consensus_status.service;
+        let previous_service = self.consensus.to_data.consensus_status.service;
         self.consensus.turn(now, effects);
         // Leased reads rely on this order: first the data thread, then the peers (`exchange.rs`).
         self.consensus.to_data.move_to(&mut self.setup.mailboxes.to_data());
@@ -299,7 +299,7 @@ impl ConsensusThread {
         for peer in effects.snapshot_for.drain(..) {
             self.snapshots.wanted(now, peer, &self.consensus.replica, &self.links);
         }
-        let mut status_is_old = self.consensus.to_data.consensus_status.service != former_service;
+        let mut status_is_old = self.consensus.to_data.consensus_status.service != previous_service;
         for note in effects.notes.drain(..) {
             status_is_old |= matches!(
                 note,

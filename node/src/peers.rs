@@ -212,7 +212,7 @@ impl Links {
                 lane: Lane::Control,
                 starts: process.starts,
                 process: process.nonce,
-                former: process.former,
+                previous_processes: process.previous,
                 promised: settings.remembered.promised,
                 last_slot: settings.remembered.last_slot,
                 store_version_newest: Some(settings.store_version_newest),

@@ -92,7 +92,7 @@ rules::names! {
     DismissedClientDoesNotMove,
     OutvotedNodeStops,
     DividedNodesStop,
-    HashesOfFormerProcessAreForgotten,
+    HashesOfPreviousProcessAreDiscarded,
     LastSlotIsConfirmed,
     OnlyConfirmedHashIsRecorded,
     HashFollowsChosenRecord,

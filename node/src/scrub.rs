@@ -158,19 +158,19 @@ impl Scrubber {
     }
 
     fn finish(&mut self, now: Now, found: Vec<Damage>) {
-        let former = std::mem::take(&mut self.damaged);
+        let previous = std::mem::take(&mut self.damaged);
         for Damage { name, error, .. } in found {
             tracing::error!(file = name, error, "scrub found corruption; repairing it from memory");
             self.damaged.insert(name);
         }
-        for name in former.iter().filter(|_| self.damaged.is_empty()) {
+        for name in previous.iter().filter(|_| self.damaged.is_empty()) {
             tracing::warn!(file = name, "repaired a corrupt file; check this disk");
             self.repaired_count += 1;
             self.repaired_us = Some(now.mono_us);
         }
         self.finished_count += 1;
         self.finished_us = now.mono_us;
-        self.recheck_us = if former.is_empty() {
+        self.recheck_us = if previous.is_empty() {
             RECHECK_US_MIN
         } else {
             RECHECK_US_MAX.min(2 * self.recheck_us)

@@ -138,7 +138,7 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     DismissedClientDoesNotMove: links::client_that_is_closed_on_purpose_is_told_not_to_move,
     OutvotedNodeStops: exactly_once::node_with_a_different_state_is_outvoted,
     DividedNodesStop: exactly_once::two_nodes_with_different_states_stop_without_a_majority,
-    HashesOfFormerProcessAreForgotten: replay::restarted_peer_is_not_judged_by_its_former_hashes,
+    HashesOfPreviousProcessAreDiscarded: replay::hashes_from_before_a_peer_restart_are_ignored,
     LastSlotIsConfirmed: exactly_once::idle_cluster_confirms_its_last_slot_and_then_sends_no_hashes,
     OnlyConfirmedHashIsRecorded: replay::unconfirmed_state_does_not_lock_out_the_good_release,
     HashFollowsChosenRecord: replay::last_accepted_slot_is_checked_without_peers,
@@ -160,7 +160,7 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     SkippedRequestsHaveChecksum: owners::no_flipped_bit_changes_the_skipped_requests,
     SnapshotBelongsToItsCluster:
         owners::snapshot_of_another_cluster_is_refused_at_receipt_scrub_and_load,
-    RecordsBelongToTheirNode: owners::foreign_segment_of_the_former_release_is_refused,
+    RecordsBelongToTheirNode: owners::foreign_segment_from_the_previous_release_is_rejected,
     StartIsCountedTwice: owners::no_flipped_bit_undoes_a_start,
     FenceSurvivesRestart: owners::fenced_directory_never_starts_but_can_be_recovered,
     AllWitnessesAreAsked: fencing::node_waits_for_the_last_member_until_its_deadline,

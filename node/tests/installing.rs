@@ -101,7 +101,7 @@ fn node_without_a_store_accepts_but_does_not_lead() {
 /// shows that one client's write was not executed, so the node forwards it to the new leader.
 /// Another client is watching a key that the snapshot changes, so its transaction aborts.
 #[test]
-fn former_leader_continues_its_requests_with_its_new_store() {
+fn deposed_leader_resumes_its_requests_with_its_new_store() {
     let mut cluster = Cluster::new(3);
     cluster.make_lead(0);
     let (writer, watcher) = (cluster.client(0), cluster.client(0));

@@ -246,7 +246,7 @@ fn hello_of(disk: &Disk, to: NodeId, process: u64) -> Hello {
         lane: Lane::Control,
         starts: 1,
         process,
-        former: [0; 8],
+        previous_processes: [0; 8],
         promised: Ballot::ZERO,
         last_slot: Slot::ZERO,
         store_version_newest: None,

@@ -297,7 +297,7 @@ pub(crate) fn older_copy_is_recognized_after_a_restart() {
         lane: Lane::Control,
         starts,
         process: starts,
-        former: std::array::from_fn(|back| starts.saturating_sub(back as u64 + 1)),
+        previous_processes: std::array::from_fn(|back| starts.saturating_sub(back as u64 + 1)),
         promised: Ballot::ZERO,
         last_slot: Slot::ZERO,
         store_version_newest: None,

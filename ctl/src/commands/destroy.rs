@@ -42,7 +42,7 @@ struct Destroy<'a> {
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = cluster::load_inventory(context)?;
     let unlisted_gateway =
-        args.gateway.as_ref().map(|typed| former_gateway(&inventory, typed)).transpose()?;
+        args.gateway.as_ref().map(|typed| gateway_at(&inventory, typed)).transpose()?;
     let mut selected = cluster::select_all(context, &inventory)?;
     if let Some(gateway) = &unlisted_gateway {
         cluster::refuse_selection(
@@ -78,7 +78,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
 }
 
 /// Returns a gateway with default settings at the address that the user entered.
-fn former_gateway(inventory: &Inventory, typed: &str) -> Result<Host> {
+fn gateway_at(inventory: &Inventory, typed: &str) -> Result<Host> {
     let SshAddress { user, address, port } = cluster::ssh_address(typed)?;
     let mut host = inventory.default_gateway.clone();
     host.ssh.user = user.map(str::to_owned).or(host.ssh.user);

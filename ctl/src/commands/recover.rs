@@ -10,7 +10,7 @@ use deploy::execute::run::Run;
 use deploy::learn::facts::{AllFacts, Facts, survey, survey_all};
 use deploy::local_file;
 use deploy::manage::backup::Copied;
-use deploy::manage::lost_members::{self, FormerCluster, LostMember, refuse_living};
+use deploy::manage::lost_members::{self, LostMember, PreviousCluster, refuse_living};
 use deploy::manage::survivors;
 use deploy::plan::{self, DesiredState, Plan, Risk};
 use deploy::progress::Progress;
@@ -123,7 +123,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let plan = plan::read_disks(&desired, &facts)?;
     let recover = Recover {
         desired: &desired,
-        former: FormerCluster::of(&inventory, &facts),
+        previous: PreviousCluster::of(&inventory, &facts),
         from: &args.from,
         stopped: &args.start.stopped,
         progress: job::progress(context),
@@ -162,7 +162,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     if let Some(damage) = &damage {
         context.ui.warn(damage);
     }
-    let start_former = Command::from(Verb::Start).on_all(&holders);
+    let start_old_nodes = Command::from(Verb::Start).on_all(&holders);
     let restore = Restore {
         command: Verb::Recover,
         desired: &desired,
@@ -171,7 +171,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         start: &args.start,
         confirm: &|| {
             let question = format!(
-                "`{paxosctl} {start_former}` restarts the old nodes. Start a new cluster {name} \
+                "`{paxosctl} {start_old_nodes}` restarts the old nodes. Start a new cluster {name} \
                  with this data and its users instead?"
             );
             confirm(question, damage.is_some())?;
@@ -179,7 +179,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
             files::write_atomically(&mark, "")
         },
         lost: report.lost,
-        former: recover.former,
+        previous: recover.previous,
         source: Source::Stopped(None),
         still_runs: STILL_RUNS,
         accepted_risks: &Vec::from_iter(plan.risks.clone()),
@@ -190,7 +190,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         _ => error.and_hint(message!(
             "the saved data is in {file}: `paxosctl restore --set-aside {file}` starts a new \
              cluster from it; ",
-            start_former.clone(),
+            start_old_nodes.clone(),
             " restarts the old nodes, as long as their data has not been set aside"
         )),
     })
@@ -222,7 +222,7 @@ fn saved_earlier(series: &str, out: Option<&Path>, facts: &AllFacts) -> Result<O
 
 struct Recover<'a> {
     desired: &'a DesiredState<'a>,
-    former: FormerCluster,
+    previous: PreviousCluster,
     /// The nodes whose disks are read. Empty means all nodes that have data.
     from: &'a [String],
     /// Members that the user has declared to be stopped.
@@ -234,7 +234,7 @@ impl Recover<'_> {
     /// Returns an error if a `lost` member is running. Otherwise returns the names of those whose
     /// state is unknown.
     async fn refuse_living(&self, fleet: &Fleet, lost: &[LostMember]) -> Result<Vec<String>> {
-        refuse_living(fleet, lost, &self.former, self.stopped, DOING, STILL_RUNS).await
+        refuse_living(fleet, lost, &self.previous, self.stopped, DOING, STILL_RUNS).await
     }
 
     /// Stops the nodes and writes the data from their disks to the new file `path`. Returns a

@@ -9,7 +9,7 @@ use deploy::artifacts::backup_file::BackupFile;
 use deploy::execute::run::Run;
 use deploy::learn::facts::{AllFacts, survey_all};
 use deploy::manage::lost_members::{
-    self, FormerCluster, LostMember, refuse_living, refuse_living_source,
+    self, LostMember, PreviousCluster, refuse_living, refuse_living_source,
 };
 use deploy::plan::{DesiredState, Group, Operation, Plan, Request, Risk};
 use deploy::reach::fleet::Fleet;
@@ -111,7 +111,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         start: &args.start,
         confirm: &|| context.ui.confirm(&question),
         lost: lost_members::outside(&inventory, &facts),
-        former: FormerCluster::of(&inventory, &facts),
+        previous: PreviousCluster::of(&inventory, &facts),
         source: Source::of(args.drill, found.as_ref(), context),
         still_runs: STILL_RUNS,
         accepted_risks: &[],
@@ -170,7 +170,7 @@ pub struct Restore<'a> {
     pub confirm: &'a dyn Fn() -> Result<()>,
     /// Members of the old cluster that must not be running when the new cluster starts.
     pub lost: Vec<LostMember>,
-    pub former: FormerCluster,
+    pub previous: PreviousCluster,
     pub source: Source,
     /// Hint to show if one of the `lost` members is still running.
     pub still_runs: &'static str,
@@ -212,10 +212,10 @@ impl Restore<'_> {
     async fn refuse_living(&self, fleet: &Fleet) -> Result<Vec<String>> {
         let doing = "cannot start a new cluster from a backup";
         let (lost, stopped) = (&self.lost, &self.start.stopped);
-        let unknown = refuse_living(fleet, lost, &self.former, stopped, doing, self.still_runs);
+        let unknown = refuse_living(fleet, lost, &self.previous, stopped, doing, self.still_runs);
         let mut unknown = BTreeSet::from_iter(unknown.await?);
         if let Source::Stopped(Some(backup)) = &self.source {
-            unknown.extend(refuse_living_source(fleet, backup, &self.former, stopped).await?);
+            unknown.extend(refuse_living_source(fleet, backup, &self.previous, stopped).await?);
         }
         Ok(Vec::from_iter(unknown))
     }
@@ -290,7 +290,7 @@ mod tests {
                 http: "127.0.0.1:1".to_owned(),
                 others: vec![member.local_addr().unwrap().to_string()],
             }],
-            former: FormerCluster::default(),
+            previous: PreviousCluster::default(),
             source: Source::MayRun,
             still_runs: STILL_RUNS,
             accepted_risks: &[],

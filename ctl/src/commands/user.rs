@@ -315,10 +315,10 @@ fn success_message(Change { name, edit, before }: &Change) -> String {
     match edit {
         Edit::Add { rules, .. } => format!("added user {name} with the rules {rules}"),
         Edit::SetRules { rules } => {
-            let former = before.as_ref().map_or("", |user| &user.rules);
+            let previous = before.as_ref().map_or("", |user| &user.rules);
             format!(
                 "user {name} now has the rules {rules}. To undo this, run `paxosctl user rules {name} {}`",
-                quote(&harmless_text(former))
+                quote(&harmless_text(previous))
             )
         }
         Edit::AddPassword { .. } => format!(

@@ -314,13 +314,13 @@ impl Move<'_> {
     /// Runs rounds until they are short or stop getting shorter. Returns the duration of the last
     /// one.
     async fn catch_up(&mut self) -> Result<Duration> {
-        let mut former = Duration::MAX;
+        let mut previous = Duration::MAX;
         loop {
             let round = self.follow_round().await?;
-            if round < SHORT_ROUND || round >= former {
+            if round < SHORT_ROUND || round >= previous {
                 return Ok(round);
             }
-            former = round;
+            previous = round;
         }
     }
 
@@ -369,10 +369,10 @@ impl Move<'_> {
             }
             // An interrupted run may already have blocked this master. In that case the previous
             // value is lost, and `undo` sets 0.
-            let former = source.setting(master, BLOCKING_SETTING).await?;
-            let former = former.filter(|value| value != BLOCKING_VALUE);
-            let former: u32 = former.and_then(|value| value.parse().ok()).unwrap_or(0);
-            let undo = format!("CONFIG SET {BLOCKING_SETTING} {former}");
+            let previous = source.setting(master, BLOCKING_SETTING).await?;
+            let previous = previous.filter(|value| value != BLOCKING_VALUE);
+            let previous: u32 = previous.and_then(|value| value.parse().ok()).unwrap_or(0);
+            let undo = format!("CONFIG SET {BLOCKING_SETTING} {previous}");
             let block = ["CONFIG", "SET", BLOCKING_SETTING, BLOCKING_VALUE].map(str::as_bytes);
             match replies::no_error(source.ask(master, &block).await?) {
                 Ok(_) => {

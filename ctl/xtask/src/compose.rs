@@ -20,7 +20,7 @@ use ctl::error::{file_error, internal};
 use ctl::files::{create_writable_dir, write_atomically};
 use ctl::job::Context;
 use ctl::local::setup::{self, NodeBinary};
-use ctl::local::{self, former_members, ports, random_uuid, run_node_binary};
+use ctl::local::{self, ports, previous_members, random_uuid, run_node_binary};
 
 /// Write a Docker Compose project that runs nodes and clients in a private network.
 #[derive(Debug, clap::Args)]
@@ -117,8 +117,9 @@ fn warn_of_ports(base_port: u16, servers: u32, context: &Context) {
 fn write_nodes(inventory: &Inventory, out: &Path, binary: &Path) -> Result<()> {
     let members = out.join(&inventory.hosts[0].name).join("members.toml");
     let peers: Vec<String> = inventory.hosts.iter().map(Host::peer_endpoint).collect();
-    let former = former_members(&members, &peers, "first stop the old cluster with `make down`")?;
-    let uuid = former.as_ref().map_or_else(random_uuid, |members| members.cluster_uuid.clone());
+    let previous =
+        previous_members(&members, &peers, "first stop the old cluster with `make down`")?;
+    let uuid = previous.as_ref().map_or_else(random_uuid, |members| members.cluster_uuid.clone());
     let mut identities = BTreeMap::new();
     for host in &inventory.hosts {
         let directory = out.join(&host.name);

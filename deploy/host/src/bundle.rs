@@ -7,7 +7,7 @@ use api::admin::Request;
 
 use crate::failure::{Context, Result, fail};
 use crate::files::system_text;
-use crate::layout::{self, FORMER_OUTPUT, OUTPUT};
+use crate::layout::{self, OUTPUT, PREVIOUS_OUTPUT};
 use crate::protocol::Output;
 use crate::site::Site;
 use crate::state::State;
@@ -44,7 +44,7 @@ pub const ITEMS: [(&str, &[Source]); 21] = [
     ("ready.txt", &[Node("get /readyz"), Node("get /healthz")]),
     ("members.json", &[Source::Admin(&Request::ListMembers)]),
     ("trace.log", &[Trace]),
-    ("node.out", &[Data(FORMER_OUTPUT), Data(OUTPUT)]),
+    ("node.out", &[Data(PREVIOUS_OUTPUT), Data(OUTPUT)]),
     ("node.toml", &[Settings, Deploy(layout::ACCESS)]),
     ("state.json", &[Deploy(layout::STATE)]),
     ("members.toml", &[Deploy(layout::MEMBERS)]),

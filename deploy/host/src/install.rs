@@ -277,7 +277,7 @@ fn remove_old(
 ) -> Result<()> {
     let State { current, previous, .. } = State::read(&site.deploy)?;
     let report = node::order(site, &Order::Report)?.map(|it| it.report).unwrap_or_default();
-    let running = report.formers.into_iter().chain(report.node).map(|node| node.deployment);
+    let running = report.old_processes.into_iter().chain(report.node).map(|node| node.deployment);
     let used = Vec::from_iter(running.chain(current).chain(previous));
     names.sort_by_key(|name| site.deploy.modified(&path_of(name)));
     for name in names.iter().rev().skip(OLD_FILES_KEPT) {

@@ -56,7 +56,7 @@ pub const JOURNAL_LOCK: &str = "journal/lock";
 pub const TRACE: &str = "trace";
 pub const OUTPUT: &str = "trace/node.out";
 /// The [`OUTPUT`] of the previous run. After a crash, it shows the reason.
-pub const FORMER_OUTPUT: &str = "trace/node.out.1";
+pub const PREVIOUS_OUTPUT: &str = "trace/node.out.1";
 /// A new node loads the file whose name has this prefix, then removes it.
 pub const BACKUP_PREFIX: &str = "backup-";
 /// Exists until `restore` has copied the entire backup. Contains the name that the complete copy

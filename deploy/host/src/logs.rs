@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::failure::Result;
 use crate::files::Dir;
-use crate::layout::{FORMER_OUTPUT, OUTPUT, TRACE};
+use crate::layout::{OUTPUT, PREVIOUS_OUTPUT, TRACE};
 use crate::node::SendData;
 use crate::protocol::{LogGap, PIECE_BYTES, ReadLogs};
 use crate::tail::{self, Selection, Tail};
@@ -40,7 +40,7 @@ pub(crate) fn send(
         send_lines([line_of(gap)].into(), send)?;
     }
     loop {
-        let outputs = [FORMER_OUTPUT, OUTPUT].map(str::to_owned);
+        let outputs = [PREVIOUS_OUTPUT, OUTPUT].map(str::to_owned);
         for names in [&outputs[..], &log_files(data)] {
             let mut lines = reader.new_lines(names, selection.with_one_more());
             if lines.len() > selection.count {
@@ -179,7 +179,7 @@ mod tests {
             ("1.log", &format!("{a}of a\n{b}{c}of c\n")),
             ("2.log", &d),
         ]);
-        fs::File::open(directory.path().join(FORMER_OUTPUT))
+        fs::File::open(directory.path().join(PREVIOUS_OUTPUT))
             .unwrap()
             .set_modified(time(1))
             .unwrap();

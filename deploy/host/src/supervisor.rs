@@ -44,7 +44,7 @@ pub(crate) fn start(
     }
     // A unit's sandbox keeps the mounts it had at startup, so a data directory that has appeared
     // since then is hidden or read-only.
-    let is_idle = |report: Report| report.node.is_none() && report.formers.is_empty();
+    let is_idle = |report: Report| report.node.is_none() && report.old_processes.is_empty();
     if state.boot == Boot::System && report(site, &Order::Report)?.is_some_and(is_idle) {
         installation::end_watcher(site)?;
     }

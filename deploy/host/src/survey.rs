@@ -38,7 +38,7 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
     let running = report.as_ref().and_then(|report| report.node.as_ref());
     // While a deployment is unconfirmed, it counts as current and the confirmed one counts as
     // previous.
-    let (current, former) = match running.and_then(|node| node.trial.as_ref()) {
+    let (current, previous) = match running.and_then(|node| node.trial.as_ref()) {
         Some(trial) if state.current.is_some() => (Some(&trial.deployment), &state.current),
         _ => (state.current.as_ref(), &state.previous),
     };
@@ -72,11 +72,12 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
     if let Some(current) = current {
         survey.settings = read_settings(&current.settings)?;
     }
-    if let Some(former) = former {
-        survey.former = read_settings(&former.settings)?.map(|text| (former.clone(), text));
-        if survey.releases.contains(&former.release) {
-            let binary = fs::read(deploy.join(&layout::release(&former.release)));
-            survey.former_store_versions = StoreVersions::from_binary(&binary.unwrap_or_default());
+    if let Some(previous) = previous {
+        survey.previous = read_settings(&previous.settings)?.map(|text| (previous.clone(), text));
+        if survey.releases.contains(&previous.release) {
+            let binary = fs::read(deploy.join(&layout::release(&previous.release)));
+            survey.previous_store_versions =
+                StoreVersions::from_binary(&binary.unwrap_or_default());
         }
     }
     for name in [layout::INVENTORY, layout::PRESET, layout::WIPING, layout::COMPANION] {
@@ -196,7 +197,8 @@ fn supervisor(
         is_stopped: state.is_stopped,
         is_held: state.is_held,
         can_start_beside: report.is_some_and(|report| report.can_start_beside),
-        retired_count: report.map_or(0, |it| it.formers.iter().filter(|it| !it.is_ending).count()),
+        retired_count: report
+            .map_or(0, |it| it.old_processes.iter().filter(|it| !it.is_ending).count()),
         trial: running.and_then(|node| node.trial.clone()),
         ..SupervisorState::default()
     }

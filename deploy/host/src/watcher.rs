@@ -36,7 +36,7 @@ use crate::protocol::{Boot, Deployment, FailedTrial, Failure, Output};
 use crate::state::{Installation, State, data_dir_in, is_of_gateway, last_data_dir};
 use crate::{layout, process, volume};
 use backup_job::BackupJobs;
-use children::{Formers, Node};
+use children::{Node, OldProcesses};
 use link::{Order, Report, TimedTrial};
 
 /// Exit codes after which a restart does not help: the node is not formatted, was removed, has
@@ -63,7 +63,7 @@ struct Watcher {
     /// The data directory used at the last start.
     data: Option<Dir>,
     node: Option<Node>,
-    formers: Formers,
+    old_processes: OldProcesses,
     /// When to start the node, if it is not running.
     start_at: Instant,
     /// The unconfirmed deployment to run at the next start.
@@ -98,7 +98,7 @@ pub fn run(deploy_dir: &Path, is_on_trial: bool) -> Result<u8, Failure> {
         state: State::default(),
         data: None,
         node: None,
-        formers: Formers::default(),
+        old_processes: OldProcesses::default(),
         start_at: Instant::now() + if is_on_trial { FIRST_ORDER_WITHIN } else { Duration::ZERO },
         next_trial: None,
         failed: None,
@@ -126,7 +126,7 @@ impl Watcher {
         loop {
             self.do_due_work();
             if let (Some(code), None) = (self.exit_code, &self.node)
-                && self.formers.is_empty()
+                && self.old_processes.is_empty()
             {
                 return Ok(code);
             }
@@ -151,7 +151,7 @@ impl Watcher {
     }
 
     fn wake_at(&self) -> Instant {
-        let kill_at = self.formers.kill_at();
+        let kill_at = self.old_processes.kill_at();
         let Some(node) = &self.node else { return kill_at.unwrap_or(self.start_at) };
         let never = Instant::now() + Duration::from_secs(3600);
         [kill_at, node.kill_at, node.deadline()].into_iter().flatten().min().unwrap_or(never)
@@ -161,27 +161,27 @@ impl Watcher {
     /// node.
     fn do_due_work(&mut self) {
         let now = Instant::now();
-        for (pid, status) in self.formers.collect_ended() {
+        for (pid, status) in self.old_processes.collect_ended() {
             self.log(&format!("the old process {pid} exited ({status})"));
         }
-        for node in self.node.iter_mut().chain(&mut self.formers.leaving) {
+        for node in self.node.iter_mut().chain(&mut self.old_processes.leaving) {
             node.kill_if_due();
         }
         // A process that is still stopping may hold the ports.
-        let may_start = self.exit_code.is_none() && self.formers.kill_at().is_none();
+        let may_start = self.exit_code.is_none() && self.old_processes.kill_at().is_none();
         match &self.node {
             None if may_start && now >= self.start_at => self.start(),
             Some(node) if node.deadline().is_some_and(|at| now >= at) => {
                 let seconds = node.trial.as_ref().map_or(0, |timed| timed.seconds);
                 let why = format!("paxosctl did not confirm the change within {seconds} s");
                 // An unconfirmed gateway may be serving its clients just fine, so drain it.
-                let has_predecessor = self.formers.predecessor.is_some();
+                let has_predecessor = self.old_processes.predecessor.is_some();
                 self.undo(&why, if has_predecessor { Node::retire } else { Node::end });
             }
             _ => {}
         }
         if self.exit_code.is_some() {
-            self.formers.end_all();
+            self.old_processes.end_all();
         }
     }
 
@@ -286,9 +286,9 @@ impl Watcher {
         command.stdin(Stdio::null());
         // Do not rotate the output while old processes are still writing to it.
         if let Some(data) = &self.data
-            && self.formers.is_empty()
+            && self.old_processes.is_empty()
         {
-            let _ = fs::rename(data.join(layout::OUTPUT), data.join(layout::FORMER_OUTPUT));
+            let _ = fs::rename(data.join(layout::OUTPUT), data.join(layout::PREVIOUS_OUTPUT));
         }
         if let Some(output) = self.output() {
             command.stdout(output.try_clone()?).stderr(output);
@@ -375,8 +375,8 @@ impl Watcher {
         self.log(&format!("rolling back from release {from} to {to}: {why}"));
         let why = format!("{why}\n{}", last_lines(&output.unwrap_or_default(), 12));
         self.failed = Some(FailedTrial { trial, why, returned_to });
-        if let Some(predecessor) = self.formers.predecessor.take() {
-            self.formers.leaving.extend(self.node.replace(predecessor));
+        if let Some(predecessor) = self.old_processes.predecessor.take() {
+            self.old_processes.leaving.extend(self.node.replace(predecessor));
         }
     }
 
@@ -413,7 +413,7 @@ impl Watcher {
 
     /// Asks all child processes to exit.
     fn end_node(&mut self) {
-        self.formers.end_all();
+        self.old_processes.end_all();
         if let Some(node) = &mut self.node {
             node.end();
         }
@@ -447,7 +447,7 @@ impl Watcher {
             let confirmed = self.state.current.as_ref();
             if let Some(node) = self.node.as_mut().filter(|it| Some(&it.deployment) == confirmed) {
                 node.trial = None;
-                self.formers.retire_predecessor();
+                self.old_processes.retire_predecessor();
             }
         }
         Ok(())
@@ -466,9 +466,9 @@ impl Watcher {
                 self.end_node();
             }
             Order::StartBeside(timed)
-                if self.runs_gateway() && self.formers.predecessor.is_none() =>
+                if self.runs_gateway() && self.old_processes.predecessor.is_none() =>
             {
-                self.formers.predecessor = self.node.take();
+                self.old_processes.predecessor = self.node.take();
                 self.next_trial = Some(timed.clone());
                 self.failed = None;
                 self.start();
@@ -488,11 +488,11 @@ impl Watcher {
 
     fn report(&self) -> Report {
         // The next start waits for this process to exit.
-        let ending = self.formers.all().find(|node| node.kill_at.is_some());
+        let ending = self.old_processes.all().find(|node| node.kill_at.is_some());
         let awaited_dir = self.data.as_ref().filter(|_| self.waits_for_disk_since.is_some());
         Report {
             node: self.node.as_ref().or(ending).map(Node::describe),
-            formers: self.formers.all().map(Node::describe).collect(),
+            old_processes: self.old_processes.all().map(Node::describe).collect(),
             can_start_beside: self.runs_gateway(),
             failed: self.failed.clone(),
             waits_for: awaited_dir.map(|data| data.path.display().to_string()),

@@ -65,10 +65,11 @@ pub struct Facts {
     #[serde(skip)]
     pub history: History,
     /// The release and settings before the last change. `None` after a rollback.
-    pub former: Option<Former>,
-    /// The store versions supported by the release in `former`.
+    #[serde(rename = "former")]
+    pub previous: Option<PreviousDeployment>,
+    /// The store versions supported by the release in `previous`.
     #[serde(skip)]
-    pub former_store_versions: Option<StoreVersions>,
+    pub previous_store_versions: Option<StoreVersions>,
     /// The store versions that the snapshots require. Omitted if the node reports its status.
     #[serde(skip)]
     pub stored_versions: Option<StoreVersions>,
@@ -112,7 +113,7 @@ pub struct Facts {
     /// The inventory that the last `up` saved on the host, which has the members' last known
     /// addresses. Empty if a node is running, because the node reports these addresses itself.
     #[serde(skip)]
-    pub former_inventory: String,
+    pub previous_inventory: String,
     #[serde(skip)]
     pub status: Option<NodeStatus>,
     /// The status of a gateway or monitor. These hosts never have a node `status`.
@@ -129,7 +130,7 @@ pub struct Facts {
 pub type AllFacts = BTreeMap<u32, Facts>;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Former {
+pub struct PreviousDeployment {
     #[serde(flatten)]
     pub deployment: Deployment,
     /// The contents of its settings file.
@@ -326,8 +327,8 @@ fn validate(survey: Survey) -> Result<Facts, String> {
         backup_job: survey.backup_job,
         alert_secrets_digest: survey.alert_secrets_digest,
         history: survey.history.map_or(Ok(History::default()), |json| History::parse(&json))?,
-        former: survey.former.map(|(deployment, text)| Former { deployment, text }),
-        former_store_versions: survey.former_store_versions,
+        previous: survey.previous.map(|(deployment, text)| PreviousDeployment { deployment, text }),
+        previous_store_versions: survey.previous_store_versions,
         stored_versions: survey.stored_versions,
         data_left_in: survey.data.left_in.map(harmless_word),
         process: survey.process,
@@ -361,7 +362,7 @@ fn validate(survey: Survey) -> Result<Facts, String> {
         volatile_deploy_dir: survey.volatile_deploy_dir,
         volatile_data_dir: survey.volatile_data_dir,
         has_orphaned_boot_entry: survey.has_orphaned_boot_entry,
-        former_inventory: survey.inventory.unwrap_or_default(),
+        previous_inventory: survey.inventory.unwrap_or_default(),
         status: survey.status.and_then(|page| serde_json::from_str(&page).ok()),
         crashes: survey.crashes.and_then(|json| parse_harmless(&json).ok()),
         ..Facts::default()

@@ -48,7 +48,7 @@ impl LostMember {
 /// Identifies the nodes of the previous cluster. An address alone is not enough, because another
 /// process may be using it now.
 #[derive(Clone, Debug, Default)]
-pub struct FormerCluster {
+pub struct PreviousCluster {
     /// The cluster UUID and node id of each formatted data directory.
     disks: BTreeSet<(String, u32)>,
     /// The peer addresses of the hosts in the inventory.
@@ -57,10 +57,10 @@ pub struct FormerCluster {
     in_backup: Option<String>,
 }
 
-impl FormerCluster {
-    pub fn of(inventory: &Inventory, facts: &AllFacts) -> FormerCluster {
+impl PreviousCluster {
+    pub fn of(inventory: &Inventory, facts: &AllFacts) -> PreviousCluster {
         let disks = facts.values().filter_map(Facts::identity);
-        FormerCluster {
+        PreviousCluster {
             disks: disks.map(|disk| (disk.cluster_uuid.clone(), disk.id)).collect(),
             peers: inventory.hosts.iter().map(Host::peer_endpoint).collect(),
             in_backup: None,
@@ -135,7 +135,7 @@ pub fn without_data(facts: &AllFacts) -> Vec<LostMember> {
             let lost = live.members.iter().filter(|member| !has_data(member.id));
             lost.map(|m| LostMember::new(&m.name, &m.http, [&m.peer, &m.client])).collect()
         }
-        None => former_hosts(facts, |host| !has_data(host.id)),
+        None => previous_hosts(facts, |host| !has_data(host.id)),
     }
 }
 
@@ -146,14 +146,14 @@ pub fn outside(inventory: &Inventory, facts: &AllFacts) -> Vec<LostMember> {
     let addresses: Vec<String> = inventory.hosts.iter().map(Host::peer_endpoint).collect();
     let is_inside =
         |host: &Host| ids_on_disks.contains(&host.id) || addresses.contains(&host.peer_endpoint());
-    former_hosts(facts, |host| !is_inside(host))
+    previous_hosts(facts, |host| !is_inside(host))
 }
 
 /// Returns the hosts that match `which`, from the inventories that `up` saved on the hosts. The
 /// copy on a removed node's host may be outdated, so it is ignored.
-fn former_hosts(facts: &AllFacts, which: impl Fn(&Host) -> bool) -> Vec<LostMember> {
+fn previous_hosts(facts: &AllFacts, which: impl Fn(&Host) -> bool) -> Vec<LostMember> {
     let copies = facts.values().filter(|facts| !facts.is_removed);
-    let saved_hosts = copies.flat_map(|facts| hosts::hosts_of_copy(&facts.former_inventory));
+    let saved_hosts = copies.flat_map(|facts| hosts::hosts_of_copy(&facts.previous_inventory));
     let lost = saved_hosts.filter(which).map(|host| {
         let others = [&*host.peer_endpoint(), &host.client_endpoint()];
         (host.id, LostMember::new(&host.name, &host.http_endpoint(), others))
@@ -169,7 +169,7 @@ fn former_hosts(facts: &AllFacts, which: impl Fn(&Host) -> bool) -> Vec<LostMemb
 pub async fn refuse_living(
     fleet: &Fleet,
     lost: &[LostMember],
-    former: &FormerCluster,
+    previous: &PreviousCluster,
     stopped: &[String],
     doing: &str,
     hint: &str,
@@ -204,7 +204,7 @@ pub async fn refuse_living(
         reports.extend(to_reports(&member.host.name, &targets, &reach.connections));
     }
     let machines = from_hosts.len() + 1;
-    judge(lost, &reports, machines, former, stopped).map_err(|(name, report, listener)| {
+    judge(lost, &reports, machines, previous, stopped).map_err(|(name, report, listener)| {
         let Report { by, address, .. } = report;
         let error = Error::new(Kind::Guard, doing).on(name);
         if listener == Listener::Member {
@@ -223,19 +223,19 @@ pub async fn refuse_living(
 pub async fn refuse_living_source(
     fleet: &Fleet,
     backup: &CheckedBackup,
-    former: &FormerCluster,
+    previous: &PreviousCluster,
     stopped: &[String],
 ) -> Result<Vec<String>> {
     let in_backup = Some(backup.facts.cluster_uuid.clone());
-    let former = FormerCluster { in_backup, ..former.clone() };
-    let outside = backup.members.iter().filter(|member| !former.peers.contains(&member.peer));
+    let previous = PreviousCluster { in_backup, ..previous.clone() };
+    let outside = backup.members.iter().filter(|member| !previous.peers.contains(&member.peer));
     let lost = Vec::from_iter(
         outside.map(|it| LostMember::new(&it.name, &it.http, [&it.peer, &it.client])),
     );
     let doing = "cannot restore a backup of a cluster that still appears to be running";
     let hint = "to replace the cluster that the backup came from, stop it first";
     let drill = "to start a copy alongside the original cluster, add `--drill`";
-    match refuse_living(fleet, &lost, &former, stopped, doing, hint).await {
+    match refuse_living(fleet, &lost, &previous, stopped, doing, hint).await {
         Err(error) if error.kind == Kind::Guard => Err(error.and_hint(drill)),
         outcome => outcome,
     }
@@ -252,7 +252,7 @@ fn judge<'a>(
     lost: &'a [LostMember],
     reports: &'a [Report],
     machines: usize,
-    former: &FormerCluster,
+    previous: &PreviousCluster,
     stopped: &[String],
 ) -> Result<Vec<String>, (&'a str, &'a Report, Listener)> {
     let mut may_run = Vec::new();
@@ -267,7 +267,8 @@ fn judge<'a>(
         for reports in by_machine.into_values() {
             let accepted = reports.iter().find(|report| report.answer.is_some());
             let page = reports.iter().find(|report| report.address == member.http);
-            let page = page.and_then(|page| Some((*page, former.recognise(page.answer.as_ref()?))));
+            let page =
+                page.and_then(|page| Some((*page, previous.recognise(page.answer.as_ref()?))));
             match (page, accepted) {
                 (Some((report, Listener::Member)), _) => {
                     return Err((&member.name, report, Listener::Member));
@@ -318,9 +319,9 @@ mod tests {
         LostMember { name: name.to_owned(), http: http.to_owned(), others }
     }
 
-    fn former() -> FormerCluster {
+    fn previous() -> PreviousCluster {
         let disks = [("c0".to_owned(), 4), ("c0".to_owned(), 5)].into();
-        FormerCluster { disks, peers: ["10.0.0.4:7380".to_owned()].into(), ..Default::default() }
+        PreviousCluster { disks, peers: ["10.0.0.4:7380".to_owned()].into(), ..Default::default() }
     }
 
     fn status(uuid: &str, id: u32) -> NodeStatus {
@@ -344,7 +345,7 @@ mod tests {
             crate::reach::fleet::connect(&[], 1, |_| unreachable!("there is no host")).await;
         let members: Vec<_> =
             (1..=150).map(|n| lost("n1", &format!("127.0.1.{n}:1"), "")).collect();
-        let refused = refuse_living(&fleet, &members, &former(), &[], "cannot", "").await;
+        let refused = refuse_living(&fleet, &members, &previous(), &[], "cannot", "").await;
         assert!(refused.unwrap_err().causes[0].to_string().contains("150 addresses"));
     }
 
@@ -352,7 +353,7 @@ mod tests {
     fn silence_shows_nothing_about_a_member() {
         let members = [lost("n1", "a:1", "a:2"), lost("n2", "b:1", "b:2")];
         let judge = |reports: &[Report], stopped: &[String]| {
-            let judged = judge(&members, reports, 2, &former(), stopped);
+            let judged = judge(&members, reports, 2, &previous(), stopped);
             judged.map_err(|(name, _, listener)| (name.to_owned(), listener))
         };
         let mut reports = ["a:1", "a:2", "b:1"].map(|address| report("n4", address, None)).to_vec();
@@ -373,7 +374,7 @@ mod tests {
     /// `restore`.
     #[test]
     fn other_processes_are_not_mistaken_for_members() {
-        let recognised = |answer: &str| former().recognise(answer);
+        let recognised = |answer: &str| previous().recognise(answer);
         assert_eq!(recognised(&page(&status("c0", 1))), Listener::Member);
         assert_eq!(recognised(&page(&status("d1", 1))), Listener::Other);
         // This node runs on a host in the inventory, so it is not the lost member.
@@ -400,9 +401,9 @@ mod tests {
 
     #[test]
     fn cluster_of_a_backup_is_recognised_by_its_uuid() {
-        let former = FormerCluster { in_backup: Some("b7".to_owned()), ..Default::default() };
-        assert_eq!(former.recognise(&page(&status("b7", 1))), Listener::Member);
-        assert_eq!(former.recognise(&page(&status("d1", 1))), Listener::Other);
+        let previous = PreviousCluster { in_backup: Some("b7".to_owned()), ..Default::default() };
+        assert_eq!(previous.recognise(&page(&status("b7", 1))), Listener::Member);
+        assert_eq!(previous.recognise(&page(&status("d1", 1))), Listener::Other);
     }
 
     #[tokio::test]

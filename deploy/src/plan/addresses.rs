@@ -50,7 +50,7 @@ impl Addresses {
 pub(super) fn known(live: Option<&Configuration>, facts: &AllFacts) -> BTreeMap<u32, Addresses> {
     let Some(live) = live else {
         let from_saved_inventory = |(id, facts): (&u32, &Facts)| {
-            let hosts = hosts::hosts_of_copy(&facts.former_inventory);
+            let hosts = hosts::hosts_of_copy(&facts.previous_inventory);
             hosts.iter().find(|host| host.id == *id).map(|host| (*id, Addresses::of(host)))
         };
         return facts.iter().filter_map(from_saved_inventory).collect();

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::error::{Error, Kind, Result};
 use crate::learn::cluster_state::NodeReport;
-use crate::learn::facts::{AllFacts, Data, Facts, Former};
+use crate::learn::facts::{AllFacts, Data, Facts, PreviousDeployment};
 use crate::learn::start_failure::StartFailure;
 
 /// Plans starting the stopped nodes on `hosts`. Adds a note for each node that appears to be
@@ -57,12 +57,12 @@ pub(super) fn restart_steps(host: &Host, facts: &Facts) -> Result<Vec<Step>> {
 pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Result<Plan> {
     // While a rollback is unconfirmed, the host's previous release is the one it is rolling back
     // from.
-    let former = |host: &Host| {
+    let previous = |host: &Host| {
         facts.get(&host.id).filter(|f| !is_rollback_on_trial(f)).and_then(rollback_target)
     };
     let versions_in_use: BTreeSet<_> = facts.values().filter_map(present).collect();
     let returns_to_version_in_use =
-        |host: &Host| former(host).is_some_and(|f| versions_in_use.contains(&version_of(f)));
+        |host: &Host| previous(host).is_some_and(|f| versions_in_use.contains(&version_of(f)));
     // If an interrupted rollback left a selected node unconfirmed, only finish that rollback. Do
     // not move the other nodes to an even older release.
     let resumes_rollback =
@@ -70,21 +70,21 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
     let only_to_version_in_use =
         resumes_rollback || hosts.iter().any(|host| returns_to_version_in_use(host));
     let target = |host: &Host| {
-        former(host).filter(|_| !only_to_version_in_use || returns_to_version_in_use(host))
+        previous(host).filter(|_| !only_to_version_in_use || returns_to_version_in_use(host))
     };
     same_version(hosts, facts, target)?;
     let mut plan = plan(inventory, hosts, facts, Goal::Restarted, |host, facts| {
         if is_rollback_on_trial(facts) {
             return Ok(vec![Step::Confirm]);
         }
-        let Some(former) = target(host) else {
+        let Some(previous) = target(host) else {
             // A node that is down may already have the release that the others are rolling back to.
             let can_start = facts.process.is_none() && check_installed(host, facts).is_ok();
             return Ok(if can_start { vec![Step::Start] } else { Vec::new() });
         };
-        let (former_own_settings, _) = split_settings(&former.text);
+        let (previous_own_settings, _) = split_settings(&previous.text);
         let (own_settings, _) = split_settings(&facts.settings);
-        if former_own_settings != own_settings {
+        if previous_own_settings != own_settings {
             return Err(Error::new(Kind::Guard, "cannot roll back to the previous settings")
                 .on(&*host.name)
                 .because(
@@ -93,7 +93,7 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
                 )
                 .hint("restore the previous values in the inventory, then run `paxosctl up`"));
         }
-        Ok(rollback_steps(facts, former))
+        Ok(rollback_steps(facts, previous))
     })?;
     if plan.is_empty() {
         return Err(Error::new(Kind::Guard, "cannot roll back to the previous release")
@@ -105,12 +105,13 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
             ));
     }
     for host in &mut plan.hosts {
-        host.deployment = facts[&host.id].former.as_ref().map(|former| former.deployment.clone());
+        host.deployment =
+            facts[&host.id].previous.as_ref().map(|previous| previous.deployment.clone());
         operators::record_rollback(host, facts);
     }
     plan.refuse_unfit_releases(facts)?;
     let not_rolled_back =
-        hosts.iter().filter(|host| former(host).is_some() && target(host).is_none());
+        hosts.iter().filter(|host| previous(host).is_some() && target(host).is_none());
     let not_rolled_back =
         not_rolled_back.map(|host| host.name.as_str()).collect::<Vec<_>>().join(",");
     if !not_rolled_back.is_empty() {
@@ -125,11 +126,11 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
 
 /// Returns the steps that select the previous deployment and run it. A restart confirms the
 /// deployment itself, so only a start needs a `Confirm` step.
-pub(super) fn rollback_steps(facts: &Facts, former: &Former) -> Vec<Step> {
-    let (from, to) = (facts.runs().map(str::to_owned), former.deployment.release.clone());
+pub(super) fn rollback_steps(facts: &Facts, previous: &PreviousDeployment) -> Vec<Step> {
+    let (from, to) = (facts.runs().map(str::to_owned), previous.deployment.release.clone());
     let deploy = Step::Deploy { from, to, activation: Activation::Rollback };
     match facts.process {
-        Some(ref node) if node.deployment.watcher != former.deployment.watcher => {
+        Some(ref node) if node.deployment.watcher != previous.deployment.watcher => {
             vec![
                 deploy,
                 Step::Restart {
@@ -148,13 +149,13 @@ pub(super) fn rollback_steps(facts: &Facts, former: &Former) -> Vec<Step> {
 fn same_version<'a>(
     hosts: &[&Host],
     facts: &'a AllFacts,
-    target: impl Fn(&Host) -> Option<&'a Former>,
+    target: impl Fn(&Host) -> Option<&'a PreviousDeployment>,
 ) -> Result<()> {
     let mut expected = None;
     for host in hosts.iter().filter(|host| membership_of(host.id, facts) == Membership::Member) {
         let Some(found) = facts.get(&host.id) else { continue };
-        let former = target(host).map(version_of);
-        let Some(after) = former.or_else(|| present(found)) else { continue };
+        let previous = target(host).map(version_of);
+        let Some(after) = previous.or_else(|| present(found)) else { continue };
         let (first_host, first) = expected.get_or_insert((host, after.clone()));
         if *first != after {
             return Err(Error::new(Kind::Guard, "cannot roll back all nodes to the same release")
@@ -182,8 +183,8 @@ fn present(facts: &Facts) -> Option<Version> {
     Some(version(facts.runs()?, &facts.current.as_ref()?.watcher, &facts.settings))
 }
 
-fn version_of(former: &Former) -> Version {
-    version(&former.deployment.release, &former.deployment.watcher, &former.text)
+fn version_of(previous: &PreviousDeployment) -> Version {
+    version(&previous.deployment.release, &previous.deployment.watcher, &previous.text)
 }
 
 /// The parts of a deployment that must be the same on all nodes.
@@ -214,10 +215,10 @@ fn split_settings(settings: &str) -> (String, String) {
 
 /// Returns the release and settings that a rollback would restore. Returns `None` if the node
 /// already uses them, or if the release is no longer on the host.
-pub(super) fn rollback_target(facts: &Facts) -> Option<&Former> {
-    let former = facts.former.as_ref()?;
-    let is_present = facts.current.as_ref() == Some(&former.deployment);
-    (!is_present && facts.releases.contains(&former.deployment.release)).then_some(former)
+pub(super) fn rollback_target(facts: &Facts) -> Option<&PreviousDeployment> {
+    let previous = facts.previous.as_ref()?;
+    let is_present = facts.current.as_ref() == Some(&previous.deployment);
+    (!is_present && facts.releases.contains(&previous.deployment.release)).then_some(previous)
 }
 
 /// Fails unless the host has everything needed to start: an unmodified binary and settings, the

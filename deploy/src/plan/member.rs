@@ -293,9 +293,9 @@ impl<'a> MembershipPlanner<'a> {
         usable_dirs(&[host], self.facts)?;
         self.refuse_spent_id(host)?;
         self.refuse_data(host, facts, is_member)?;
-        let former_pid = self.former_process(host, facts)?;
+        let previous_pid = self.previous_process(host, facts)?;
         let mut new_node = facts.clone();
-        if former_pid.is_some() {
+        if previous_pid.is_some() {
             new_node.process = None;
         }
         let cluster = Cluster { uuid: &self.leader.cluster_uuid, is_running: true };
@@ -314,7 +314,7 @@ impl<'a> MembershipPlanner<'a> {
                 plan.steps.push(Step::WriteCurrentMembers);
             }
         }
-        plan.steps.extend(former_pid.map(|pid| Step::StopFormer { pid }));
+        plan.steps.extend(previous_pid.map(|pid| Step::StopPrevious { pid }));
         if !is_member {
             plan.steps.push(Step::AddLearner);
         }
@@ -325,7 +325,7 @@ impl<'a> MembershipPlanner<'a> {
     }
 
     /// Returns the pid of a previous node that is still running on this host under a different id.
-    fn former_process(&self, host: &Host, facts: &Facts) -> Result<Option<u32>> {
+    fn previous_process(&self, host: &Host, facts: &Facts) -> Result<Option<u32>> {
         let Some(process) = &facts.process else { return Ok(None) };
         let has_id_of_host = match &facts.status {
             Some(status) => status.id == host.id,
@@ -391,10 +391,10 @@ impl<'a> MembershipPlanner<'a> {
             (Data::Identity(identity), _) if identity.id != id => {
                 let is_ours = identity.cluster_uuid == *uuid;
                 let hint = match self.live.member(identity.id).filter(|_| is_ours) {
-                    Some(former) => format!(
+                    Some(previous) => format!(
                         "this data belongs to {0}, a member of this cluster: {OTHER_DIR_HINT}. To \
                          replace {0} with the new node, first run `paxosctl member remove {0}`",
-                        former.name
+                        previous.name
                     ),
                     None if is_ours && self.live.removed.contains(&identity.id) => {
                         move_data_away(host)

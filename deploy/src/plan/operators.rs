@@ -56,9 +56,9 @@ pub(super) fn record_update(plan: &mut HostPlan, facts: &AllFacts) {
 /// Like [`record_update`], for a plan that rolls back to the previous release and settings.
 pub(super) fn record_rollback(plan: &mut HostPlan, facts: &AllFacts) {
     let found = &facts[&plan.id];
-    let Some(former) = found.former.as_ref().filter(|_| plan.goes_back()) else { return };
+    let Some(previous) = found.previous.as_ref().filter(|_| plan.goes_back()) else { return };
     let present = Values::parse(&found.settings).with_release(found.runs());
-    let wanted = Values::parse(&former.text).with_release(Some(&former.deployment.release));
+    let wanted = Values::parse(&previous.text).with_release(Some(&previous.deployment.release));
     record(plan, present, wanted, facts);
 }
 

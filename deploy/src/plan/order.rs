@@ -25,8 +25,8 @@ execution_order! {
     Step::Record,
     // Stop nodes and modify their data.
     Step::Stop,
-    Step::StopFormer { .. },
-    Step::SetAsideFormer,
+    Step::StopPrevious { .. },
+    Step::SetAsidePrevious,
     Step::CheckNotApplied { .. },
     Step::SkipRequest { .. },
     // Install the release and its settings.

@@ -295,7 +295,7 @@ fn without_data(found: &Facts) -> Facts {
         files,
         values: Values::default(),
         current: None,
-        former: None,
+        previous: None,
         stored_versions: None,
         data_left_in: None,
         data: Data::Blank,

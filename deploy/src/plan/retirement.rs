@@ -55,8 +55,8 @@ fn obstacle(plan: &HostPlan, facts: &Facts) -> Option<&'static str> {
     };
     let Some(trial) = plan.new_trial() else { return Some("its binary was modified") };
     let (old, new) = (&process.deployment, &trial.deployment);
-    let (settings, versions) = match &facts.former {
-        Some(former) if trial.is_rollback => (&former.text, facts.former_store_versions),
+    let (settings, versions) = match &facts.previous {
+        Some(previous) if trial.is_rollback => (&previous.text, facts.previous_store_versions),
         _ => (&plan.node_toml, plan.release.as_ref().and_then(|release| release.store_versions)),
     };
     let wanted = Values::parse(settings);

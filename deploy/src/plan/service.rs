@@ -136,12 +136,12 @@ fn roll_back(own: &mut HostPlan, all: &AllFacts) -> Result<()> {
         own.steps.push(Step::Confirm);
         return Ok(());
     }
-    let former = rollback_target(facts).ok_or_else(|| {
+    let previous = rollback_target(facts).ok_or_else(|| {
         Error::new(Kind::Guard, "cannot roll back to the previous release")
             .because("this host has no previous release or settings to roll back to")
     })?;
-    own.deployment = Some(former.deployment.clone());
-    own.steps = rollback_steps(facts, former);
+    own.deployment = Some(previous.deployment.clone());
+    own.steps = rollback_steps(facts, previous);
     operators::record_rollback(own, all);
     Ok(())
 }

@@ -29,9 +29,11 @@ pub enum Step {
     /// restart.
     Stop,
     /// Stop the node that ran on this host before the host was given its current id.
-    StopFormer { pid: u32 },
-    /// Like [`Step::SetAside`], for the node stopped by [`Step::StopFormer`].
-    SetAsideFormer,
+    #[serde(rename = "stop_former")]
+    StopPrevious { pid: u32 },
+    /// Like [`Step::SetAside`], for the node stopped by [`Step::StopPrevious`].
+    #[serde(rename = "set_aside_former")]
+    SetAsidePrevious,
     /// Verify that no member has applied a request. Members in `unchecked` are exempt.
     CheckNotApplied { position: Position, unchecked: Vec<String> },
     /// Make the stopped node skip a request in its log.
@@ -155,7 +157,7 @@ impl Step {
                 "copy releases",
                 &format!("copy release {release} ({})", mebibytes(*bytes)),
             ),
-            Step::SetAside | Step::SetAsideFormer => words(
+            Step::SetAside | Step::SetAsidePrevious => words(
                 Remove,
                 "set the old data aside",
                 "move the old data into data_dir/replaced-TIME",
@@ -166,7 +168,7 @@ impl Step {
                 "record the change in the host's history",
             ),
             Step::Stop => words(Remove, &format!("stop {role}s"), &format!("stop the {role}")),
-            Step::StopFormer { pid } => words(
+            Step::StopPrevious { pid } => words(
                 Remove,
                 "stop the host's previous node",
                 &format!("stop process {pid}, the previous node on this host"),

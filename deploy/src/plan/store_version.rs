@@ -93,7 +93,7 @@ impl Plan {
 pub(super) fn refuse_unfit_release(host: &HostPlan, facts: &AllFacts) -> Result<()> {
     let (Some(_), Some(deployment)) = (host.activation(), &host.deployment) else { return Ok(()) };
     let supported = match host.goes_back() {
-        true => facts[&host.id].former_store_versions,
+        true => facts[&host.id].previous_store_versions,
         false => host.release.as_ref().and_then(|release| release.store_versions),
     };
     // A binary without a store version marker is not a node, so its deployment will fail and be

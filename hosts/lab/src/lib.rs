@@ -121,8 +121,8 @@ impl Lab {
         }
         let _lock = tools::lock()?;
         let (name, dir) = (&settings.name, directory(&settings.dir, &settings.name)?);
-        let former = files::read_marker(&dir)?;
-        if let Some(Lab { hosts, systemd, .. }) = former {
+        let previous = files::read_marker(&dir)?;
+        if let Some(Lab { hosts, systemd, .. }) = previous {
             let refused = |message: String| {
                 let hint = format!("remove the lab with `cargo xtask lab down --name {name}`");
                 Err(LabError::new(message).hint(hint))
@@ -137,8 +137,8 @@ impl Lab {
                 return refused(format!("the hosts of lab {name} were created without systemd"));
             }
         }
-        let systemd = former.as_ref().map_or(settings.systemd, |former| former.systemd);
-        let index = network::claim(name, &dir, former.map(|former| former.index))?;
+        let systemd = previous.as_ref().map_or(settings.systemd, |previous| previous.systemd);
+        let index = network::claim(name, &dir, previous.map(|previous| previous.index))?;
         let lab = Lab { name: name.clone(), index, hosts: settings.hosts, systemd, dir };
         files::write_marker(&lab)?;
         network::make_switch(index)?;

@@ -25,9 +25,9 @@ pub(crate) struct Owned {
 }
 
 /// Reserves a subnet number (the index) for the lab by creating the device with that number.
-/// `former` is the index that the lab had before a reboot, and is reused if it is still free. The
+/// `previous` is the index that the lab had before a reboot, and is reused if it is still free. The
 /// caller must hold the lock.
-pub(crate) fn claim(name: &str, dir: &Path, former: Option<u8>) -> Result<u8, LabError> {
+pub(crate) fn claim(name: &str, dir: &Path, previous: Option<u8>) -> Result<u8, LabError> {
     remove_orphans()?;
     if let Some(own) = labs()?.into_iter().find(|lab| lab.name == name) {
         if own.dir == dir {
@@ -39,7 +39,7 @@ pub(crate) fn claim(name: &str, dir: &Path, former: Option<u8>) -> Result<u8, La
         )));
     }
     let taken = taken_networks()?;
-    let first = former.unwrap_or(1);
+    let first = previous.unwrap_or(1);
     let free = (first..=254).chain(1..first).find(|index| !taken.contains(index));
     let index = free.ok_or_else(|| {
         LabError::new("all subnets from 10.231.1.0/24 to 10.231.254.0/24 are in use")

@@ -343,14 +343,14 @@ impl EventLoop {
     }
 
     fn try_connect(&mut self, socket: Socket, address: &str) -> io::Result<()> {
-        let former = self.names.chosen(address);
+        let previous = self.names.chosen(address);
         let chosen =
-            if self.gateway.is_heartbeat(socket) { self.names.choose(address)? } else { former };
+            if self.gateway.is_heartbeat(socket) { self.names.choose(address)? } else { previous };
         let Some(target) = chosen else {
             self.unresolved.insert(socket, address.to_owned());
             return Ok(());
         };
-        if chosen != former {
+        if chosen != previous {
             let is_unwatched = |entry: &Entry| matches!(&entry.peer, Peer::Node { address: its } if its == address);
             for link in self.sockets_where(is_unwatched) {
                 self.fail(link, &io::Error::other("its name now resolves to a different address"));

@@ -344,8 +344,8 @@ impl Acceptor {
 
     fn insert(&mut self, slot: Slot, entry: Entry) {
         let value = entry.value.clone();
-        let former = self.entries.insert(slot, entry);
-        self.size.add(slot, &value, former.as_ref().map(|former| &former.value));
+        let previous = self.entries.insert(slot, entry);
+        self.size.add(slot, &value, previous.as_ref().map(|previous| &previous.value));
     }
 
     pub(crate) fn memory_from(&self, slot: Slot) -> u64 {

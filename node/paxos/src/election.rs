@@ -397,8 +397,8 @@ impl Election {
 
     /// True if `ballot` is the last known leader's ballot for a newer configuration.
     pub(crate) fn continues_leadership(&self, ballot: Ballot) -> bool {
-        let former = self.history.newest;
-        former.node == ballot.node && former.configuration < ballot.configuration
+        let previous = self.history.newest;
+        previous.node == ballot.node && previous.configuration < ballot.configuration
     }
 
     fn count_election(&mut self, now_us: u64) {

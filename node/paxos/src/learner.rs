@@ -44,11 +44,11 @@ impl Learner {
             slot >= self.first_unchosen,
             "slot {slot} is already chosen, so batch {id:?} cannot be proposed there"
         );
-        let former = self.own_batches.insert(slot, id);
-        if let Some(former) = former {
+        let previous = self.own_batches.insert(slot, id);
+        if let Some(previous) = previous {
             // This is a bug: the previous batch's outcome is pending until the slot is chosen, so
             // the proposer must not reuse the slot for another batch.
-            panic!("slot {slot} is already waiting for the outcome of batch {former:?}");
+            panic!("slot {slot} is already waiting for the outcome of batch {previous:?}");
         }
     }
 

@@ -86,8 +86,8 @@ impl Granter {
     /// Grants a lease. Also cancels this node's pending candidacy, because there is a working
     /// leader again.
     pub(crate) fn grant(&mut self, ballot: Ballot, until_us: u64) {
-        let former_us = self.granted.map_or(0, |granted| granted.until_us);
-        self.granted = Some(Granted { ballot, until_us: until_us.max(former_us) });
+        let previous_us = self.granted.map_or(0, |granted| granted.until_us);
+        self.granted = Some(Granted { ballot, until_us: until_us.max(previous_us) });
         self.candidacy_waits = false;
     }
 

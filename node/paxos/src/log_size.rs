@@ -21,10 +21,10 @@ pub fn entry_bytes(value: &Value) -> u64 {
 pub(crate) struct LogSize(BTreeMap<Slot, u64>);
 
 impl LogSize {
-    /// Accounts for `value`, which replaces `former` in `slot`.
-    pub(crate) fn add(&mut self, slot: Slot, value: &Value, former: Option<&Value>) {
+    /// Accounts for `value`, which replaces `previous` in `slot`.
+    pub(crate) fn add(&mut self, slot: Slot, value: &Value, previous: Option<&Value>) {
         let bytes = self.0.entry(Slot(slot.0 - slot.0 % SECTION_SLOTS)).or_default();
-        *bytes = (*bytes + entry_bytes(value)).saturating_sub(former.map_or(0, entry_bytes));
+        *bytes = (*bytes + entry_bytes(value)).saturating_sub(previous.map_or(0, entry_bytes));
     }
 
     /// Subtracts the entries below `first_kept`. `removed` yields them in descending slot order.

@@ -167,7 +167,7 @@ impl Replica {
             if required!(BallotNeedsCurrentQuorum, replica.listens_to(from, &message)) {
                 replica.dispatch(from, message);
             } else if replica.configuration.removed.contains(&from) {
-                replica.on_former_member(from, &message);
+                replica.on_removed_member(from, &message);
             }
             replica.after_step();
         });

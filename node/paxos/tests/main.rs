@@ -2,7 +2,6 @@
 //! to compile than the tests themselves.
 
 mod deposed;
-mod former_members;
 mod handover;
 mod harness;
 mod lateness;
@@ -11,6 +10,7 @@ mod model;
 mod models;
 #[cfg(debug_assertions)]
 mod mutants;
+mod removed_members;
 mod scripts;
 mod simulator;
 mod slowness;

@@ -103,11 +103,11 @@ fn objects(operations: Vec<&Operation>) -> Vec<(Vec<&Bytes>, Vec<&Operation>)> {
         key
     }
     for operation in &operations {
-        let mut former = None;
+        let mut previous = None;
         for (key, _) in operation.steps() {
             smaller.entry(key).or_insert(key);
-            if let Some(former) = former.replace(key) {
-                let (a, b) = (smallest(&smaller, former), smallest(&smaller, key));
+            if let Some(previous) = previous.replace(key) {
+                let (a, b) = (smallest(&smaller, previous), smallest(&smaller, key));
                 smaller.insert(a.max(b), a.min(b));
             }
         }

@@ -148,9 +148,9 @@ impl GatewayService {
     }
 
     async fn read_siblings(&mut self) {
-        let mut former = std::mem::take(&mut self.siblings);
+        let mut previous = std::mem::take(&mut self.siblings);
         for pid in self.dir.other_pids() {
-            let before = former.remove(&pid).unwrap_or_default();
+            let before = previous.remove(&pid).unwrap_or_default();
             let report = match tokio::time::timeout(Self::LOOK_EVERY, self.dir.read(pid)).await {
                 Ok(Ok(report)) => report,
                 Ok(Err(error)) if siblings::has_ended(&error) => continue,

@@ -185,7 +185,7 @@ impl DivergenceCheck {
 
     /// Forgets the hashes of a peer that restarted, because its state may have changed.
     pub fn forget(&mut self, peer: NodeId) {
-        if rule!(HashesOfFormerProcessAreForgotten, true) {
+        if rule!(HashesOfPreviousProcessAreDiscarded, true) {
             self.peers.remove(&peer);
             if self.opponents.remove(&peer) && self.opponents.is_empty() {
                 self.disputed = None;

@@ -98,11 +98,11 @@ impl Membership {
         });
         // Compare with the members as of the last call, because several changes may have been
         // applied since then.
-        let former = std::mem::replace(&mut self.followed, current.clone());
-        let mut former = self.trusted(former).members;
-        former.retain(|id, _| current.removed.contains(id));
+        let previous = std::mem::replace(&mut self.followed, current.clone());
+        let mut previous = self.trusted(previous).members;
+        previous.retain(|id, _| current.removed.contains(id));
         let until_us = now.mono_us + DEPARTING_US;
-        self.departing.extend(former.into_iter().map(|(id, member)| (id, (member, until_us))));
+        self.departing.extend(previous.into_iter().map(|(id, member)| (id, (member, until_us))));
         true
     }
 

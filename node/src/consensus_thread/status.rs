@@ -20,11 +20,11 @@ impl ConsensusThread {
         let is_reached =
             |id: &NodeId| *id == self.setup.identity.id || self.links.is_connected(*id);
         let leader = self.consensus.replica.happy_with(now).filter(is_reached).map(|id| id.0);
-        let former = self.tracker.last_leader;
+        let previous = self.tracker.last_leader;
         let leader_ballot = leader.and(self.consensus.replica.leader_ballot());
         self.tracker.observe_leader(now, leader_ballot, &self.metrics.exposition);
-        if former != self.tracker.last_leader {
-            self.log_new_leader(former);
+        if previous != self.tracker.last_leader {
+            self.log_new_leader(previous);
         }
         let store_bytes = self.consensus.report.store.memory_bytes as u64;
         let refused_write_ago_ms = self.tracker.refused_writes.observe(
@@ -139,13 +139,13 @@ impl ConsensusThread {
         }
     }
 
-    fn log_new_leader(&mut self, former: Option<u32>) {
+    fn log_new_leader(&mut self, previous: Option<u32>) {
         let name = |id| self.member_name(NodeId(id));
-        let former = former.map_or("none".to_owned(), name);
+        let previous = previous.map_or("none".to_owned(), name);
         let leader = self.tracker.last_leader.map_or("none".to_owned(), name);
         let reason = self.tracker.deposed.take().map(event_logging::reason);
         let reason = reason.map(|reason| format!(" ({reason})")).unwrap_or_default();
-        tracing::info!("leader changed: {former} -> {leader}{reason}");
+        tracing::info!("leader changed: {previous} -> {leader}{reason}");
     }
 
     pub(super) fn member_name(&self, id: NodeId) -> String {

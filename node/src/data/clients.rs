@@ -77,7 +77,7 @@ pub struct Client {
     pub connection: ConnectionState,
     /// Identities that this connection previously authenticated as. Their requests and
     /// subscriptions may outlive an `AUTH`.
-    former_logins: Vec<LoginId>,
+    previous_user_ids: Vec<LoginId>,
     /// The command that is waiting for a barrier (`data/users.rs`).
     deferred: Option<CommandBuf>,
     chunk: Option<LinkChunk>,

@@ -326,10 +326,11 @@ impl Messages {
     /// Disconnects all subscribers after the messages already queued for them, and resets the
     /// counts to zero.
     pub(super) fn close_subscribers(&mut self, clients: &mut ClientTable, because: &str) {
-        let former = std::mem::take(self);
-        let has_stale_numbers =
-            former.has_stale_numbers || former.has_subscribers() || !former.departed.is_empty();
-        let Messages { subscribers, unauthenticated, epoch, counts, ring, .. } = former;
+        let previous = std::mem::take(self);
+        let has_stale_numbers = previous.has_stale_numbers
+            || previous.has_subscribers()
+            || !previous.departed.is_empty();
+        let Messages { subscribers, unauthenticated, epoch, counts, ring, .. } = previous;
         *self =
             Messages { counts, ring, epoch: epoch + 1, has_stale_numbers, ..Messages::default() };
         let closed = subscribers.clients();

@@ -149,8 +149,8 @@ impl ReplyCache {
         };
         self.chunk_count += 1;
         self.bytes += kept.bytes();
-        if let Some(former) = self.by_session.insert(id.session, kept) {
-            self.bytes -= former.bytes();
+        if let Some(previous) = self.by_session.insert(id.session, kept) {
+            self.bytes -= previous.bytes();
         }
     }
 

@@ -76,9 +76,9 @@ impl Data {
     /// Adopts the store's users, and closes the connections affected by any change. Call this when
     /// the users may have changed.
     pub(super) fn adopt_users(&mut self) {
-        let former = std::mem::replace(&mut self.users, Arc::clone(self.store.users()));
+        let previous = std::mem::replace(&mut self.users, Arc::clone(self.store.users()));
         let must_close =
-            |client: &Client, login: LoginId| match (former.of(login), self.users.of(login)) {
+            |client: &Client, login: LoginId| match (previous.of(login), self.users.of(login)) {
                 (Some(_), None) => rule!(RemovedLoginIsClosed, true),
                 (Some(old), Some(new)) if old.rules != new.rules => {
                     let setting =

@@ -64,8 +64,8 @@ impl DataThread {
         else {
             return;
         };
-        if let Some(former) = self.announced_leader.replace(leader).filter(|id| *id != leader) {
-            for text in switch_master_texts(&self.cluster(), former.0, leader.0) {
+        if let Some(previous) = self.announced_leader.replace(leader).filter(|id| *id != leader) {
+            for text in switch_master_texts(&self.cluster(), previous.0, leader.0) {
                 self.data.announce_master(&text);
             }
         }

@@ -83,17 +83,17 @@ pub struct Process {
     /// Random number that distinguishes this process from one running on a copy of the directory.
     pub nonce: u64,
     /// The nonces of the previous processes, newest first. Unused entries are 0.
-    pub former: [u64; FORMER_COUNT],
+    pub previous: [u64; PREVIOUS_COUNT],
 }
 
-pub const FORMER_COUNT: usize = 8;
+pub const PREVIOUS_COUNT: usize = 8;
 
 impl Process {
     /// Returns the nonce of the process whose start count was `starts`, or `None` if it is no
     /// longer stored.
     pub fn ancestor(&self, starts: u64) -> Option<u64> {
         let back = usize::try_from(self.starts.checked_sub(starts)?).ok()?;
-        std::iter::once(&self.nonce).chain(&self.former).nth(back).copied()
+        std::iter::once(&self.nonce).chain(&self.previous).nth(back).copied()
     }
 }
 
@@ -131,7 +131,7 @@ pub fn format(config: &NodeConfig) -> Result<Public> {
         key: NodeKey::generate()?,
     };
     let starts = encode_starts(
-        &Process { starts: 0, nonce: 0, former: [0; FORMER_COUNT] },
+        &Process { starts: 0, nonce: 0, previous: [0; PREVIOUS_COUNT] },
         identity.owner(),
     );
     write_new(&dir.join(STARTS), &starts.repeat(2))?;
@@ -231,11 +231,11 @@ pub fn next_process(data_dir: &Path, owner: Owner) -> Result<Process> {
     let Some(last) = entries.into_iter().max_by_key(|process| process.starts) else {
         bail!(damaged("neither of its two entries has a valid checksum and belongs to this node"));
     };
-    let mut former = [0; FORMER_COUNT];
-    former[0] = last.nonce;
-    former[1..].copy_from_slice(&last.former[..FORMER_COUNT - 1]);
+    let mut previous = [0; PREVIOUS_COUNT];
+    previous[0] = last.nonce;
+    previous[1..].copy_from_slice(&last.previous[..PREVIOUS_COUNT - 1]);
     let nonce = NodeKey::random_u64()?;
-    Ok(Process { starts: last.starts + 1, nonce, former })
+    Ok(Process { starts: last.starts + 1, nonce, previous })
 }
 
 /// Persists the new start count. Call this after loading, so that a failed startup is not counted,
@@ -397,7 +397,7 @@ fn cannot(doing: &str, path: &Path) -> impl FnOnce() -> String {
 const ENTRY_LEN: u64 = 4096;
 /// Length of the numbers in a `starts` entry, including their checksum. The format version follows
 /// at this offset in all releases, so that every release can recognize newer entries.
-const STARTS_LEN: usize = 8 * (2 + FORMER_COUNT) + 4;
+const STARTS_LEN: usize = 8 * (2 + PREVIOUS_COUNT) + 4;
 /// Format version of a `starts` entry. It is stored as two bytes: the version and its bitwise
 /// complement.
 const STARTS_VERSION: u8 = 2;

@@ -17,16 +17,16 @@ pub(crate) const LONGEST_LEASE: SmallFile = SmallFile { name: "longest_lease_us"
 /// just granted a lease of the returned duration.
 pub fn longest_lease_us(data_dir: &Path, lease_us: u64) -> Result<u64> {
     let path = LONGEST_LEASE.path(data_dir);
-    let former_us = match LONGEST_LEASE.read(data_dir)? {
+    let previous_us = match LONGEST_LEASE.read(data_dir)? {
         Some(text) => text.parse().map_err(|_| LONGEST_LEASE.damaged(data_dir, &text))?,
         None => 0,
     };
-    if lease_us > former_us {
+    if lease_us > previous_us {
         LONGEST_LEASE
             .write(data_dir, &lease_us.to_string())
             .with_context(|| format!("cannot write {}", path.display()))?;
     }
-    Ok(lease_us.max(former_us))
+    Ok(lease_us.max(previous_us))
 }
 
 /// Like [`longest_lease_us`], but replaces a corrupt file and also returns whether it did. In that

@@ -416,8 +416,8 @@ fn change_is_under_way_until_it_is_on_the_disk_of_a_follower() {
 #[test]
 fn unsupported_store_version_stops_apply() {
     let mut node = TestNode::new(3);
-    let former = node.engine.configuration().clone();
-    let configuration = Configuration { number: 1, slot: Slot(1), store_version: 2, ..former };
+    let previous = node.engine.configuration().clone();
+    let configuration = Configuration { number: 1, slot: Slot(1), store_version: 2, ..previous };
     let id = BatchId { incarnation: 2, counter: 1 };
     let ballot = Ballot { configuration: 1, ..Ballot::ZERO };
     let values = vec![

@@ -4,7 +4,7 @@ use paxos::{Ballot, Member, NodeId, Record, Value};
 use store::{STORE_VERSION_NEWEST, STORE_VERSION_OLDEST};
 
 use super::*;
-use crate::disk::identity::FORMER_COUNT;
+use crate::disk::identity::PREVIOUS_COUNT;
 use crate::engine::tests::entry;
 use crate::log::entry::Head;
 use crate::peers::{DiskHistory, Remembered};
@@ -90,8 +90,8 @@ fn start(journal: &FaultyDisk, snapshots: &FaultyDisk) -> Start {
 }
 
 fn hello(starts: u64, remembered: Remembered) -> Hello {
-    let mut former = [0; FORMER_COUNT];
-    former[0] = starts - 1;
+    let mut previous_processes = [0; PREVIOUS_COUNT];
+    previous_processes[0] = starts - 1;
     Hello {
         versions: Versions::OURS,
         cluster: [0; 16],
@@ -101,7 +101,7 @@ fn hello(starts: u64, remembered: Remembered) -> Hello {
         lane: Lane::Control,
         starts,
         process: starts,
-        former,
+        previous_processes,
         promised: remembered.promised,
         last_slot: remembered.last_slot,
         store_version_newest: None,

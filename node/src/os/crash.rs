@@ -50,7 +50,7 @@ struct Recorder {
     /// The slot of the request during which earlier processes crashed.
     crashed_slot: u64,
     /// The previous action for each of [`SIGNALS`]. Rust's own handler reports stack overflows.
-    former_actions: [libc::sigaction; SIGNALS.len()],
+    previous_actions: [libc::sigaction; SIGNALS.len()],
 }
 
 /// Global because the signal handler needs it. Not set in simulated nodes.
@@ -135,7 +135,8 @@ pub(crate) fn start(data_dir: &Path, is_first_start: bool, skipped: &[Position])
     match write_and_map(&path, &record) {
         Ok((file, page)) => {
             let crashed_slot = record.crashed_slot();
-            let recorder = Recorder { page, file, crashed_slot, former_actions: handle_signals() };
+            let recorder =
+                Recorder { page, file, crashed_slot, previous_actions: handle_signals() };
             assert!(RECORDER.set(recorder).is_ok(), "a process runs only one node");
             Ok(())
         }
@@ -196,18 +197,18 @@ fn handle_signals() -> [libc::sigaction; SIGNALS.len()] {
     // SAFETY: an all-zero `sigaction` is valid, and `on_signal` neither allocates nor locks.
     SIGNALS.map(|signal| unsafe {
         let mut action: libc::sigaction = std::mem::zeroed();
-        let mut former: libc::sigaction = std::mem::zeroed();
+        let mut previous: libc::sigaction = std::mem::zeroed();
         action.sa_sigaction = on_signal as extern "C" fn(c_int) as libc::sighandler_t;
         action.sa_flags = libc::SA_ONSTACK | libc::SA_RESETHAND;
-        libc::sigaction(signal, &action, &mut former);
-        former
+        libc::sigaction(signal, &action, &mut previous);
+        previous
     })
 }
 
 /// Records why the process is terminating. Panics arrive here too, as SIGABRT.
 extern "C" fn on_signal(signal: c_int) {
     let index = SIGNALS.iter().position(|known| *known == signal);
-    if let Some((Recorder { page, former_actions, .. }, index)) = RECORDER.get().zip(index) {
+    if let Some((Recorder { page, previous_actions, .. }, index)) = RECORDER.get().zip(index) {
         let ending = match (APPLIES_REQUESTS.get(), std::thread::panicking()) {
             (false, _) => ending::OTHER_THREAD,
             (true, true) => ending::PANIC,
@@ -216,7 +217,7 @@ extern "C" fn on_signal(signal: c_int) {
         // Keep the first signal, because a stack overflow raises SIGSEGV and then SIGABRT.
         let _ = page.ending.compare_exchange(ending::KILLED, ending, Release, Relaxed);
         // SAFETY: this action was returned by the kernel.
-        unsafe { libc::sigaction(signal, &former_actions[index], std::ptr::null_mut()) };
+        unsafe { libc::sigaction(signal, &previous_actions[index], std::ptr::null_mut()) };
     }
     // A faulting instruction is retried when this handler returns, which then triggers the previous
     // action.

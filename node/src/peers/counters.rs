@@ -56,9 +56,9 @@ impl PeerCounters {
 
     /// Records why the peer is not connected. Pass `None` once the connection is established.
     pub(super) fn set_trouble(&self, error: Option<LinkError>) {
-        let former = self.trouble.take().and_then(|trouble| trouble.refused_since);
+        let previous = self.trouble.take().and_then(|trouble| trouble.refused_since);
         self.trouble.replace(error.map(|error| Trouble {
-            refused_since: error.is_refused_copy().then(|| former.unwrap_or_else(Instant::now)),
+            refused_since: error.is_refused_copy().then(|| previous.unwrap_or_else(Instant::now)),
             error,
         }));
     }

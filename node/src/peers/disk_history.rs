@@ -101,7 +101,8 @@ pub fn for_journal<'a>(disks: impl Iterator<Item = ((NodeId, u64), &'a DiskHisto
 
 /// Verifies that `hello` comes from a later process than `seen`, on the same data directory.
 fn check_successor(hello: &Hello, seen: PeerDisk, at: &str) -> Result<(), Refusal> {
-    let process = Process { starts: hello.starts, nonce: hello.process, former: hello.former };
+    let process =
+        Process { starts: hello.starts, nonce: hello.process, previous: hello.previous_processes };
     let id = hello.id;
     if process.starts < seen.starts {
         let text = format!(

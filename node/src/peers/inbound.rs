@@ -106,8 +106,8 @@ impl Arrival {
         let inbound = Inbound { process: self.hello.process, from, close: close.clone() };
         // Close the previous connection: the peer has lost it, but this node may not have noticed
         // yet.
-        if let Some(former) = peer.inbound.borrow_mut()[lane as usize].replace(inbound) {
-            former.close.notify_one();
+        if let Some(previous) = peer.inbound.borrow_mut()[lane as usize].replace(inbound) {
+            previous.close.notify_one();
         }
         peer.alive.notify_waiters();
         let process = self.hello.process;

@@ -76,8 +76,8 @@ impl Files {
     /// memory.
     pub(super) fn store_lease(&self, lease_us: u64) -> Result<()> {
         let mut small = self.small();
-        let former_us = self.longest_lease_us.fetch_max(lease_us, Relaxed);
-        let content = LONGEST_LEASE.text(&former_us.max(lease_us).to_string()).into_bytes();
+        let previous_us = self.longest_lease_us.fetch_max(lease_us, Relaxed);
+        let content = LONGEST_LEASE.text(&previous_us.max(lease_us).to_string()).into_bytes();
         small.insert(LONGEST_LEASE.name, content.clone());
         let path = LONGEST_LEASE.path(&self.data_dir.path());
         if !read(&path).is_ok_and(|found| found == content) {

@@ -263,9 +263,9 @@ mod tests {
         }
         store.open_session(CHUNK.session, store::LoginId::OPEN).expect("the first session");
         let head = (store.snapshot_head(), Order::default());
-        let former =
+        let previous =
             Configuration { number: 7, store_version: store.version(), ..Configuration::default() };
-        let mut writer = Writer::create(&disk, Slot(40), &head, &former, None).expect("create");
+        let mut writer = Writer::create(&disk, Slot(40), &head, &previous, None).expect("create");
         store.snapshot_chunks(|chunk| writer.chunk(chunk)).expect("write");
         writer.finish().expect("finish");
         let (path, name) = (dir.join("backup-1"), name_of(Slot(40)));

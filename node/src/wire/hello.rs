@@ -54,7 +54,7 @@ pub struct Hello {
     pub process: u64,
     /// The nonces of the previous processes on this data directory, newest first. Unused elements
     /// are 0.
-    pub former: [u64; 8],
+    pub previous_processes: [u64; 8],
     /// The sender's highest promise at process startup.
     pub promised: Ballot,
     /// The last slot for which the sender had an entry at process startup.

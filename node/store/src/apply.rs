@@ -408,10 +408,10 @@ impl<'a> Run<'a> {
         {
             // The user may have lost this permission since the chunk was built.
             commands::check_rights(store.users(), self.origin.sender.login, spec, command).ok()?;
-            let former_db = self.origin.sender.db;
+            let previous_db = self.origin.sender.db;
             let db = commands::database(spec.arguments(command).next()?).ok()?;
-            self.origin.sender.db = rule!(ChunkFollowsItsSelect, db, instead_of = former_db);
-            log.note(spec.label(), (former_db, command));
+            self.origin.sender.db = rule!(ChunkFollowsItsSelect, db, instead_of = previous_db);
+            log.note(spec.label(), (previous_db, command));
             reply.restart(self.origin.protocol, reply_bytes_max);
             reply.ok();
             Applied::Selected(db)

@@ -261,14 +261,14 @@ impl Keyspace {
         budget: &Budget,
         change: impl FnOnce(&mut Editor<'_>) -> T,
     ) -> (T, bool) {
-        let mut formers = Vec::new();
+        let mut old_elements = Vec::new();
         let outcome = self.database_mut(db).edit_trees(place, key, |trees| {
-            let mut editor = Editor::in_place(trees, &mut formers, budget);
+            let mut editor = Editor::in_place(trees, &mut old_elements, budget);
             (change(&mut editor), editor.view().is_empty())
         });
-        if !formers.is_empty() {
-            self.change_count += formers.len() as u64;
-            self.changed(db, place, Change::Elements { key: key.into(), formers });
+        if !old_elements.is_empty() {
+            self.change_count += old_elements.len() as u64;
+            self.changed(db, place, Change::Elements { key: key.into(), old_elements });
         }
         outcome
     }

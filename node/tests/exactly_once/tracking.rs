@@ -183,10 +183,10 @@ fn isolated_node_closes_its_trackers_and_their_targets() {
     let [target, other] = [0; 2].map(|_| tracker(&mut cluster, follower, "PING"));
     let on = format!("CLIENT TRACKING ON REDIRECT {}", target.0);
     let client = tracker(&mut cluster, follower, &on);
-    let former = tracker(&mut cluster, follower, "CLIENT TRACKING ON; RESET");
+    let previous = tracker(&mut cluster, follower, "CLIENT TRACKING ON; RESET");
     cluster.cut_off(follower);
     cluster.wait(6_000);
-    let closing = [client, target, other, former].map(|id| cluster.is_closing(follower, id));
+    let closing = [client, target, other, previous].map(|id| cluster.is_closing(follower, id));
     assert_eq!(closing, [true, true, false, false]);
 }
 

@@ -296,7 +296,7 @@ fn leader_that_forgot_what_it_reported_is_refused() {
         assert_eq!(end_one.until_message(NodeId(2)).await, Message::Ping);
         let next = |promised, last_slot| Hello {
             starts: 2,
-            former: [1, 0, 0, 0, 0, 0, 0, 0],
+            previous_processes: [1, 0, 0, 0, 0, 0, 0, 0],
             promised,
             last_slot: Slot(last_slot),
             ..hello_of(&two, NodeId(1), 2)

@@ -65,8 +65,8 @@ fn newer_node_uses_the_version_of_an_older_peer() {
 fn pace_goes_only_to_peers_that_know_it() {
     run(async {
         let (disks, configuration) = format_cluster::<3>();
-        let former = Versions { oldest: 9, newest: 10 };
-        let [sender, mut old, mut new] = [(0, Versions::OURS), (1, former), (2, Versions::OURS)]
+        let previous = Versions { oldest: 9, newest: 10 };
+        let [sender, mut old, mut new] = [(0, Versions::OURS), (1, previous), (2, Versions::OURS)]
             .map(|(index, versions)| {
                 let disk: &Disk = &disks[index];
                 let settings = LinkSettings { versions, ..disk.settings(PeerSecurity::Tls) };

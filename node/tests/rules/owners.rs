@@ -54,7 +54,7 @@ pub(crate) fn snapshot_of_another_cluster_is_refused_at_receipt_scrub_and_load()
 }
 
 #[test]
-pub(crate) fn foreign_segment_of_the_former_release_is_refused() {
+pub(crate) fn foreign_segment_from_the_previous_release_is_rejected() {
     let mut follower = Follower::new();
     follower.disks.all = vec![PeerDisk { node: NodeId(3), ..PeerDisk::default() }];
     follower.learn(1..9);
@@ -102,7 +102,7 @@ pub(crate) fn no_flipped_bit_undoes_a_start() {
     let last = identity::next_process(dir, owner).unwrap();
     identity::count_process(dir, owner, &last).unwrap();
     flip_each_bit(&dir.join("starts"), || {
-        assert_eq!(identity::next_process(dir, owner).unwrap().former[0], last.nonce);
+        assert_eq!(identity::next_process(dir, owner).unwrap().previous[0], last.nonce);
     });
     assert!(identity::next_process(dir, Owner { node: 2, ..owner }).is_err());
 }

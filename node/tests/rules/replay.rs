@@ -172,7 +172,7 @@ pub(crate) fn wrong_snapshots_of_an_outvoted_release_are_not_loaded() {
 }
 
 #[test]
-pub(crate) fn restarted_peer_is_not_judged_by_its_former_hashes() {
+pub(crate) fn hashes_from_before_a_peer_restart_are_ignored() {
     let mut follower = Follower::new();
     follower.learn(1..4);
     let right = follower.node.divergence.newest_own().unwrap();

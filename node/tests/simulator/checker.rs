@@ -252,7 +252,7 @@ impl Checker {
             lane: Lane::Control,
             starts: process.starts,
             process: process.nonce,
-            former: process.former,
+            previous_processes: process.previous,
             promised: remembered.promised,
             last_slot: remembered.last_slot,
             store_version_newest: None,

@@ -257,7 +257,7 @@ impl Machine {
             chunk_bytes: CHUNK_BYTES,
             identity: Some(Formatted { id, incarnation: incarnation(id) }),
             kept: None,
-            started: identity::Process { starts: 0, nonce: 0, former: Default::default() },
+            started: identity::Process { starts: 0, nonce: 0, previous: Default::default() },
             longest_lease_us: 0,
             process: None,
             asking: None,
@@ -300,10 +300,10 @@ impl Machine {
         // All nodes in a run share one thread's script cache. After it is cleared, the next node
         // that calls a script loads it, and the others find it already loaded.
         store::commands::forget_compiled_scripts();
-        let mut former = [0; identity::FORMER_COUNT];
-        former[0] = self.started.nonce;
-        former[1..].copy_from_slice(&self.started.former[..identity::FORMER_COUNT - 1]);
-        self.started = identity::Process { starts: self.started.starts + 1, nonce, former };
+        let mut previous = [0; identity::PREVIOUS_COUNT];
+        previous[0] = self.started.nonce;
+        previous[1..].copy_from_slice(&self.started.previous[..identity::PREVIOUS_COUNT - 1]);
+        self.started = identity::Process { starts: self.started.starts + 1, nonce, previous };
         let now = self.now(time_us);
         let lies = |disk: &FaultyDisk, lie: Broken| -> Arc<dyn Disk> {
             match broken == Some(lie) {
@@ -354,7 +354,7 @@ impl Machine {
             lane: Lane::Control,
             starts: self.started.starts,
             process: self.started.nonce,
-            former: self.started.former,
+            previous_processes: self.started.previous,
             promised: remembered.promised,
             last_slot: remembered.last_slot,
             store_version_newest: None,

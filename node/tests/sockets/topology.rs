@@ -39,7 +39,7 @@ fn node_with_new_ports_logs_a_warning_until_it_is_moved() {
     let mut cluster = Cluster::start(Site::format());
     let moved = cluster.leader;
     let index = moved as usize - 1;
-    let former = cluster.client_address(moved);
+    let previous = cluster.client_address(moved);
     let listen = &mut cluster.site.configs[index].listen;
     for address in [&mut listen.client, &mut listen.peer, &mut listen.http] {
         address.set_port(address.port() + 100);
@@ -50,7 +50,7 @@ fn node_with_new_ports_logs_a_warning_until_it_is_moved() {
     cluster.nodes[index] = Some(cluster.site.start(moved, &[]));
     let process = cluster.nodes[index].as_ref().unwrap();
     let said =
-        format!("listen.client = \"{}\", but the cluster has {former} on record", listen.client);
+        format!("listen.client = \"{}\", but the cluster has {previous} on record", listen.client);
     until("a warning", || process.said().contains(&said));
     assert!(process.said().contains("paxosctl up"), "{}", process.said());
 

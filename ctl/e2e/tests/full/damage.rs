@@ -66,9 +66,9 @@ async fn take_snapshot(cluster: &TestCluster, id: u32) {
         let answer = admin(cluster, id, &format!("snapshot {below}")).ok()?;
         serde_json::from_str::<serde_json::Value>(&answer).unwrap()["below"].as_u64()
     };
-    let former =
+    let previous =
         test_support::wait::blocking::eventually("the slot of the last snapshot", || request(0));
-    until("a new snapshot", async || request(former + 1) > Some(former)).await;
+    until("a new snapshot", async || request(previous + 1) > Some(previous)).await;
 }
 
 /// Returns a single-node cluster that holds these keys, and the path of its snapshot of them.

@@ -311,10 +311,10 @@ impl Site {
     /// Waits until `paxosctl status` exits with `code` and its output contains all `words`.
     #[track_caller]
     pub(crate) fn until_said(&self, inventory: &Path, code: i32, words: &[&str]) {
-        let mut former_code = None;
+        let mut previous_code = None;
         eventually(&format!("a status of {code} with {words:?}"), || {
             let said = self.ctl(inventory, &["status"]);
-            if former_code.replace(said.code) != Some(said.code) {
+            if previous_code.replace(said.code) != Some(said.code) {
                 crate::show(&said.stdout);
             }
             (said.code == code && words.iter().all(|word| said.stdout.contains(word))).then_some(())

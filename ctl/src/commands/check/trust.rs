@@ -132,7 +132,7 @@ impl NodeKey {
     /// Returns the lines that the new key replaces. A line without this host's port is kept,
     /// because it may belong to another sshd. ssh ignores it once another line specifies the port.
     fn replaced(&self) -> impl Iterator<Item = &Recorded> {
-        self.found.former.iter().filter(|old| old.host == self.host())
+        self.found.previous.iter().filter(|old| old.host == self.host())
     }
 
     /// Returns the new content of a known_hosts file. ssh allows arbitrary bytes in it, such as a
@@ -140,11 +140,11 @@ impl NodeKey {
     fn updated(&self, file: &Path, old: &[u8]) -> Vec<u8> {
         // Remove all of the host's previous keys, or ssh would still accept them. Keep lines with a
         // marker: they revoke keys, or trust a certificate authority for many hosts.
-        let is_former = |line: &str| {
+        let is_previous = |line: &str| {
             mark(line).is_empty() && self.replaced().any(|old| old.file == file && old.line == line)
         };
         let lines = old.split_inclusive(|byte| *byte == b'\n');
-        let kept = lines.filter(|line| !String::from_utf8_lossy(line).lines().all(is_former));
+        let kept = lines.filter(|line| !String::from_utf8_lossy(line).lines().all(is_previous));
         let mut new = kept.collect::<Vec<_>>().concat();
         // The key of a jump host is saved once for each node behind it.
         let has_line = new.split(|byte| *byte == b'\n').any(|it| it == self.found.line.as_bytes());
@@ -163,9 +163,9 @@ fn show(context: &Context, keys: &[NodeKey]) {
     let mut items = Vec::new();
     for key in keys {
         // Show a previous key before the new one, so that the user can compare the fingerprints.
-        let former =
-            key.found.former.iter().map(|old| (&old.line, ("recorded before", Style::Plain)));
-        for (line, (state, style)) in former.chain([(&key.found.line, key.shown_state())]) {
+        let previous =
+            key.found.previous.iter().map(|old| (&old.line, ("recorded before", Style::Plain)));
+        for (line, (state, style)) in previous.chain([(&key.found.line, key.shown_state())]) {
             let (node, host, kind) = (&key.node, key.host(), self::key(line).0);
             let print = fingerprint(line).unwrap_or_else(|| "unreadable".to_owned());
             let json = json!({
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn new_key_replaces_all_former_keys_of_the_host() {
+    fn new_key_replaces_all_previous_keys_of_the_host() {
         let revoked = "@revoked 10.0.0.1 ssh-rsa DDDD";
         let recorded = ["10.0.0.1 ssh-ed25519 AAAA", revoked, "10.0.0.1 ssh-rsa BBBB"];
         let key = host_key("10.0.0.1 ssh-rsa CCCC", &recorded);

@@ -17,7 +17,7 @@ use crate::job::Context;
 /// An inventory change that has not been written to the file yet.
 pub(super) struct Edit {
     path: PathBuf,
-    former_text: String,
+    previous_text: String,
     id: u32,
 }
 
@@ -46,16 +46,16 @@ pub(super) async fn with_new_id(
     let text =
         hosts::edit::set_id(&inventory.text, name, id).map_err(|cause| error.because(cause))?;
     host.id = id;
-    let former_text = std::mem::replace(&mut inventory.text, text);
-    Ok((inventory, Some(Edit { path, former_text, id })))
+    let previous_text = std::mem::replace(&mut inventory.text, text);
+    Ok((inventory, Some(Edit { path, previous_text, id })))
 }
 
 impl Edit {
     /// Writes the inventory with the new id, unless the user has edited the file in the meantime.
     pub(super) fn save(&self, run: &Run<'_>, name: &str) -> Result<()> {
-        let Edit { path, former_text, id } = self;
+        let Edit { path, previous_text, id } = self;
         let has_expected_text = hosts::load(path)
-            .is_ok_and(|file| file.text == *former_text || file.text == run.inventory.text);
+            .is_ok_and(|file| file.text == *previous_text || file.text == run.inventory.text);
         if !has_expected_text {
             let doing = format!("{} was modified while this command was running", path.display());
             return Err(

@@ -97,9 +97,11 @@ pub struct Survey {
     pub settings: Option<String>,
     pub access: Option<String>,
     /// The deployment that a rollback would select, with the contents of its settings file.
-    pub former: Option<(Deployment, String)>,
-    /// The store versions that the release of `former` supports.
-    pub former_store_versions: Option<StoreVersions>,
+    #[serde(rename = "former")]
+    pub previous: Option<(Deployment, String)>,
+    /// The store versions that the release of `previous` supports.
+    #[serde(rename = "former_store_versions")]
+    pub previous_store_versions: Option<StoreVersions>,
     /// The store versions that the snapshots require. Omitted if the node reports its status.
     pub stored_versions: Option<StoreVersions>,
     /// The digests of the other files, by name.

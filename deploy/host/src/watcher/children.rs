@@ -25,7 +25,7 @@ pub(super) struct Node {
 
 /// A gateway's old processes. None of them is ever restarted.
 #[derive(Default)]
-pub(super) struct Formers {
+pub(super) struct OldProcesses {
     /// The confirmed process, while an unconfirmed deployment runs alongside it. It keeps accepting
     /// clients.
     pub(super) predecessor: Option<Node>,
@@ -83,7 +83,7 @@ impl Node {
     }
 }
 
-impl Formers {
+impl OldProcesses {
     pub(super) fn all(&self) -> impl Iterator<Item = &Node> {
         self.predecessor.iter().chain(&self.leaving)
     }

@@ -55,7 +55,8 @@ pub(crate) struct TimedTrial {
 pub(crate) struct Report {
     pub(crate) node: Option<Running>,
     /// A gateway's other processes.
-    pub(crate) formers: Vec<Running>,
+    #[serde(rename = "formers")]
+    pub(crate) old_processes: Vec<Running>,
     /// True if a gateway is running and the agent supports [`Order::StartBeside`].
     pub(crate) can_start_beside: bool,
     /// The last unconfirmed deployment, if it failed.

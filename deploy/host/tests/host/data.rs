@@ -125,10 +125,10 @@ fn only_the_removed_node_is_retired_and_it_never_starts_again() {
 fn data_in_a_previous_directory_and_unknown_files_are_reported() {
     let mut host = Host::plain();
     host.up().0.ask(Stop);
-    let former = std::mem::replace(&mut host.data, "/nowhere".into());
+    let previous = std::mem::replace(&mut host.data, "/nowhere".into());
     let data = host.connect().ask(SURVEY).data;
-    assert_eq!((data.content, data.left_in), (Data::Blank, Some(former.display().to_string())));
-    host.data = former;
+    assert_eq!((data.content, data.left_in), (Data::Blank, Some(previous.display().to_string())));
+    host.data = previous;
     host.sh("rm -r disk/deploy disk/data/identity");
     assert_eq!(host.connect().ask(SURVEY).data.content, Data::Unread { files: 2 });
 }

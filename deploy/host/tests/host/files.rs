@@ -3,7 +3,7 @@
 use paxos_host::digest;
 use paxos_host::protocol::{Place, Put, Select, TextFile, WriteFile};
 
-use crate::host::{Host, SURVEY, binary, former, name};
+use crate::host::{Host, SURVEY, binary, name, previous};
 
 fn put(bytes: &[u8]) -> Put {
     Put { place: Place::Release, bytes: bytes.len() as u64, digest: digest::of_bytes(bytes) }
@@ -74,6 +74,6 @@ fn old_releases_and_settings_are_removed_unless_they_are_in_use() {
     }
     assert_eq!(survey.releases.len(), 6);
     assert_eq!(host.sh("ls disk/deploy/node-*").lines().count(), 6);
-    assert_eq!(former(survey), Some(second));
+    assert_eq!(previous(survey), Some(second));
     serve.refuses(Select(unused.remove(0)), "is missing");
 }

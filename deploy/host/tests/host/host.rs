@@ -271,8 +271,8 @@ pub(crate) fn on_trial(trial: &Trial, trial_seconds: u64) -> Start {
 }
 
 /// Returns the deployment that a rollback would select.
-pub(crate) fn former(survey: Survey) -> Option<Deployment> {
-    survey.former.map(|(deployment, _)| deployment)
+pub(crate) fn previous(survey: Survey) -> Option<Deployment> {
+    survey.previous.map(|(deployment, _)| deployment)
 }
 
 pub(crate) fn signal(pid: u32, signal: Signal) {

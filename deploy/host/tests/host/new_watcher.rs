@@ -6,7 +6,7 @@ use paxos_host::protocol::{Confirm, Deployment, SetUp, Stop, Trial, Undo};
 use paxos_host::{digest, layout};
 use rustix::process::Signal;
 
-use crate::host::{Host, START, SURVEY, former, name, on_trial, signal};
+use crate::host::{Host, START, SURVEY, name, on_trial, previous, signal};
 use crate::serve::Serve;
 use test_support::wait::blocking::eventually;
 
@@ -54,7 +54,7 @@ fn new_watcher_is_installed_by_its_confirmation_and_taken_back_by_a_rollback() {
     assert_eq!(survey.process.as_ref().unwrap().pid, pid);
 
     host.kill_watcher();
-    let rollback = Trial { deployment: former(survey).unwrap(), is_rollback: true };
+    let rollback = Trial { deployment: previous(survey).unwrap(), is_rollback: true };
     serve.ask(on_trial(&rollback, 600));
     assert_eq!(serve.ask(Confirm(rollback)), None);
     await_confirmed(&host, &first);

@@ -3,7 +3,7 @@
 use paxos_host::protocol::{Confirm, Failure, Stop, Trial, Undo, WriteAccess};
 use rustix::process::Signal;
 
-use crate::host::{Host, RESTART, START, SURVEY, await_end, former, kill, on_trial, signal};
+use crate::host::{Host, RESTART, START, SURVEY, await_end, kill, on_trial, previous, signal};
 use test_support::wait::blocking::eventually;
 
 #[test]
@@ -24,7 +24,7 @@ fn confirmed_trial_survives_a_crash_and_a_reboot() {
     serve.ask(START);
     host.await_node(&mut serve, &trial.deployment);
     let survey = serve.ask(SURVEY);
-    assert_eq!((survey.supervisor.trial.clone(), former(survey)), (None, Some(first)));
+    assert_eq!((survey.supervisor.trial.clone(), previous(survey)), (None, Some(first)));
 }
 
 #[test]
@@ -41,7 +41,7 @@ fn crash_on_trial_returns_to_the_confirmed_deployment_and_keeps_the_way_back() {
     );
     assert_eq!(failed.returned_to, second);
     assert_eq!(serve.ask(Undo(trial)), Some(failed));
-    assert_eq!(former(serve.ask(SURVEY)), Some(first));
+    assert_eq!(previous(serve.ask(SURVEY)), Some(first));
 }
 
 #[test]
@@ -117,7 +117,7 @@ fn second_change_during_a_trial_returns_to_the_confirmed_deployment() {
     assert_eq!(serve.ask(Undo(third)).unwrap().returned_to, first);
     host.begin_trial(&mut serve, "second");
     host.update(&mut serve, "third");
-    assert_eq!(former(serve.ask(SURVEY)), Some(first));
+    assert_eq!(previous(serve.ask(SURVEY)), Some(first));
 }
 
 #[test]
@@ -128,11 +128,11 @@ fn rollback_is_possible_again_after_the_host_has_undone_it_but_only_once() {
     let rollback = Trial { deployment: first.clone(), is_rollback: true };
     kill(serve.ask(on_trial(&rollback, 600)).pid);
     host.await_node(&mut serve, &second);
-    assert_eq!(former(serve.ask(SURVEY)), Some(first.clone()));
+    assert_eq!(previous(serve.ask(SURVEY)), Some(first.clone()));
     serve.ask(on_trial(&rollback, 600));
     assert_eq!(serve.ask(Confirm(rollback)), None);
     let survey = serve.ask(SURVEY);
-    assert_eq!((survey.current.clone(), former(survey)), (Some(first), None));
+    assert_eq!((survey.current.clone(), previous(survey)), (Some(first), None));
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn rollback_of_a_trial_never_undoes_two_changes() {
     let (mut serve, _) = host.up();
     let second = host.update(&mut serve, "second");
     let third = host.begin_trial(&mut serve, "third");
-    let rollback = Trial { deployment: former(serve.ask(SURVEY)).unwrap(), is_rollback: true };
+    let rollback = Trial { deployment: previous(serve.ask(SURVEY)).unwrap(), is_rollback: true };
     // The host rolls back between planning and execution.
     serve.ask(Undo(third));
     serve.ask(on_trial(&rollback, 600));
@@ -158,7 +158,7 @@ fn trial_of_a_stopped_node_never_runs_the_old_release_first_and_can_be_rolled_ba
     host.await_node(&mut serve, &second);
     assert_eq!(host.read("disk/data/starts").lines().count(), 2);
     let survey = serve.ask(SURVEY);
-    assert_eq!((survey.supervisor.is_stopped, former(survey)), (false, Some(first)));
+    assert_eq!((survey.supervisor.is_stopped, previous(survey)), (false, Some(first)));
 }
 
 #[test]
@@ -187,7 +187,7 @@ fn changed_files_get_no_trial_and_the_node_continues() {
 }
 
 #[test]
-fn failed_trial_brings_no_former_access_settings_back() {
+fn failed_deployment_does_not_revert_access_settings() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
     serve.ask(WriteAccess { text: "second key".to_owned(), reloads: true });

@@ -150,10 +150,10 @@ fn without_memory(plan: &HostPlan, status: &NodeStatus) -> Error {
 
 /// Restores a node's previous addresses in the log after a failed deployment.
 async fn restore_addresses(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
-    let Some((former, _)) = plan.new_addresses() else { return Ok(()) };
-    let moved = BTreeMap::from([(plan.id, former.peer.clone())]);
+    let Some((previous, _)) = plan.new_addresses() else { return Ok(()) };
+    let moved = BTreeMap::from([(plan.id, previous.peer.clone())]);
     connect_members::announce_addresses(run, &moved).await?;
-    change::set_addresses(run, plan, former).await
+    change::set_addresses(run, plan, previous).await
 }
 
 /// Resolves a node's unconfirmed deployment after the restart failed with `error`. Confirms it if
@@ -253,13 +253,13 @@ async fn undo(member: &Member, trial: Trial) -> Result<Option<FailedTrial>> {
 }
 
 fn report_failed_trial(run: &Run<'_>, plan: &HostPlan, failed: &FailedTrial) -> Error {
-    let (name, former) = (&plan.name, &failed.returned_to.release);
-    run.progress.step(name, format!("rolled back to release {former} and its previous settings"));
+    let (name, previous) = (&plan.name, &failed.returned_to.release);
+    run.progress.step(name, format!("rolled back to release {previous} and its previous settings"));
     let role = run.plan.role;
     Error::new(Kind::Remote, format!("the {role} does not work with its new release and settings"))
         .on(&**name)
         .because(excerpt(&failed.why, LAST_LINES_OF_CAUSE))
-        .because(format!("{name} is running release {former} with its previous settings again"))
+        .because(format!("{name} is running release {previous} with its previous settings again"))
         .hint(format!(
             "fix this release or its settings, then run the command again. If the {role} only \
              needs more time to load its data, add `--settle 10m`",

@@ -62,7 +62,7 @@ pub(super) async fn stop_node(run: &Run<'_>, member: &Member) -> Result<()> {
 
 /// Stops the node that ran on this host before the host was given a new id. That node may still be
 /// a voter, so the quorum is checked first.
-pub(crate) async fn stop_former(run: &Run<'_>, member: &Member, pid: u32) -> Result<()> {
+pub(crate) async fn stop_previous(run: &Run<'_>, member: &Member, pid: u32) -> Result<()> {
     let found = facts::read(member).await?;
     if let Some(process) = found.process.as_ref().filter(|process| process.pid != pid) {
         return Err(Error::new(Kind::Outdated, "cannot stop the previous node")
@@ -76,7 +76,7 @@ pub(crate) async fn stop_former(run: &Run<'_>, member: &Member, pid: u32) -> Res
     // If the node is not responding, its id is unknown. Assume that it is the member this change
     // removes.
     let leaving = run.plan.change.as_ref().and_then(|change| change.leaves.as_ref());
-    let former = found.status.map(|status| status.id).or(leaving.map(|member| member.id));
-    run.check_quorum(&BTreeSet::from([former.unwrap_or(0)])).await?;
+    let previous = found.status.map(|status| status.id).or(leaving.map(|member| member.id));
+    run.check_quorum(&BTreeSet::from([previous.unwrap_or(0)])).await?;
     stop_node(run, member).await
 }

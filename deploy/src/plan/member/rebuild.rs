@@ -23,7 +23,7 @@ const WITHOUT_QUORUM: &str = "start the other nodes first. If a majority of the 
 pub fn id_for_rebuild(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Result<u32> {
     let planner = planner(desired, facts, name)?;
     let host = planner.host(name)?;
-    if former_id(&planner, host).is_some() {
+    if previous_id(&planner, host).is_some() {
         return Ok(host.id);
     }
     if !planner.live.is_voter(host.id) {
@@ -49,7 +49,7 @@ pub fn id_for_rebuild(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) 
 pub fn rebuild(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Result<Plan> {
     let planner = planner(desired, facts, name)?;
     let host = planner.host(name)?;
-    let Some(former) = former_id(&planner, host) else {
+    let Some(previous) = previous_id(&planner, host) else {
         let mut plan = planner.admit(host)?;
         plan.notes.push(message!(
             "{name} is healthy. To rebuild it anyway, first run ",
@@ -63,8 +63,8 @@ pub fn rebuild(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Resu
         return replacement(&planner, name, name);
     };
     replaced_data::refuse_inaccessible(&format!("cannot rebuild {name}"), &[host], facts)?;
-    refuse_other_data(&planner, host, found, former)?;
-    refuse_without_quorum(&planner, name, former)?;
+    refuse_other_data(&planner, host, found, previous)?;
+    refuse_without_quorum(&planner, name, previous)?;
     let mut after_set_aside = facts.clone();
     after_set_aside.insert(host.id, without_node(found));
     let mut plan =
@@ -73,11 +73,12 @@ pub fn rebuild(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Resu
         plan.hosts.iter_mut().find(|it| it.id == host.id).expect("the plan contains the new node");
     new_node
         .steps
-        .extend(found.process.as_ref().map(|process| Step::StopFormer { pid: process.pid }));
+        .extend(found.process.as_ref().map(|process| Step::StopPrevious { pid: process.pid }));
     // Any files in a new data_dir belong to another application, so they are not set aside.
     // `format` rejects them.
     new_node.steps.extend(
-        (found.has_data_dir_of(host) || found.identity().is_some()).then_some(Step::SetAsideFormer),
+        (found.has_data_dir_of(host) || found.identity().is_some())
+            .then_some(Step::SetAsidePrevious),
     );
     Ok(plan)
 }
@@ -100,7 +101,7 @@ fn without_quorum(error: Error, desired: &DesiredState<'_>, facts: &AllFacts) ->
 }
 
 /// Returns the voter that has the host's name but a different id.
-fn former_id(planner: &MembershipPlanner<'_>, host: &Host) -> Option<u32> {
+fn previous_id(planner: &MembershipPlanner<'_>, host: &Host) -> Option<u32> {
     let named = planner.live.voters().filter(|voter| voter.name == host.name);
     named.map(|voter| voter.id).find(|id| planner.desired.inventory.host_by_id(*id).is_none())
 }
@@ -111,7 +112,7 @@ fn refuse_other_data(
     planner: &MembershipPlanner<'_>,
     host: &Host,
     found: &Facts,
-    former: u32,
+    previous: u32,
 ) -> Result<()> {
     let uuid = &planner.leader.cluster_uuid;
     let setting_differs =
@@ -119,7 +120,7 @@ fn refuse_other_data(
     let is_foreign = setting_differs("cluster_uuid", uuid)
         || setting_differs("name", &host.name)
         || found.start_error_reason() == Some(Reason::Foreign)
-        || found.identity().is_some_and(|it| it.id != former || it.cluster_uuid != *uuid);
+        || found.identity().is_some_and(|it| it.id != previous || it.cluster_uuid != *uuid);
     let (cause, hint) = match &found.data {
         _ if is_foreign => ("the directories on this host belong to another node", OTHER_DIR_HINT),
         Data::NotNow { why } => (why.as_str(), TRY_LATER),
@@ -134,10 +135,10 @@ fn refuse_other_data(
 
 /// Fails unless the healthy voters form a quorum without the node being replaced, because they have
 /// to add the new node.
-fn refuse_without_quorum(planner: &MembershipPlanner<'_>, name: &str, former: u32) -> Result<()> {
+fn refuse_without_quorum(planner: &MembershipPlanner<'_>, name: &str, previous: u32) -> Result<()> {
     let voters = guard::voters_in_facts(planner.desired.inventory, planner.facts);
     let count =
-        voters.iter().filter(|it| it.id != former && it.state == NodeState::CaughtUp).count();
+        voters.iter().filter(|it| it.id != previous && it.state == NodeState::CaughtUp).count();
     let needed = voters.len() / 2 + 1;
     if count >= needed {
         return Ok(());
@@ -146,7 +147,7 @@ fn refuse_without_quorum(planner: &MembershipPlanner<'_>, name: &str, former: u3
     Err(without_quorum(planner.error(Kind::Guard, name, cause), planner.desired, planner.facts))
 }
 
-/// Returns the host's facts as they will be after [`Step::SetAsideFormer`].
+/// Returns the host's facts as they will be after [`Step::SetAsidePrevious`].
 fn without_node(found: &Facts) -> Facts {
     let mut files = found.files.clone();
     files.retain(|name, _| ![SETTINGS, layout::ACCESS, layout::MEMBERS].contains(&name.as_str()));

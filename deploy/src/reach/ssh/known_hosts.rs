@@ -53,7 +53,7 @@ pub struct HostKey {
     pub line: String,
     pub state: State,
     /// The other keys that are recorded for this host. Empty if the key in `line` is trusted.
-    pub former: Vec<Recorded>,
+    pub previous: Vec<Recorded>,
 }
 
 impl HostKey {
@@ -63,18 +63,18 @@ impl HostKey {
         let has_same_key = |old: &Recorded| key(&old.line) == key(&line);
         let is_trusting = |old: &&Recorded| has_same_key(old) && mark(&old.line) == mark(&line);
         let is_revoking = |old: &Recorded| has_same_key(old) && mark(&old.line) == "@revoked";
-        let mut former: Vec<Recorded> =
+        let mut previous: Vec<Recorded> =
             recorded.iter().filter(|old| is_about_one_host(old)).cloned().collect();
         let state = match deciding(recorded, of_inventory).into_iter().find(is_trusting) {
             _ if recorded.iter().any(is_revoking) => State::Revoked,
             Some(old) if old.file == of_inventory => State::Trusted,
             Some(_) => State::TrustedLocally,
-            None if former.is_empty() => State::New,
+            None if previous.is_empty() => State::New,
             // The key type does not matter, because the host chooses which type it presents.
             None => State::Changed,
         };
-        former.retain(|old| state == State::Changed && !has_same_key(old));
-        HostKey { line, state, former }
+        previous.retain(|old| state == State::Changed && !has_same_key(old));
+        HostKey { line, state, previous }
     }
 
     pub fn is_trusted(&self) -> bool {

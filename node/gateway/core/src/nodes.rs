@@ -143,7 +143,7 @@ impl Nodes {
                 node.lost_ticks = if node.condition.serves() { 0 } else { node.lost_ticks + 1 };
             }
         }
-        self.forget_former_leader();
+        self.forget_previous_leader();
     }
 
     fn judge_paths(&mut self, sockets: &mut Sockets) {
@@ -234,7 +234,7 @@ impl Nodes {
             self.served_at_tick = self.tick;
             self.cluster = Some(status);
         }
-        self.forget_former_leader();
+        self.forget_previous_leader();
     }
 
     /// Marks a previous leader with an overdue heartbeat as unresponsive as soon as another node
@@ -262,10 +262,10 @@ impl Nodes {
                 self.tick + if node.condition.answers() { 0 } else { RETRY_TICKS };
             node.set(why, sockets);
         }
-        self.forget_former_leader();
+        self.forget_previous_leader();
     }
 
-    fn forget_former_leader(&mut self) {
+    fn forget_previous_leader(&mut self) {
         let leads = |key: &NodeKey| {
             self.by_key.get(key).is_some_and(|node| node.condition == Condition::Leads)
         };

@@ -27,10 +27,10 @@ pub(crate) struct Stall {
 }
 
 impl Stall {
-    /// Call this whenever the clock advances. `former_us` is 0 on the first call.
-    pub(crate) fn note_time(&mut self, former_us: u64, now_us: u64) {
-        if former_us > 0 && now_us >= former_us + STALL_US {
-            *self = Stall { began_us: former_us, remaining_ticks: CATCH_UP_TICKS };
+    /// Call this whenever the clock advances. `previous_us` is 0 on the first call.
+    pub(crate) fn note_time(&mut self, previous_us: u64, now_us: u64) {
+        if previous_us > 0 && now_us >= previous_us + STALL_US {
+            *self = Stall { began_us: previous_us, remaining_ticks: CATCH_UP_TICKS };
         }
     }
 

@@ -225,8 +225,8 @@ pub(crate) fn segment_of_another_owner_is_never_replayed() {
             .to_string();
         assert!(error.contains(SECOND) && error.contains(&other.to_string()), "{error}");
     }
-    let of_former_release = journal_with([1]).owned_by(ours);
-    assert_eq!(open(&of_former_release, 0).unwrap().1.labels, [1]);
+    let from_previous_release = journal_with([1]).owned_by(ours);
+    assert_eq!(open(&from_previous_release, 0).unwrap().1.labels, [1]);
 }
 
 const LOSSES: [fn(&FaultyDisk); 3] = [

@@ -33,10 +33,12 @@ impl Replica {
     /// to honor a grant to an earlier leader, possibly with the previous configuration's lease
     /// length. Until such grants expire, missing grants do not make this leader step down.
     pub(super) fn begin_lease(&mut self, ballot: Ballot) {
-        let of = |former: &Configuration| former.lease_terms.unwrap_or(self.settings.lease_terms);
-        let former_us = self.membership.former.as_ref().map_or(0, |former| of(former).lease_us);
+        let of =
+            |previous: &Configuration| previous.lease_terms.unwrap_or(self.settings.lease_terms);
+        let previous_us =
+            self.membership.previous.as_ref().map_or(0, |previous| of(previous).lease_us);
         let own_us = self.grant_us();
-        let patience_us = if own_us == 0 { 0 } else { own_us.max(former_us) };
+        let patience_us = if own_us == 0 { 0 } else { own_us.max(previous_us) };
         self.leases.holder.begin(ballot, self.lease_terms(), patience_us, self.now.mono_us);
     }
 
@@ -137,7 +139,7 @@ impl Replica {
         let configuration = rule!(
             LeaseNeedsCurrentQuorum,
             &self.configuration,
-            instead_of = self.membership.former.as_ref().unwrap_or(&self.configuration)
+            instead_of = self.membership.previous.as_ref().unwrap_or(&self.configuration)
         );
         let holder = &mut self.leases.holder;
         let held = holder.remaining_us(self.now.mono_us) > 0;

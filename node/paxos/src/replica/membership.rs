@@ -29,7 +29,7 @@ const BEHIND_WINDOWS_MAX: u64 = 16;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Membership {
     /// The previous configuration, if this process has seen a change.
-    pub(super) former: Option<Configuration>,
+    pub(super) previous: Option<Configuration>,
     /// The newest store version that each connected peer supports, if it has reported one.
     pub(super) store_versions: BTreeMap<NodeId, Option<u32>>,
     pub(super) removal: Removal,
@@ -217,16 +217,16 @@ impl Replica {
         self.journal.configured_at = self.journal.written;
         let (number, slot) = (configuration.number, configuration.slot);
         self.output.notes.push(Note::ConfigurationKnown { number, slot });
-        let former = std::mem::replace(&mut self.configuration, configuration);
-        for removed in &former.removed {
-            self.membership.removed_in.entry(*removed).or_insert(former.slot);
+        let previous = std::mem::replace(&mut self.configuration, configuration);
+        for removed in &previous.removed {
+            self.membership.removed_in.entry(*removed).or_insert(previous.slot);
         }
         self.membership.removal.known_to = Tally::default();
         let (led, leader) = (self.leading(), self.leader());
         if led.is_some() {
-            self.send_configuration(&former);
+            self.send_configuration(&previous);
         }
-        self.membership.former = Some(former);
+        self.membership.previous = Some(previous);
         self.end_outdated_ballot();
         let members: BTreeSet<NodeId> = self.configuration.members.keys().copied().collect();
         self.election.on_configuration(&members, leader.is_some(), self.now.mono_us);
@@ -267,11 +267,11 @@ impl Replica {
 
     /// Sends the new configuration to all old and new members ahead of the Prepares. Otherwise a
     /// voter would have to request it before it could reply to a Prepare.
-    fn send_configuration(&mut self, former: &Configuration) {
+    fn send_configuration(&mut self, previous: &Configuration) {
         let first = self.configuration.slot;
         let Some(entry) = self.acceptor.entry(first) else { return };
         let values = vec![entry.value.clone()];
-        let members = former.members.keys().chain(self.configuration.members.keys());
+        let members = previous.members.keys().chain(self.configuration.members.keys());
         let mut members: BTreeSet<NodeId> = members.copied().collect();
         members.remove(&self.settings.id);
         for member in members {

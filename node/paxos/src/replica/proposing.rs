@@ -59,7 +59,8 @@ impl Replica {
             configuration: rule!(
                 BallotNeedsCurrentQuorum,
                 self.configuration.clone(),
-                instead_of = self.membership.former.as_ref().unwrap_or(&self.configuration).clone()
+                instead_of =
+                    self.membership.previous.as_ref().unwrap_or(&self.configuration).clone()
             ),
             from_slot,
             started_us: now_us,
@@ -109,8 +110,8 @@ impl Replica {
 
     /// Becomes leader after a quorum has replied in phase 1.
     pub(super) fn become_leader(&mut self) {
-        let former = std::mem::replace(&mut self.proposer, Proposer::Following);
-        let Proposer::Preparing(preparing) = former else { return };
+        let previous = std::mem::replace(&mut self.proposer, Proposer::Following);
+        let Proposer::Preparing(preparing) = previous else { return };
         let ballot = preparing.ballot;
         let first = self.learner.first_unchosen;
         let last_own_slot = self.learner.last_own_batch().map(|(slot, _)| slot);
@@ -144,11 +145,11 @@ impl Replica {
         self.send_heartbeats();
         // A removed leader is no longer a member, but it waits for a heartbeat from its successor
         // before it may stop.
-        if let Some(former) = preparing.release.map(|released| released.node)
-            && former != self.settings.id
-            && !self.configuration.contains(former)
+        if let Some(previous) = preparing.release.map(|released| released.node)
+            && previous != self.settings.id
+            && !self.configuration.contains(previous)
         {
-            self.send_heartbeat(former);
+            self.send_heartbeat(previous);
         }
     }
 

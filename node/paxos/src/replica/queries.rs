@@ -296,7 +296,7 @@ impl Replica {
     /// ballot seen is included only if the node will start more ballots (`begins`).
     pub fn hash_state<H: Hasher>(&self, begins: bool, hasher: &mut H) {
         self.configuration.hash(hasher);
-        self.membership.former.as_ref().map(|former| former.number).hash(hasher);
+        self.membership.previous.as_ref().map(|previous| previous.number).hash(hasher);
         self.acceptor.hash_state(self.learner.first_unchosen, hasher);
         self.proposer.hash_state(hasher);
         self.learner.hash(hasher);

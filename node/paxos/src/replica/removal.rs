@@ -94,7 +94,7 @@ impl Replica {
 
     /// Handles a message from a removed member. It has no effect on votes or elections (PITFALLS
     /// 24). The reply contains the entries that the removed node needs to learn of its removal.
-    pub(super) fn on_former_member(&mut self, from: NodeId, message: &Message) {
+    pub(super) fn on_removed_member(&mut self, from: NodeId, message: &Message) {
         let first_unchosen = match message {
             Message::Heartbeat(heartbeat) => heartbeat.first_unchosen,
             Message::Prepare { from_slot, .. } => *from_slot,

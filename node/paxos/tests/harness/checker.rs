@@ -218,8 +218,8 @@ impl Checker {
                 "{node} accepted slot {slot} under {ballot} after promising {promised}"
             ));
         }
-        if let Some((Accepted::Chosen, former)) = held
-            && former != *value
+        if let Some((Accepted::Chosen, previous)) = held
+            && previous != *value
         {
             self.fail(format!(
                 "{node} overwrote the chosen value in slot {slot} with a different one"
@@ -231,11 +231,11 @@ impl Checker {
     /// Checks that a ballot proposes only one value per slot, and that a batch is proposed in only
     /// one slot.
     fn carries(&mut self, slot: Slot, ballot: Ballot, value: &Value) {
-        if let Some(former) = self.proposed.get(&(slot, ballot)) {
-            if former != value {
-                let (former, value) = (describe::value(former), describe::value(value));
+        if let Some(previous) = self.proposed.get(&(slot, ballot)) {
+            if previous != value {
+                let (previous, value) = (describe::value(previous), describe::value(value));
                 self.fail(format!(
-                    "slot {slot} has two values under {ballot}: {former} and {value}"
+                    "slot {slot} has two values under {ballot}: {previous} and {value}"
                 ));
             }
             return;
@@ -367,10 +367,10 @@ impl Checker {
     /// Checks that the store version never decreases and that every member supports it.
     fn check_store_version(&mut self, configuration: &Configuration) {
         let (number, next) = (configuration.number, configuration.store_version);
-        let former = self.configuration().store_version;
-        if next < former {
+        let previous = self.configuration().store_version;
+        if next < previous {
             self.fail(format!(
-                "configuration {number} lowers the store version from {former} to {next}"
+                "configuration {number} lowers the store version from {previous} to {next}"
             ));
         }
         let cannot = |id: &&NodeId| self.store_versions.get(id).is_none_or(|can| *can < next);

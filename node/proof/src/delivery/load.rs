@@ -177,7 +177,7 @@ impl Shared {
     async fn settle(&self, patience: Duration) -> Verdict {
         let (deadline, mut client) =
             (Instant::now() + patience, Client::new(self.direct().clone(), 0));
-        let mut former = None;
+        let mut previous = None;
         loop {
             // Copy the record first, so that the reads see the effects of all its replies.
             let mut record = self.record().clone();
@@ -188,10 +188,10 @@ impl Shared {
                 // A `BLMOVE` may have run between two reads, so a finding only counts when it
                 // repeats.
                 let is_final = is_late || matches!(finding, Finding::Wrong(_));
-                if is_final && former.is_some_and(|former| is_late || former == finding) {
+                if is_final && previous.is_some_and(|previous| is_late || previous == finding) {
                     return Verdict::Violated(finding.to_string());
                 }
-                former = Some(finding);
+                previous = Some(finding);
             } else if is_late {
                 return Verdict::Unknown("the queues cannot be read".to_owned());
             }

@@ -19,8 +19,8 @@ impl Totals {
             let name = series.split('{').next();
             let is_counter =
                 TABLE.iter().any(|it| Some(it.name) == name && matches!(it.kind, Kind::Counter));
-            if is_counter && let Some(former) = before.get(series) {
-                *self.0.entry(series.to_owned()).or_default() += value - former;
+            if is_counter && let Some(previous) = before.get(series) {
+                *self.0.entry(series.to_owned()).or_default() += value - previous;
             }
         }
     }

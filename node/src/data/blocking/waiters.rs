@@ -73,8 +73,8 @@ impl Waiters {
         let (ticket, awaited) = (self.last_ticket, Vec::new());
         let waiter =
             Waiter { id, command, db, deadline_us, ticket, awaited, has_slept: false, cause: None };
-        let former = self.by_client.insert(id.client_id, waiter);
-        assert!(former.is_none(), "read a request from a blocked connection");
+        let previous = self.by_client.insert(id.client_id, waiter);
+        assert!(previous.is_none(), "read a request from a blocked connection");
     }
 
     pub(super) fn of_client(&self, id: ClientId) -> Option<&Waiter> {

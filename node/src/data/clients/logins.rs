@@ -10,7 +10,7 @@ use crate::status::metrics::Op;
 impl Client {
     /// Returns all identities that this connection may still depend on.
     pub fn logins(&self) -> impl Iterator<Item = LoginId> {
-        self.former_logins.iter().copied().chain([self.connection.login()])
+        self.previous_user_ids.iter().copied().chain([self.connection.login()])
     }
 
     /// Returns a copy of the connection state, for a command that shows or changes it.
@@ -20,11 +20,11 @@ impl Client {
 
     /// Call this after a command that may have changed the connection, such as `AUTH`.
     pub fn replace_connection(&mut self, connection: ConnectionState) {
-        let former = std::mem::replace(&mut self.connection, connection).login();
+        let previous = std::mem::replace(&mut self.connection, connection).login();
         if !self.has_pending() && !self.connection.is_listener() {
-            self.former_logins.clear();
-        } else if self.logins().all(|login| login != former) {
-            self.former_logins.push(former);
+            self.previous_user_ids.clear();
+        } else if self.logins().all(|login| login != previous) {
+            self.previous_user_ids.push(previous);
         }
     }
 }

@@ -140,11 +140,11 @@ impl ReplyBuffer {
 
     /// Keeps only the first `count` unsent bytes.
     pub(super) fn truncate(&mut self, count: usize) {
-        let mut former = std::mem::take(self);
-        while self.len() < count && former.len() > 0 {
-            let taken = former.next_bytes().len().min(count - self.len());
-            self.copy(&former.next_bytes()[..taken]);
-            former.advance(taken);
+        let mut previous = std::mem::take(self);
+        while self.len() < count && previous.len() > 0 {
+            let taken = previous.next_bytes().len().min(count - self.len());
+            self.copy(&previous.next_bytes()[..taken]);
+            previous.advance(taken);
         }
     }
 

@@ -227,7 +227,7 @@ fn start_counts_only_after_loading() {
     assert_eq!((next().starts, next().starts), (1, 1));
     let process = next();
     count_process(&config.data_dir, owner(&config.data_dir), &process).expect("count");
-    assert_eq!((next().starts, next().former[0]), (2, process.nonce));
+    assert_eq!((next().starts, next().previous[0]), (2, process.nonce));
 }
 
 /// An old copy of the `starts` file may claim that no process has run on this disk. If the journal
@@ -254,7 +254,7 @@ fn starts_are_counted() {
     let (first, second) = (begin().expect("first"), begin().expect("second"));
     assert_eq!((first.starts, second.starts), (1, 2));
     assert_ne!(first.nonce, second.nonce);
-    assert_eq!(second.former[0], first.nonce);
+    assert_eq!(second.previous[0], first.nonce);
     let ancestors = [1, 2, 3].map(|starts| second.ancestor(starts));
     assert_eq!(ancestors, [Some(first.nonce), Some(second.nonce), None]);
 
@@ -269,7 +269,7 @@ fn starts_are_counted() {
         fs::write(&path, &bytes).expect("write");
         let third = begin().expect("third");
         assert_eq!(third.starts, 3, "torn at {torn}");
-        assert_eq!(third.former[..2], [second.nonce, first.nonce], "torn at {torn}");
+        assert_eq!(third.previous[..2], [second.nonce, first.nonce], "torn at {torn}");
     }
     fs::write(&path, vec![0; good.len()]).expect("write");
     assert!(begin().is_err_and(|error| error.to_string().contains("neither of its two entries")));

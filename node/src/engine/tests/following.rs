@@ -108,8 +108,8 @@ fn overdue_read_at_follower_is_refused() {
 /// new process, which must not use it for one of its own reads.
 #[test]
 fn no_process_asks_under_the_numbers_of_the_one_before() {
-    let (mut former, client) = follower(1);
-    let before = former.get(client);
+    let (mut previous, client) = follower(1);
+    let before = previous.get(client);
     let (mut node, client) = follower(2);
     let read = node.get(client);
     node.give_index(before, Slot::FIRST);

@@ -77,9 +77,9 @@ fn redirect_target(context: &CommandContext<'_>, id: &[u8]) -> Result<u64, Reply
 }
 
 /// The new options replace the previous ones, except for prefixes, which accumulate.
-fn turn_on(former: Option<&Tracking>, options: &Options<'_>) -> Result<Tracking, Reply> {
-    let mode = choose_mode(former.map(|former| former.mode), options)?;
-    let mut prefixes = former.map_or(Vec::new(), |former| former.prefixes.to_vec());
+fn turn_on(previous: Option<&Tracking>, options: &Options<'_>) -> Result<Tracking, Reply> {
+    let mode = choose_mode(previous.map(|previous| previous.mode), options)?;
+    let mut prefixes = previous.map_or(Vec::new(), |previous| previous.prefixes.to_vec());
     check_prefixes(&prefixes, &options.prefixes)?;
     prefixes.extend(options.prefixes.iter().map(|prefix| prefix.to_vec()));
     if mode == TrackingMode::Broadcast && options.prefixes.is_empty() {
@@ -97,7 +97,10 @@ fn turn_on(former: Option<&Tracking>, options: &Options<'_>) -> Result<Tracking,
     })
 }
 
-fn choose_mode(former: Option<TrackingMode>, options: &Options<'_>) -> Result<TrackingMode, Reply> {
+fn choose_mode(
+    previous: Option<TrackingMode>,
+    options: &Options<'_>,
+) -> Result<TrackingMode, Reply> {
     let cannot_switch = |what: &str| {
         Err(Reply::error(format!(
             "ERR You can't switch {what} before disabling tracking for this client, and then \
@@ -107,7 +110,7 @@ fn choose_mode(former: Option<TrackingMode>, options: &Options<'_>) -> Result<Tr
     if !options.has_bcast && !options.prefixes.is_empty() {
         return Err(Reply::error("ERR PREFIX option requires BCAST mode to be enabled"));
     }
-    if former.is_some_and(|former| (former == TrackingMode::Broadcast) != options.has_bcast) {
+    if previous.is_some_and(|previous| (previous == TrackingMode::Broadcast) != options.has_bcast) {
         return cannot_switch("BCAST mode on/off");
     }
     let mode = match (options.has_bcast, options.has_optin, options.has_optout) {
@@ -122,7 +125,7 @@ fn choose_mode(former: Option<TrackingMode>, options: &Options<'_>) -> Result<Tr
             return Err(Reply::error("ERR You can't specify both OPTIN mode and OPTOUT mode"));
         }
     };
-    match (former, mode) {
+    match (previous, mode) {
         (Some(TrackingMode::OptIn), TrackingMode::OptOut)
         | (Some(TrackingMode::OptOut), TrackingMode::OptIn) => cannot_switch("OPTIN/OPTOUT mode"),
         _ => Ok(mode),

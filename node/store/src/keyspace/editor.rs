@@ -14,8 +14,8 @@ use crate::budget::{Budget, Limit, TREE_STEPS};
 const ELEMENT_BYTES: usize = 64;
 /// Approximate additional memory for a field with a deadline.
 const DEADLINE_BYTES: usize = 32;
-/// The memory of a [`Former`], excluding its element.
-const FORMER_BYTES: usize = 16;
+/// The memory of a [`OldElement`], excluding its element.
+const OLD_ELEMENT_BYTES: usize = 16;
 /// One step covers searching this many bytes of a packed collection.
 const PACKED_BYTES_PER_STEP: usize = 64;
 
@@ -33,29 +33,29 @@ enum Target<'a> {
     /// That copy, after it has outgrown the packed encoding.
     Unpacked(Trees),
     /// The record's own trees, and the list of old elements for the undo log.
-    InPlace(&'a mut Trees, &'a mut Vec<Former>),
+    InPlace(&'a mut Trees, &'a mut Vec<OldElement>),
 }
 
 /// The state of an element before a change.
 #[derive(Clone)]
-pub(super) enum Former {
+pub(super) enum OldElement {
     /// There was no element with this name.
     Missing(Box<[u8]>),
     Present(SharedElement),
 }
 
-impl Former {
+impl OldElement {
     pub(super) fn memory_bytes(&self) -> usize {
         match self {
-            Former::Missing(name) => FORMER_BYTES + name.len(),
-            Former::Present(element) => FORMER_BYTES + element.memory_bytes(),
+            OldElement::Missing(name) => OLD_ELEMENT_BYTES + name.len(),
+            OldElement::Present(element) => OLD_ELEMENT_BYTES + element.memory_bytes(),
         }
     }
 
     pub(super) fn name(&self) -> &[u8] {
         match self {
-            Former::Missing(name) => name,
-            Former::Present(element) => element.get()[0],
+            OldElement::Missing(name) => name,
+            OldElement::Present(element) => element.get()[0],
         }
     }
 }
@@ -76,11 +76,17 @@ impl<'a> Editor<'a> {
 
     pub(super) fn in_place(
         trees: &'a mut Trees,
-        formers: &'a mut Vec<Former>,
+        old_elements: &'a mut Vec<OldElement>,
         budget: &'a Budget,
     ) -> Editor<'a> {
         let (kind, secret) = (Collection::Trees(trees).kind(), Secret::default());
-        Editor { kind, secret, target: Target::InPlace(trees, formers), has_changed: false, budget }
+        Editor {
+            kind,
+            secret,
+            target: Target::InPlace(trees, old_elements),
+            has_changed: false,
+            budget,
+        }
     }
 
     /// Returns the elements, including all changes made so far.
@@ -143,11 +149,12 @@ impl<'a> Editor<'a> {
             Target::Unpacked(trees) => {
                 trees.put(SharedElement::new(self.kind, element, expires)).is_none()
             }
-            Target::InPlace(trees, formers) => {
+            Target::InPlace(trees, old_elements) => {
                 let old = trees.put(SharedElement::new(self.kind, element, expires));
                 let is_new = old.is_none();
-                formers
-                    .push(old.map_or_else(|| Former::Missing(element[0].into()), Former::Present));
+                old_elements.push(
+                    old.map_or_else(|| OldElement::Missing(element[0].into()), OldElement::Present),
+                );
                 is_new
             }
         }
@@ -155,14 +162,14 @@ impl<'a> Editor<'a> {
 
     /// Returns false if there is no element with this name.
     pub(crate) fn remove(&mut self, name: &[u8]) -> Result<bool, Limit> {
-        self.pay(FORMER_BYTES)?;
+        self.pay(OLD_ELEMENT_BYTES)?;
         let existed = match &mut self.target {
             Target::Packed(bytes) => packed::remove(bytes, name),
             Target::Unpacked(trees) => trees.remove(name).is_some(),
-            Target::InPlace(trees, formers) => {
-                let count = formers.len();
-                formers.extend(trees.remove(name).map(Former::Present));
-                formers.len() > count
+            Target::InPlace(trees, old_elements) => {
+                let count = old_elements.len();
+                old_elements.extend(trees.remove(name).map(OldElement::Present));
+                old_elements.len() > count
             }
         };
         self.has_changed |= existed;

@@ -8,7 +8,7 @@ mod compaction;
 
 pub(crate) use self::compaction::Compaction;
 use super::database::Database;
-use super::editor::Former;
+use super::editor::OldElement;
 use super::effects::{KeyId, Publication};
 use super::expires::ExpiresAt;
 use super::record::{Form, Record, Value};
@@ -49,7 +49,7 @@ pub(super) enum Change {
     /// Elements of a large collection were modified in place, in this order.
     Elements {
         key: Box<[u8]>,
-        formers: Vec<Former>,
+        old_elements: Vec<OldElement>,
     },
     /// A record was moved to this key, which did not exist before.
     Renamed {
@@ -90,8 +90,8 @@ impl Change {
             Change::Inserted(key) | Change::Expires { key, .. } => key.len(),
             Change::Replaced(old) => old.memory_bytes(),
             Change::Written { key, bytes, .. } => key.len() + bytes.len(),
-            Change::Elements { key, formers } => {
-                key.len() + formers.iter().map(Former::memory_bytes).sum::<usize>()
+            Change::Elements { key, old_elements } => {
+                key.len() + old_elements.iter().map(OldElement::memory_bytes).sum::<usize>()
             }
             Change::Renamed { key, from } => key.len() + from.key.len(),
             Change::Cleared(old) => old.memory_bytes(),
@@ -177,11 +177,11 @@ impl Keyspace {
             Change::Written { key, length, offset, bytes, form } => {
                 database.table.edit(place, &key, |new| new.write_at(length, offset, &bytes, form));
             }
-            Change::Elements { key, formers } => database.edit_trees(place, &key, |trees| {
-                for former in formers.into_iter().rev() {
-                    match former {
-                        Former::Missing(name) => trees.remove(&name),
-                        Former::Present(element) => trees.put(element),
+            Change::Elements { key, old_elements } => database.edit_trees(place, &key, |trees| {
+                for old_element in old_elements.into_iter().rev() {
+                    match old_element {
+                        OldElement::Missing(name) => trees.remove(&name),
+                        OldElement::Present(element) => trees.put(element),
                     };
                 }
             }),
@@ -228,9 +228,9 @@ impl Keyspace {
                     free(old.memory_bytes(), old);
                 }
             }
-            Change::Elements { formers, .. } => {
-                for former in formers {
-                    if let Former::Present(old) = former
+            Change::Elements { old_elements, .. } => {
+                for old_element in old_elements {
+                    if let OldElement::Present(old) = old_element
                         && old.is_shared()
                     {
                         self.left_to_copies_bytes += old.memory_bytes() as u64;

@@ -171,10 +171,10 @@ impl Store {
     }
 
     fn use_number(&mut self, id: ChunkId, was_executed: bool, login: LoginId) {
-        if let Some(former) = self.session(id.session) {
+        if let Some(previous) = self.session(id.session) {
             let is_repeated =
-                id.number == former.last_number && was_executed == former.was_executed;
-            let is_allowed = id.number > former.last_number || is_repeated;
+                id.number == previous.last_number && was_executed == previous.was_executed;
+            let is_allowed = id.number > previous.last_number || is_repeated;
             // Tests break these two rules to demonstrate the effect on clients, so the node must
             // keep running in that case.
             assert!(
@@ -183,7 +183,7 @@ impl Store {
                     required!(OnlyHigherNumberIsExecuted, is_allowed)
                 ),
                 "{id:?} would move its session back from number {}, or change a final outcome",
-                former.last_number
+                previous.last_number
             );
         }
         let session = Session {

@@ -126,7 +126,7 @@ impl Experiment {
         file_of(&experiment.cluster, 1, Kind::LeaderChanges);
         experiment.older = experiment.contents();
         experiment.older.insert(Kind::Skipped, skipped);
-        for kind in [Kind::FormerSnapshot, Kind::SpareSnapshot] {
+        for kind in [Kind::PreviousSnapshot, Kind::SpareSnapshot] {
             experiment.older.insert(kind, experiment.content(1, Kind::NewestSnapshot));
         }
 

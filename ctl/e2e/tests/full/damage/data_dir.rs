@@ -18,7 +18,7 @@ pub(super) enum Kind {
     SpareSegment,
     JournalLock,
     NewestSnapshot,
-    FormerSnapshot,
+    PreviousSnapshot,
     SpareSnapshot,
     SnapshotLock,
     Applying,
@@ -47,7 +47,7 @@ pub(super) fn list(data_dir: &Path) -> BTreeMap<Kind, PathBuf> {
             "journal/spare-" => Kind::SpareSegment,
             "journal/lock" => Kind::JournalLock,
             "snapshots/snapshot-" if found.contains_key(&Kind::NewestSnapshot) => {
-                Kind::FormerSnapshot
+                Kind::PreviousSnapshot
             }
             "snapshots/snapshot-" => Kind::NewestSnapshot,
             "snapshots/spare.part" => Kind::SpareSnapshot,

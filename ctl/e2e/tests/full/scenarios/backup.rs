@@ -137,7 +137,7 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
     let uuid = || {
         site.lab.output("n1", "/opt/paxos/paxos-host node get /status | grep cluster_uuid").unwrap()
     };
-    let former_uuid = uuid();
+    let previous_uuid = uuid();
 
     // A backup to stdout has the same bytes as a backup to a file.
     let before = backup(&site, inventory, "one.paxos");
@@ -182,7 +182,7 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
         let found: Value = serde_json::from_str(&site.lab.output(&host, &check).unwrap()).unwrap();
         assert_eq!(found["state_hash"], before["state_hash"], "on {host}");
     }
-    assert_ne!(uuid(), former_uuid);
+    assert_ne!(uuid(), previous_uuid);
 
     // Write two keys that are not in the backup: `city` before n4 is stopped, and `lock` afterward.
     // Once n1 and n2 are lost too, only n3's disk has `lock`.

@@ -72,7 +72,7 @@ impl Cluster {
 
 #[test]
 #[ignore = "needs root"]
-fn stopped_cluster_refuses_the_release_and_runs_the_former_one() {
+fn stopped_cluster_rejects_the_release_and_runs_the_previous_one() {
     for count in [3, 1] {
         let Some(cluster) = Cluster::new("changed-all", count) else { return };
         cluster.add_100();
@@ -116,7 +116,7 @@ mod long_runs {
 
     #[test]
     #[ignore = "long run"]
-    fn former_release_takes_over_by_a_backup_after_the_majority_has_computed_other_data() {
+    fn previous_release_is_restored_from_a_backup_after_the_majority_diverged() {
         let Some(cluster) = Cluster::new("changed-most", 3) else { return };
         cluster.ctl(&["up", "--yes"]).expect(0);
         let script = SCRIPT.replace("no such", "No such");

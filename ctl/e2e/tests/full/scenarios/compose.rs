@@ -67,12 +67,12 @@ impl Project {
         (1..=SERVERS).map(ask).collect()
     }
 
-    /// Waits until `count` nodes report the same leader, and this leader is not `former`.
-    fn wait_for_leader(&self, count: usize, former: Option<u64>) -> u64 {
+    /// Waits until `count` nodes report the same leader, and this leader is not `previous`.
+    fn wait_for_leader(&self, count: usize, previous: Option<u64>) -> u64 {
         let agreed = within(patience(), || {
             let leaders = Vec::from_iter(self.leaders().into_values().flatten());
             let votes = |id: u64| leaders.iter().filter(|leader| **leader == id).count();
-            leaders.iter().copied().find(|id| Some(*id) != former && votes(*id) >= count)
+            leaders.iter().copied().find(|id| Some(*id) != previous && votes(*id) >= count)
         });
         agreed.unwrap_or_else(|| panic!("no leader: {:?}", self.leaders()))
     }

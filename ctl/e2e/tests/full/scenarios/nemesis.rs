@@ -178,7 +178,7 @@ fn torment(
         let has_recovered = first.is_some() || replicated(fleet).is_some();
         let before = clients.shared.writes_ok();
         let moves_before = gateway.move_count();
-        let (from_ns, former) = (clients.shared.now_ns(), fleet.leader());
+        let (from_ns, previous) = (clients.shared.now_ns(), fleet.leader());
         let (faults, evidence) = match first {
             Some(fault) => (vec![fault], behind_gateway::strike(fleet, fault, gateway, routes)),
             None => {
@@ -190,7 +190,7 @@ fn torment(
         let meanwhile = clients.shared.writes_ok() - before;
         let healed = Instant::now();
         writes_come(fleet, clients, &format!("after {faults:?}"));
-        if former.zip(fleet.leader()).is_some_and(|(former, leader)| former.id != leader.id) {
+        if previous.zip(fleet.leader()).is_some_and(|(previous, leader)| previous.id != leader.id) {
             leader_changes_ns.push(from_ns..clients.shared.now_ns());
         }
         let seen: Vec<String> = evidence.iter().map(ToString::to_string).collect();

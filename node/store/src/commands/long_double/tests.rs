@@ -250,7 +250,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn numbers_are_those_of_the_former_implementation(
+    fn decimal_numbers_match_reference_implementation(
         sign in "-?",
         whole in prop_oneof!["[0-9]{1,40}", "[0-9]{1,2000}", "0{0,9}9{1,4932}", "10{4900,4935}"],
         fraction in prop_oneof!["", "\\.[0-9]{0,40}", "\\.0{0,2500}[0-9]{0,100}", "\\.9{2000}"],
@@ -270,7 +270,7 @@ proptest! {
     }
 
     #[test]
-    fn hexadecimal_numbers_are_those_of_the_former_implementation(
+    fn hexadecimal_numbers_match_reference_implementation(
         text in "-?0x[0-9a-f]{1,40}(\\.[0-9a-f]{0,40})?(p-?(1[56])?[0-9]{3})?",
     ) {
         same_as_digit_by_digit(&text)?;

@@ -47,11 +47,11 @@ impl Keyspace {
             || answers.next().expect("there is a flag for each change and element");
         let needless = undo.changes.extract_if(progress.start.., |(_, _, change)| {
             let is_needed = match change {
-                Change::Elements { formers, .. } if formers.len() <= ELEMENTS_MAX => {
-                    for former in formers.extract_if(.., |_| !next_is_needed()) {
-                        undo.old_bytes -= former.memory_bytes();
+                Change::Elements { old_elements, .. } if old_elements.len() <= ELEMENTS_MAX => {
+                    for old_element in old_elements.extract_if(.., |_| !next_is_needed()) {
+                        undo.old_bytes -= old_element.memory_bytes();
                     }
-                    !formers.is_empty()
+                    !old_elements.is_empty()
                 }
                 _ => next_is_needed(),
             };
@@ -84,11 +84,11 @@ fn find_needed(changes: &[(u8, Place, Change)]) -> Vec<bool> {
                 answers.push(!restored.is_whole);
                 restored.is_whole = true;
             }
-            Change::Elements { formers, .. } if formers.len() <= ELEMENTS_MAX => {
+            Change::Elements { old_elements, .. } if old_elements.len() <= ELEMENTS_MAX => {
                 let restored = keys.entry(name).or_insert(nothing);
-                for former in formers {
+                for old_element in old_elements {
                     answers.push(
-                        !restored.is_whole && elements.insert((restored.first, former.name())),
+                        !restored.is_whole && elements.insert((restored.first, old_element.name())),
                     );
                 }
             }
