@@ -74,9 +74,9 @@ mod tests {
         assert!(!format!("{tls:?}").contains("Secret"));
         let text = tls.to_toml();
         let cut = &text[..text.find("-----END").unwrap()];
-        for damaged in [cut, &text.replace("key = \"\"\"", "key = \""), &text.replace("+1", "\\q")]
+        for corrupt in [cut, &text.replace("key = \"\"\"", "key = \""), &text.replace("+1", "\\q")]
         {
-            let problems = NodeConfig::parse(damaged, "node.toml").unwrap_err();
+            let problems = NodeConfig::parse(corrupt, "node.toml").unwrap_err();
             let shown = format!("{problems} {problems:?}");
             assert!(!shown.contains("Secret"), "{shown}");
         }

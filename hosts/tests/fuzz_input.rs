@@ -58,7 +58,7 @@ impl Dice {
     }
 }
 
-fn damage(text: &str, dice: &mut Dice) -> String {
+fn corrupt(text: &str, dice: &mut Dice) -> String {
     let mut text: Vec<char> = text.chars().collect();
     for _ in 0..=dice.below(4) {
         let from = dice.below(text.len().max(1)).min(text.len());
@@ -82,7 +82,7 @@ fn damage(text: &str, dice: &mut Dice) -> String {
 fn survives(original: &str) {
     let mut outcomes = [0u64; 2];
     for seed in 0..ROUNDS {
-        let text = damage(original, &mut Dice(seed));
+        let text = corrupt(original, &mut Dice(seed));
         let problems = match read(&text) {
             Ok(inventory) => {
                 outcomes[0] += 1;
@@ -109,13 +109,13 @@ fn survives(original: &str) {
 
 #[test]
 #[ignore = "slow"]
-fn damaged_toml_is_survived() {
+fn corrupt_toml_is_handled_safely() {
     survives(include_str!("../inventories/example.toml"));
 }
 
 #[test]
 #[ignore = "slow"]
-fn damaged_json_is_survived() {
+fn corrupt_json_is_handled_safely() {
     let toml: toml::Table = include_str!("../inventories/example.toml").parse().unwrap();
     survives(&serde_json::to_string_pretty(&toml).unwrap());
 }

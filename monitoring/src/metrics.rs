@@ -223,7 +223,7 @@ table! {
     SNAPSHOT_INSTALL_BLOCKED = gauge("paxos_snapshot_install_blocked",
         "1 while the node cannot install a snapshot, because it is unable to save its own state \
          first.");
-    DAMAGED_FILES = gauge("paxos_damaged_files",
+    CORRUPT_FILES = gauge("paxos_damaged_files",
         "Number of corrupt files found by the last scrub. The node might fail to restart until \
          they are repaired.");
     REPAIRED_FILES = counter("paxos_repaired_files_total",

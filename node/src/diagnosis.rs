@@ -18,7 +18,7 @@ use crate::consensus::replay_check::ReplayDiffers;
 use crate::disk::identity::{self, Unformatted};
 use crate::disk::longest_lease::LONGEST_LEASE;
 use crate::disk::retired::{self, RetiredError};
-use crate::disk::{Damaged, JOURNAL_DIR, SNAPSHOT_DIR, last_error, skipped};
+use crate::disk::{DataDirError, JOURNAL_DIR, SNAPSHOT_DIR, last_error, skipped};
 use crate::snapshot::SnapshotError;
 use crate::startup;
 
@@ -118,12 +118,12 @@ fn check_access(path: &Path, needed: Access) -> Result<()> {
     }
 }
 
-/// Converts a node error into its typed form. The message omits the advice in a [`Damaged`],
+/// Converts a node error into its typed form. The message omits the advice in a [`DataDirError`],
 /// because the right repair depends on the other nodes.
 pub fn classify(error: &anyhow::Error) -> StartError {
     let mut message = format!("{error:#}");
-    if let Some(damaged) = error.downcast_ref::<Damaged>() {
-        message = message.replace(&damaged.to_string(), &damaged.cause);
+    if let Some(data_dir_error) = error.downcast_ref::<DataDirError>() {
+        message = message.replace(&data_dir_error.to_string(), &data_dir_error.cause);
     }
     StartError { reason: reason_of(error), message }
 }
@@ -134,8 +134,8 @@ fn reason_of(error: &anyhow::Error) -> Reason {
     if let Some(reason) = io_errors.find_map(reason_of_io_error) {
         return reason;
     }
-    if let Some(damaged) = error.downcast_ref::<Damaged>() {
-        return damaged.reason;
+    if let Some(data_dir_error) = error.downcast_ref::<DataDirError>() {
+        return data_dir_error.reason;
     }
     error.chain().find_map(reason_of_cause).unwrap_or(Reason::Other)
 }
@@ -158,7 +158,7 @@ fn reason_of_cause(cause: &(dyn std::error::Error + 'static)) -> Option<Reason> 
                 Some(Reason::UnsupportedFormat)
             }
             journal::Error::Full { .. } => Some(Reason::DiskFull),
-            _ => error.is_damage().then_some(Reason::Corrupt),
+            _ => error.is_corruption().then_some(Reason::Corrupt),
         };
     }
     if let Some(error) = cause.downcast_ref::<RetiredError>() {

@@ -35,29 +35,29 @@ pub const SET_ASIDE_PREFIX: &str = "replaced-";
 /// The node must not start from its data directory, and restarting will not help.
 #[derive(Debug, thiserror::Error)]
 #[error("{cause}. {advice}")]
-pub struct Damaged {
+pub struct DataDirError {
     pub reason: Reason,
     pub cause: String,
     /// What an operator can do if the other nodes are healthy.
     pub advice: String,
 }
 
-impl Damaged {
+impl DataDirError {
     /// Returns the error for a corrupt or missing file that no peer can replace.
-    pub(crate) fn corrupt(cause: String) -> Damaged {
+    pub(crate) fn corrupt(cause: String) -> DataDirError {
         let advice =
             "Nothing was changed. Replace the node under a new id with `paxosctl member rebuild`";
-        Damaged { reason: Reason::Corrupt, cause, advice: advice.to_owned() }
+        DataDirError { reason: Reason::Corrupt, cause, advice: advice.to_owned() }
     }
 }
 
-/// Returns the error for a failed read of a small file. A bad sector yields a [`Damaged`].
+/// Returns the error for a failed read of a small file. A bad sector yields a [`DataDirError`].
 fn read_error(path: &Path, error: std::io::Error) -> anyhow::Error {
     let path = path.display();
     if !journal::is_unreadable(&error) {
         return anyhow::Error::new(error).context(format!("cannot read {path}"));
     }
-    anyhow::Error::new(Damaged::corrupt(format!("{path} is corrupt: {error}")))
+    anyhow::Error::new(DataDirError::corrupt(format!("{path} is corrupt: {error}")))
 }
 
 /// Whether the identity or the journal was deleted. A running node keeps writing to its open files,

@@ -24,7 +24,7 @@ use self::outline::{FirstPass, Outline};
 use crate::consensus::replay_check::ReplayCheck;
 use crate::consensus::{RestoredState, UnsupportedStoreVersion};
 use crate::disk::log_reader::StoredLog;
-use crate::disk::{Damaged, MEMBERS_COPY};
+use crate::disk::{DataDirError, MEMBERS_COPY};
 use crate::engine::Engine;
 use crate::log::order::ProcessId;
 use crate::settings::log_tail_bytes;
@@ -62,16 +62,16 @@ pub struct Start {
     pub peer_disks: Vec<PeerDisk>,
     /// The names of the corrupt files. The caller replaces them with
     /// [`snapshot::Snapshots::renew`].
-    pub damaged: Vec<String>,
+    pub corrupt_files: Vec<String>,
 }
 
 /// Loads a node from disk. Calls `watch` with the size of each record that either pass reads.
-/// Corruption is reported as a [`Damaged`].
+/// Corruption is reported as a [`DataDirError`].
 pub fn load(origin: Origin, now: Now, watch: &mut dyn FnMut(usize)) -> Result<Start> {
-    let mut damaged = snapshot::set_aside_foreign(&*origin.snapshots)
+    let mut corrupt_files = snapshot::set_aside_foreign(&*origin.snapshots)
         .context("cannot check for snapshots from other clusters")?;
     let on_snapshot_disk = snapshot::load_newest(&*origin.snapshots)?;
-    damaged.extend(on_snapshot_disk.unreadable_names());
+    corrupt_files.extend(on_snapshot_disk.unreadable_names());
     let snapshot::Found { newest: loaded, files: snapshots, .. } = on_snapshot_disk;
     let covered_below = loaded.as_ref().map_or(Slot::FIRST, |loaded| loaded.below);
     let mut outline = Outline::new(covered_below, log_tail_bytes(&origin.behaviour));
@@ -103,7 +103,7 @@ pub fn load(origin: Origin, now: Now, watch: &mut dyn FnMut(usize)) -> Result<St
     let mut engine =
         start_engine(settings, behaviour, process, loaded, on_disk, outline.replay, now)?;
     apply_evicted(&mut engine, &log, now, watch)?;
-    damaged.extend(outline.repair.files);
+    corrupt_files.extend(outline.repair.files);
     Ok(Start {
         journal,
         log,
@@ -113,7 +113,7 @@ pub fn load(origin: Origin, now: Now, watch: &mut dyn FnMut(usize)) -> Result<St
         snapshots,
         uncovered_bytes: outline.uncovered_bytes,
         peer_disks: outline.peer_disks.into_values().collect(),
-        damaged,
+        corrupt_files,
     })
 }
 
@@ -132,12 +132,12 @@ fn check_origin(origin: &Origin, outline: &Outline, has_snapshot: bool) -> Resul
     bail!(corrupt(name, format!("the data directory of {name} is corrupt: {what}")))
 }
 
-fn corrupt(name: &str, cause: String) -> Damaged {
+fn corrupt(name: &str, cause: String) -> DataDirError {
     let advice = format!(
         "Nothing was changed. Rebuild this node from its peers under a new id: paxosctl member \
          rebuild {name}"
     );
-    Damaged { advice, ..Damaged::corrupt(cause) }
+    DataDirError { advice, ..DataDirError::corrupt(cause) }
 }
 
 pub(crate) fn start_engine(
@@ -198,7 +198,7 @@ fn apply_evicted(
 
 fn refusal(name: &str, error: JournalError) -> anyhow::Error {
     match error {
-        _ if error.is_damage() || matches!(error, JournalError::NotCreated { .. }) => {
+        _ if error.is_corruption() || matches!(error, JournalError::NotCreated { .. }) => {
             let cause = format!(
                 "the journal of {name} has lost data that was already fsynced, so {name} may have \
                  forgotten a vote"

@@ -16,7 +16,7 @@ use node::consensus::replay_check::ReplayDiffers;
 use node::consensus_thread::admin::{self, Refusal};
 use node::disk::identity::{self, Identity, Unformatted};
 use node::disk::retired::RetiredError::{Outvoted, Removed};
-use node::disk::{Damaged, MEMBERS_COPY, retired, skipped};
+use node::disk::{DataDirError, MEMBERS_COPY, retired, skipped};
 use node::snapshot::backup;
 use node::{diagnosis, skipping, startup, survivor};
 use paxos::Slot;
@@ -146,13 +146,15 @@ fn main() -> ExitCode {
     })
 }
 
-fn is_damage(error: &anyhow::Error) -> bool {
-    error.is::<Damaged>()
-        || error.chain().any(|cause| cause.downcast_ref().is_some_and(journal::Error::is_damage))
+fn is_corruption(error: &anyhow::Error) -> bool {
+    error.is::<DataDirError>()
+        || error
+            .chain()
+            .any(|cause| cause.downcast_ref().is_some_and(journal::Error::is_corruption))
 }
 
 fn exit_code(error: &anyhow::Error) -> u8 {
-    if is_damage(error) {
+    if is_corruption(error) {
         return EXIT_DATA;
     }
     for cause in error.chain() {
@@ -261,12 +263,12 @@ fn run(cli: Cli) -> Result<ExitCode> {
 
 /// Converts an error about the node's data into the form that `paxosctl` 0.3 expects.
 fn refusal_for_release_0_3(error: StartError) -> Option<DataRefusal> {
-    let is_damage = match error.reason {
+    let is_corruption = match error.reason {
         Reason::Corrupt | Reason::Fenced => true,
         Reason::Diverged | Reason::ReplayMismatch => false,
         _ => return None,
     };
-    Some(DataRefusal { reason: error.message, is_damage })
+    Some(DataRefusal { reason: error.message, is_corruption })
 }
 
 /// Reads the files that are otherwise read only at startup, so that `paxosctl` detects corruption

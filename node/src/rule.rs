@@ -103,7 +103,7 @@ rules::names! {
     MarkerHasCheckpoint,
     MarkerHasPeerDisks,
     CheckpointIsMarker,
-    MarkerFollowsLastDamage,
+    MarkerFollowsLastCorruption,
     RepairNeedsChosenSlots,
     LostSlotsAreTrimmed,
     RestoredSlotsAreTrimmed,

@@ -18,7 +18,7 @@ use config::NodeConfig;
 use journal::{Disk, Reader};
 use paxos::{Now, Replica};
 
-use self::files::{Damage, Files, Kind};
+use self::files::{Corruption, Files, Kind};
 use crate::os::threads;
 use crate::snapshot::Snapshots;
 
@@ -31,14 +31,14 @@ const RECHECK_US_MAX: u64 = 60 * MINUTE_US;
 
 pub struct Scrubber {
     files: Arc<Files>,
-    running: Option<Receiver<Vec<Damage>>>,
+    running: Option<Receiver<Vec<Corruption>>>,
     due_us: u64,
     recheck_us: u64,
     /// When the last scrub finished, or when the node started if none has.
     finished_us: u64,
     /// An operator is waiting until this many scrubs have finished.
     awaited_count: u64,
-    damaged: BTreeSet<String>,
+    corrupt_files: BTreeSet<String>,
     repaired_us: Option<u64>,
     finished_count: u64,
     pub(crate) repaired_count: u64,
@@ -61,7 +61,7 @@ impl Scrubber {
             recheck_us: RECHECK_US_MIN,
             finished_us: now.mono_us,
             awaited_count: 0,
-            damaged: BTreeSet::new(),
+            corrupt_files: BTreeSet::new(),
             repaired_us: None,
             finished_count: 0,
             repaired_count: 0,
@@ -76,7 +76,7 @@ impl Scrubber {
         replica: &Replica,
     ) {
         if !names.is_empty() {
-            self.damaged.extend(names);
+            self.corrupt_files.extend(names);
             snapshots.renew(replica);
         }
     }
@@ -112,9 +112,9 @@ impl Scrubber {
     }
 
     pub(crate) fn tick(&mut self, now: Now, snapshots: &mut Snapshots, replica: &Replica) {
-        let mut seen = self.files.journal.take_damaged();
+        let mut seen = self.files.journal.take_corrupt_segments();
         seen.extend(snapshots.unreadable_files());
-        seen.retain(|name| !self.damaged.contains(name));
+        seen.retain(|name| !self.corrupt_files.contains(name));
         for name in &seen {
             tracing::error!(file = name, "a file is corrupt or missing; repairing it from memory");
         }
@@ -157,13 +157,13 @@ impl Scrubber {
         }
     }
 
-    fn finish(&mut self, now: Now, found: Vec<Damage>) {
-        let previous = std::mem::take(&mut self.damaged);
-        for Damage { name, error, .. } in found {
+    fn finish(&mut self, now: Now, found: Vec<Corruption>) {
+        let previous = std::mem::take(&mut self.corrupt_files);
+        for Corruption { name, error, .. } in found {
             tracing::error!(file = name, error, "scrub found corruption; repairing it from memory");
-            self.damaged.insert(name);
+            self.corrupt_files.insert(name);
         }
-        for name in previous.iter().filter(|_| self.damaged.is_empty()) {
+        for name in previous.iter().filter(|_| self.corrupt_files.is_empty()) {
             tracing::warn!(file = name, "repaired a corrupt file; check this disk");
             self.repaired_count += 1;
             self.repaired_us = Some(now.mono_us);
@@ -176,9 +176,9 @@ impl Scrubber {
             RECHECK_US_MAX.min(2 * self.recheck_us)
         };
         self.due_us =
-            now.mono_us + if self.damaged.is_empty() { EVERY_US } else { self.recheck_us };
+            now.mono_us + if self.corrupt_files.is_empty() { EVERY_US } else { self.recheck_us };
         // An operator also waits for a repair to be verified, but not through endless retries.
-        let has_outcome = self.damaged.is_empty() || self.recheck_us > MINUTE_US;
+        let has_outcome = self.corrupt_files.is_empty() || self.recheck_us > MINUTE_US;
         if has_outcome && self.finished_count >= self.awaited_count {
             self.files.is_awaited.store(false, Relaxed);
         }
@@ -189,7 +189,7 @@ impl Scrubber {
         ScrubStatus {
             finished_count: self.finished_count,
             age_ms: ago_ms(self.finished_us),
-            damaged_count: self.damaged.len() as u64,
+            corrupt_count: self.corrupt_files.len() as u64,
             repaired_count: self.repaired_count,
             repaired_ago_ms: self.repaired_us.map(ago_ms),
         }

@@ -211,9 +211,9 @@ impl Snapshots {
 
     /// Returns the oldest store version that a replay of this node's log may need.
     pub fn store_version_on_disk(&self, consensus: &Consensus) -> u32 {
-        let has_whole_log =
+        let has_entire_log =
             self.kept.len() < 2 && consensus.replica.first_available() <= Slot::FIRST;
-        let of_log = self.first_store_version.filter(|_| has_whole_log);
+        let of_log = self.first_store_version.filter(|_| has_entire_log);
         let of_files = self.kept.values().rev().take(2).filter_map(|file| file.store_version);
         of_files.chain(of_log).fold(consensus.configuration_in_effect().store_version, u32::min)
     }
@@ -277,7 +277,7 @@ impl Snapshots {
                 self.on_part(now, file, offset, bytes);
             }
             TransferMessage::Unusable(file) if self.kept.contains_key(&file.below) => {
-                self.on_damaged(from, file);
+                self.on_corrupt(from, file);
             }
             TransferMessage::Unusable(file) => self.on_gone(from, file),
         }

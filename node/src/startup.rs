@@ -23,8 +23,8 @@ use crate::disk::log_writer::LogWriter;
 use crate::disk::longest_lease::{LONGEST_LEASE, longest_lease_us, repaired_longest_lease_us};
 use crate::disk::recent_starts::Restarts;
 use crate::disk::{
-    Damaged, JOURNAL_DIR, MEMBERS_COPY, SNAPSHOT_DIR, first_members, last_error, leader_changes,
-    retired, skipped,
+    DataDirError, JOURNAL_DIR, MEMBERS_COPY, SNAPSHOT_DIR, first_members, last_error,
+    leader_changes, retired, skipped,
 };
 use crate::engine::Engine;
 use crate::loading::{self, Origin, Start};
@@ -79,7 +79,7 @@ pub(crate) fn check_journal_exists(config: &NodeConfig, owner: Owner) -> Result<
     let path = config.data_dir.join(JOURNAL_DIR);
     let has_begun = identity::next_process(&config.data_dir, owner)?.starts > 1;
     if has_begun && matches!(path.try_exists(), Ok(false)) {
-        bail!(Damaged::corrupt(format!(
+        bail!(DataDirError::corrupt(format!(
             "the journal directory {} is missing. If it was moved or is on another volume, put it \
              back",
             path.display()
@@ -167,13 +167,21 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     // then hold on to the memory that the thread freed.
     threads::start("loading", work).context("cannot start the loading thread")?;
     let start = while_loading(loaded, &mut admin, &latest_status).await;
-    let Start { journal, log, engine, snapshots, uncovered_bytes, peer_disks, mut damaged, .. } =
-        start.context("the thread that loads the data from disk exited unexpectedly")??;
+    let Start {
+        journal,
+        log,
+        engine,
+        snapshots,
+        uncovered_bytes,
+        peer_disks,
+        mut corrupt_files,
+        ..
+    } = start.context("the thread that loads the data from disk exited unexpectedly")??;
     if let Some(outvoted) = outvoted {
         outvoted.remove(&config.data_dir)?;
-    } else if damaged.is_empty() && engine.replica.lacks_trimmed() {
+    } else if corrupt_files.is_empty() && engine.replica.lacks_trimmed() {
         tracing::error!("found corruption at startup: a snapshot is missing");
-        damaged.push(SNAPSHOT_DIR.to_owned());
+        corrupt_files.push(SNAPSHOT_DIR.to_owned());
     }
     identity::count_process(&config.data_dir, owner, &process)?;
 
@@ -192,7 +200,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     jobs.start_thread(Arc::clone(&snapshot_disk), Arc::clone(&wake))?;
     let mut snapshots =
         snapshots.behind(uncovered_bytes).within(log_bytes_max).founded_with(members.store_version);
-    scrubber.repair(damaged, &mut snapshots, &engine.replica);
+    scrubber.repair(corrupt_files, &mut snapshots, &engine.replica);
     let link_settings = LinkSettings {
         listen: config.listen.peer,
         security: config.security.peers,
@@ -292,7 +300,7 @@ pub fn initial_members(
     let mut members = installed_members(config, &path);
     if config.data_dir.join(MEMBERS_COPY).exists() {
         let cause = format!("cannot load the list of members in {}", config.data_dir.display());
-        members = members.context(Damaged::corrupt(cause));
+        members = members.context(DataDirError::corrupt(cause));
     }
     Ok(InitialMembers { members: members?, copy_error: Some(copy_error) })
 }
@@ -359,7 +367,7 @@ fn load(
     let settings = settings(&config.behaviour, NodeId(config.id), process.nonce);
     let takes_part = settings.takes_part_in_leases;
     let by_file_us = if takes_part { settings.lease_terms.lease_us } else { 0 };
-    let (granted_us, was_damaged) = repaired_longest_lease_us(&config.data_dir, by_file_us)?;
+    let (granted_us, was_corrupt) = repaired_longest_lease_us(&config.data_dir, by_file_us)?;
     let (initial, is_first_start) = (configuration(&members), process.starts == 1);
     if is_first_start {
         // Write the copy first, because its store version may come from the backup.
@@ -391,11 +399,11 @@ fn load(
         metrics.loading_records.inc();
         metrics.loading_bytes.inc_by(bytes as u64);
     })?;
-    start.damaged.extend(was_damaged.then(|| LONGEST_LEASE.name.to_owned()));
+    start.corrupt_files.extend(was_corrupt.then(|| LONGEST_LEASE.name.to_owned()));
     // The members match the journal, so they may replace a corrupt copy, or one without a checksum.
     if let Some(error) = copy_error.filter(|_| !is_first_start) {
         tracing::error!("found corruption at startup: {error:#}");
-        start.damaged.push(MEMBERS_COPY.to_owned());
+        start.corrupt_files.push(MEMBERS_COPY.to_owned());
     }
     // Only warn, because a node must be able to start on a full disk.
     if let Err(error) = first_members::write(&config.data_dir, owner, &members) {

@@ -245,7 +245,7 @@ fn load_snapshot(config: &NodeConfig, path: &Path) -> Result<(RestoredState, Opt
 }
 
 struct JournalFindings {
-    damage: Option<String>,
+    corruption: Option<String>,
     /// The highest slot with a recorded state hash.
     confirmed: Slot,
 }
@@ -273,12 +273,15 @@ fn read_journal(
         }
         Ok(())
     };
-    let damage = journal::read(&journal.disk, &mut |entry| visit(entry, Some)).err();
-    if damage.is_some() {
+    let corruption = journal::read(&journal.disk, &mut |entry| visit(entry, Some)).err();
+    if corruption.is_some() {
         // Also use the entries after the corrupt part of the journal.
         journal::salvage(&journal.disk, &mut |entry| drop(visit(entry, salvaged)))?;
     }
-    added.map(|()| JournalFindings { damage: damage.map(|error| error.to_string()), confirmed })
+    added.map(|()| JournalFindings {
+        corruption: corruption.map(|error| error.to_string()),
+        confirmed,
+    })
 }
 
 /// Returns what a record still proves, given that it may come after a corrupt part of the journal.
@@ -308,7 +311,7 @@ pub fn survey(config: &NodeConfig, path: &Path) -> Result<Survey> {
     let mut log = Log::default();
     let mut last_slot = Slot::ZERO;
     let mut last_stamp = None;
-    let JournalFindings { damage, confirmed } = read_journal(&journal, |record| {
+    let JournalFindings { corruption, confirmed } = read_journal(&journal, |record| {
         if let Record::Accepted { slot, value, .. } | Record::Chosen { slot, value } = &record {
             last_slot = last_slot.max(*slot);
             last_stamp = last_stamp.max(stamp(value).map(|time_ms| (*slot, time_ms)));
@@ -336,7 +339,7 @@ pub fn survey(config: &NodeConfig, path: &Path) -> Result<Survey> {
             .unwrap_or(loaded.store.time_ms().saturating_add_signed(loaded.store.behind_ms())),
         configuration: configuration.number,
         members: backup::members(configuration),
-        damage: damage.or(unreadable).or(lost_snapshot),
+        corruption: corruption.or(unreadable).or(lost_snapshot),
     })
 }
 

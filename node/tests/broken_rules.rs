@@ -52,7 +52,7 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
         tracking::invalidation_follows_the_replies_that_wait_behind_a_write,
     TrackerThatMissesWritesIsClosed:
         tracking::tracker_keeps_no_old_value_if_a_snapshot_covers_the_write,
-    TrimStopsAtSecondSnapshot: rules::damaged_newest_snapshot_loses_no_slot,
+    TrimStopsAtSecondSnapshot: rules::corrupt_newest_snapshot_loses_no_slot,
     OfferedSumIsVerified: rules::received_file_that_differs_from_the_offer_is_not_installed,
     FailedSyncIsReported: rules::data_of_a_failed_sync_is_never_reported_as_durable,
     KnownDisksSurviveRestart: rules::older_copy_is_recognized_after_a_restart,
@@ -150,7 +150,7 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     MarkerHasCheckpoint: repair::marker_keeps_the_promise_and_the_disks_of_peers,
     MarkerHasPeerDisks: repair::marker_keeps_the_promise_and_the_disks_of_peers,
     CheckpointIsMarker: repair::node_votes_no_more_in_lost_slots_and_fetches_them,
-    MarkerFollowsLastDamage: repair::damage_behind_the_last_marker_needs_a_rebuild,
+    MarkerFollowsLastCorruption: repair::corruption_after_the_last_marker_needs_a_rebuild,
     RepairNeedsChosenSlots: repair::node_that_lost_an_open_vote_needs_a_rebuild,
     LostSlotsAreTrimmed: repair::node_votes_no_more_in_lost_slots_and_fetches_them,
     RestoredSlotsAreTrimmed:
@@ -216,7 +216,7 @@ const STORE_CAUGHT_BY: &[caught::Case<StoreRule>] = caught_by!(StoreRule {
     LoginKeepsItsShareOfSessions:
         sessions::waiting_worker_keeps_its_session_while_another_user_takes_all,
     LoginGetsItsShareOfSessions: sessions::user_with_all_sessions_is_refused_and_others_still_write,
-    LimitStopsWholeRequest: exactly_once::read_beyond_a_limit_stops_its_transaction_at_all_nodes,
+    LimitAbortsEntireRequest: exactly_once::read_beyond_a_limit_stops_its_transaction_at_all_nodes,
     LoginNeedsRightsToSettings: settings::login_without_a_right_has_the_same_result_with_a_move,
     RightsAreCheckedAtExecution: users::removed_user_can_do_nothing_at_a_lagging_node,
     RightsAreCheckedAtExecution: users::narrower_rules_hold_at_once_at_a_lagging_node,

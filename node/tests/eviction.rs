@@ -153,7 +153,7 @@ fn entry_is_not_evicted_before_its_sync() {
 }
 
 #[test]
-fn damaged_journal_is_replaced_by_a_new_snapshot_for_the_peer() {
+fn corrupt_journal_is_replaced_by_a_new_snapshot_for_the_peer() {
     let mut follower = Follower::new();
     follower.learn(1..50);
     follower.journal.flip("segment-000000000002", 6_000, 1);

@@ -71,52 +71,52 @@ fn enter_with_fuzz_input(name: &str) {
 }
 
 #[test]
-fn damaged_requests_of_clients_cause_no_panic() {
+fn corrupt_client_requests_cause_no_panic() {
     enter_with_fuzz_input("resp");
 }
 
 #[test]
 #[ignore = "slow"]
-fn damaged_frames_of_peers_cause_no_panic() {
+fn corrupt_peer_frames_cause_no_panic() {
     enter_with_fuzz_input("wire");
 }
 
 #[test]
-fn damaged_records_and_checkpoints_cause_no_panic() {
+fn corrupt_records_and_checkpoints_cause_no_panic() {
     enter_with_fuzz_input("record");
 }
 
 #[test]
-fn damaged_batches_cause_no_panic() {
+fn corrupt_batches_cause_no_panic() {
     enter_with_fuzz_input("batch");
 }
 
 #[test]
 #[ignore = "slow"]
-fn damaged_journals_cause_no_panic() {
+fn corrupt_journals_cause_no_panic() {
     enter_with_fuzz_input("journal");
 }
 
 #[test]
-fn damaged_snapshot_files_cause_no_panic() {
+fn corrupt_snapshot_files_cause_no_panic() {
     enter_with_fuzz_input("snapshot");
 }
 
 #[test]
 #[ignore = "slow"]
-fn damaged_parts_of_a_snapshot_cause_no_panic() {
+fn corrupt_snapshot_parts_cause_no_panic() {
     enter_with_fuzz_input("part");
 }
 
 #[test]
 #[ignore = "slow"]
-fn damaged_configurations_of_nodes_cause_no_panic() {
+fn corrupt_node_settings_cause_no_panic() {
     enter_with_fuzz_input("node_toml");
 }
 
 #[test]
 #[ignore = "slow"]
-fn damaged_lists_of_members_cause_no_panic() {
+fn corrupt_member_lists_cause_no_panic() {
     enter_with_fuzz_input("members_toml");
 }
 

@@ -27,7 +27,7 @@ use store::{Applying, Store};
 /// PITFALLS 7: the log is trimmed only below the second newest snapshot. If the newest snapshot is
 /// corrupt, the older one and the log after it still contain everything.
 #[test]
-pub(crate) fn damaged_newest_snapshot_loses_no_slot() {
+pub(crate) fn corrupt_newest_snapshot_loses_no_slot() {
     let mut follower = Follower::new();
     follower.learn(1..11);
     follower.take_snapshot();

@@ -64,7 +64,7 @@ fn long_journals_are_combined_in_little_memory() {
 /// All snapshots on the disk are corrupt, so the node cannot start. The entries in its journal must
 /// be saved, because other copies of them may be lost.
 #[test]
-fn journal_of_a_disk_with_damaged_snapshots_is_saved() {
+fn journal_of_a_disk_with_corrupt_snapshots_is_saved() {
     let site = Site::format();
     let config = &site.configs[0];
     let path = config.data_dir.with_file_name("node.toml");
@@ -79,7 +79,7 @@ fn journal_of_a_disk_with_damaged_snapshots_is_saved() {
 
     let found = survivor::survey(config, &path).unwrap();
     assert_eq!((found.snapshot_below, found.last_slot), (1, 2));
-    assert!(found.damage.unwrap().contains("no snapshot can be read"));
+    assert!(found.corruption.unwrap().contains("no snapshot can be read"));
     let into = path.with_file_name("recovered");
     let merged = survivor::merge(config, &path, &[], &into).unwrap();
     assert_eq!((merged.below, merged.missing, merged.unconfirmed), (3, 0, 2));

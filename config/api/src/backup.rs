@@ -53,7 +53,8 @@ pub struct Survey {
     pub configuration: u32,
     pub members: Vec<SurveyedMember>,
     /// If part of the data is unreadable, the reason.
-    pub damage: Option<String>,
+    #[serde(rename = "damage")]
+    pub corruption: Option<String>,
 }
 
 /// A member of the newest configuration on a disk.

@@ -43,7 +43,8 @@ pub struct DataRefusal {
     /// The process's error message, including the remedy.
     pub reason: String,
     /// False if the files are intact, in which case another release may be able to use them.
-    pub is_damage: bool,
+    #[serde(rename = "is_damage")]
+    pub is_corruption: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

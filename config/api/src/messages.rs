@@ -40,7 +40,7 @@ verbs! {
     Rollback: "rollback", "";
     Destroy: "destroy", "";
     Logs: "logs", "";
-    DamageLogs: "logs", "--grep corrupt";
+    CorruptionLogs: "logs", "--grep corrupt";
     Exec: "exec", "--";
     MemberAdd: "member add", "";
     MemberPromote: "member promote", "";

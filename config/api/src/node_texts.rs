@@ -30,7 +30,7 @@ pub fn reason_in(output: &str) -> Reason {
 /// Converts the error that `paxos-node crashes` reports.
 pub fn from_refusal(refusal: &DataRefusal) -> StartError {
     let reason = match reason_in(&refusal.reason) {
-        Reason::Other if refusal.is_damage => Reason::Corrupt,
+        Reason::Other if refusal.is_corruption => Reason::Corrupt,
         reason => reason,
     };
     StartError::new(reason, &refusal.reason)

@@ -28,7 +28,8 @@ pub struct ScrubStatus {
     /// Time since the last scrub finished, or since node startup if none has.
     pub age_ms: u64,
     /// Number of corrupt files that have not been repaired yet.
-    pub damaged_count: u64,
+    #[serde(rename = "damaged_count")]
+    pub corrupt_count: u64,
     pub repaired_count: u64,
     pub repaired_ago_ms: Option<u64>,
 }

@@ -291,7 +291,7 @@ pub async fn scrub(cluster: &LocalCluster, id: u32) -> u64 {
     let answer: Value = serde_json::from_str(&admin(cluster, id, "scrub").unwrap()).unwrap();
     until("the files are intact", async || {
         let now = status_of(cluster, id).await.scrub.unwrap();
-        Some(now.finished_count) >= answer["finished_count"].as_u64() && now.damaged_count == 0
+        Some(now.finished_count) >= answer["finished_count"].as_u64() && now.corrupt_count == 0
     })
     .await;
     repaired_count(cluster, id).await

@@ -87,12 +87,12 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     })?;
     let facts = survey_all(&fleet).await?;
     let paxosctl = &context.ui.paxosctl;
-    let confirm = |question: String, has_damage: bool| {
-        if args.accept_data_loss.is_some() && (args.accept_damage || !has_damage) {
+    let confirm = |question: String, has_corruption: bool| {
+        if args.accept_data_loss.is_some() && (args.accept_damage || !has_corruption) {
             return Ok(());
         }
-        let damage_flag = if has_damage { " --accept-damage" } else { "" };
-        let flags = format!("--accept-data-loss {name}{damage_flag}");
+        let corruption_flag = if has_corruption { " --accept-damage" } else { "" };
+        let flags = format!("--accept-data-loss {name}{corruption_flag}");
         context.ui.confirm_phrase(&question, &format!("recover {name}"), &flags)
     };
     if let Some(file) = saved_earlier(&series, args.out.as_deref(), &facts)? {
@@ -101,8 +101,8 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
              like `{paxosctl} restore --set-aside {0}`.",
             file.display()
         ));
-        let has_damage = false;
-        confirm(format!("Replace the data of {name} with {}?", file.display()), has_damage)?;
+        let has_corruption = false;
+        confirm(format!("Replace the data of {name} with {}?", file.display()), has_corruption)?;
         let args = restore::Args { file, set_aside: true, drill: false, start: args.start };
         return Box::pin(restore::run(args, context)).await;
     }
@@ -158,9 +158,9 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let (_, (explanation, report)) =
         lock.hold(context, &inventory, &fleet, what, &recover.progress, read).await?;
     context.ui.say_lines(&explanation);
-    let damage = report.damage();
-    if let Some(damage) = &damage {
-        context.ui.warn(damage);
+    let corruption = report.corruption();
+    if let Some(corruption) = &corruption {
+        context.ui.warn(corruption);
     }
     let start_old_nodes = Command::from(Verb::Start).on_all(&holders);
     let restore = Restore {
@@ -174,7 +174,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
                 "`{paxosctl} {start_old_nodes}` restarts the old nodes. Start a new cluster {name} \
                  with this data and its users instead?"
             );
-            confirm(question, damage.is_some())?;
+            confirm(question, corruption.is_some())?;
             let mark = backup_file::unfinished_mark(&path);
             files::write_atomically(&mark, "")
         },
@@ -321,9 +321,9 @@ impl Recover<'_> {
                 ))
             })?;
             self.progress.step(name, format!("holds data up to slot {}", survey.last_slot));
-            if let Some(damage) = &survey.damage {
-                self.progress.step(name, format!("part of its data is corrupt: {damage}"));
-                report.damages.push((name.clone(), damage.clone()));
+            if let Some(corruption) = &survey.corruption {
+                self.progress.step(name, format!("part of its data is corrupt: {corruption}"));
+                report.corrupt_disks.push((name.clone(), corruption.clone()));
             }
             surveys.push((member, survey));
         }

@@ -467,15 +467,15 @@ impl StatusReader {
             let check = async move {
                 let member = logins.member(id).await.ok()?;
                 let found = facts::read(&member).await.ok()?;
-                let damage_hint = found
-                    .damage(&member.host.name)
+                let corruption_hint = found
+                    .modification_warning(&member.host.name)
                     .filter(|_| !has_reported_change)
                     .map(|it| it.hint());
                 let hint = |trouble| Hint::from(diagnosis::of(&member.host, trouble).message());
                 let failed_start = FailedStart::of(&member.host, &found).filter(|_| is_unread);
                 let is_explained = failed_start.is_some_and(|it| it.explains_directories());
                 let troubles = found.troubles.iter().filter(|_| !is_explained);
-                let hints = Vec::from_iter(troubles.map(hint).chain(damage_hint));
+                let hints = Vec::from_iter(troubles.map(hint).chain(corruption_hint));
                 Some((hints, Some((id, found))))
             };
             reads.spawn(async move {

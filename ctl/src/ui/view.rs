@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn narrow_view_wraps_between_facts_and_keeps_commands_whole() {
+    fn narrow_view_wraps_between_facts_and_does_not_split_commands() {
         insta::assert_snapshot!(shown(&example(), 28, Some(24)), @r"
         degraded   2/3 up
         chosen 12 345

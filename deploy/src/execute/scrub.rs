@@ -23,9 +23,9 @@ const BETWEEN_READINGS: Duration = Duration::from_millis(200);
 
 /// The result of a scrub. The numbers are file counts.
 enum Scrubbed {
-    Whole,
+    Intact,
     Repaired(u64),
-    Damaged(u64),
+    Corrupt(u64),
     Unfinished,
 }
 
@@ -33,11 +33,11 @@ impl fmt::Display for Scrubbed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let files = |count: &u64| counted(*count as usize, "corrupt file");
         match self {
-            Scrubbed::Whole => write!(f, "all of the node's files are intact"),
+            Scrubbed::Intact => write!(f, "all of the node's files are intact"),
             Scrubbed::Repaired(count) => {
                 write!(f, "the node repaired {}; this disk may fail again", files(count))
             }
-            Scrubbed::Damaged(count) => write!(f, "the node has not repaired {} yet", files(count)),
+            Scrubbed::Corrupt(count) => write!(f, "the node has not repaired {} yet", files(count)),
             Scrubbed::Unfinished => write!(f, "the node has not finished checking its files"),
         }
     }
@@ -51,9 +51,9 @@ pub async fn findings(fleet: &Fleet) -> Vec<Finding> {
     for (member, scrubbed) in found {
         let Some(scrubbed) = scrubbed else { continue };
         let result = match scrubbed {
-            Scrubbed::Whole => Outcome::Pass,
+            Scrubbed::Intact => Outcome::Pass,
             Scrubbed::Repaired(_) | Scrubbed::Unfinished => Outcome::Warn,
-            Scrubbed::Damaged(_) => Outcome::Fail,
+            Scrubbed::Corrupt(_) => Outcome::Fail,
         };
         findings.push(Finding::new(&member.host.name, "scrub", result, scrubbed.to_string()));
     }
@@ -64,7 +64,7 @@ pub async fn findings(fleet: &Fleet) -> Vec<Finding> {
 pub(crate) async fn before_stop(run: &Run<'_>, member: &Member) -> Result<()> {
     let name = &member.host.name;
     match scrub(member, run.healthy_within.max(SCRUB_WITHIN)).await? {
-        Some(Scrubbed::Whole) | None => {}
+        Some(Scrubbed::Intact) | None => {}
         Some(repaired @ Scrubbed::Repaired(_)) => {
             run.progress.warn(vec![message!("{name}: {repaired}").about(name)])
         }
@@ -93,11 +93,11 @@ async fn scrub(member: &Member, within: Duration) -> Result<Option<Scrubbed>> {
         return Ok(None);
     };
     let mut latest = before;
-    while latest.finished_count < awaited_count || latest.damaged_count > 0 {
+    while latest.finished_count < awaited_count || latest.corrupt_count > 0 {
         if !poll.next_try().await {
-            let count = latest.damaged_count;
+            let count = latest.corrupt_count;
             return Ok(Some(if count > 0 {
-                Scrubbed::Damaged(count)
+                Scrubbed::Corrupt(count)
             } else {
                 Scrubbed::Unfinished
             }));
@@ -110,12 +110,12 @@ async fn scrub(member: &Member, within: Duration) -> Result<Option<Scrubbed>> {
                 return Ok(None);
             }
             Some(now) => latest = now,
-            None if latest.damaged_count == 0 => return Ok(None),
+            None if latest.corrupt_count == 0 => return Ok(None),
             None => {}
         }
     }
     let count = latest.repaired_count.saturating_sub(before.repaired_count);
-    Ok(Some(if count > 0 { Scrubbed::Repaired(count) } else { Scrubbed::Whole }))
+    Ok(Some(if count > 0 { Scrubbed::Repaired(count) } else { Scrubbed::Intact }))
 }
 
 async fn read(member: &Member) -> Result<Option<ScrubStatus>> {

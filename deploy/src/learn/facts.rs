@@ -215,7 +215,7 @@ impl Facts {
 
     /// Returns a warning if a part that is needed for the next start or boot was modified or
     /// deleted.
-    pub fn damage(&self, host_name: &str) -> Option<Finding> {
+    pub fn modification_warning(&self, host_name: &str) -> Option<Finding> {
         let boot_entry =
             self.supervisor.has_lost_boot_entry.then_some("boot entry (unit or crontab)");
         Some(Finding::changed(host_name, self.changed_part().or(boot_entry)?))

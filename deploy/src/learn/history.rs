@@ -42,13 +42,13 @@ pub struct Author {
 
 impl History {
     pub fn parse(json: &str) -> Result<History, String> {
-        let damaged = |why: &str| {
+        let corrupt = |why: &str| {
             format!("the file {FILE} in deploy_dir is corrupt ({why:.100}): delete it on this host")
         };
         let history: History = serde_json::from_str(json)
-            .map_err(|error| damaged(&harmless_text(&error.to_string())))?;
+            .map_err(|error| corrupt(&harmless_text(&error.to_string())))?;
         if history.has_too_many_changes() {
-            return Err(damaged("it is too long"));
+            return Err(corrupt("it is too long"));
         }
         Ok(history)
     }

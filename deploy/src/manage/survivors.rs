@@ -46,12 +46,12 @@ pub fn lost(disks: &[(u32, &Survey)], refusing: &[u32]) -> Result<Vec<LostMember
     let newest = disks.iter().max_by_key(|(_, survey)| survey.configuration);
     let (_, newest) = newest.expect("at least one disk was read");
     let disk_of = |id: u32| disks.iter().find(|(other, _)| *other == id).map(|(_, survey)| *survey);
-    let is_whole = |member: &&SurveyedMember| {
-        !refusing.contains(&member.id) && disk_of(member.id).is_some_and(|d| d.damage.is_none())
+    let is_intact = |member: &&SurveyedMember| {
+        !refusing.contains(&member.id) && disk_of(member.id).is_some_and(|d| d.corruption.is_none())
     };
     let voters: Vec<&SurveyedMember> = newest.members.iter().filter(|m| m.votes).collect();
     let intact_voters: Vec<&str> =
-        voters.iter().copied().filter(is_whole).map(|member| member.name.as_str()).collect();
+        voters.iter().copied().filter(is_intact).map(|member| member.name.as_str()).collect();
     if 2 * intact_voters.len() > voters.len() {
         return Err(Error::new(Kind::Guard, "cannot recover the cluster")
             .because(format!(
@@ -145,7 +145,7 @@ async fn copy_log(
 mod tests {
     use super::*;
 
-    fn disk(damage: Option<&str>) -> Survey {
+    fn disk(corruption: Option<&str>) -> Survey {
         let member = |id: u32| SurveyedMember {
             id,
             name: format!("n{id}"),
@@ -161,7 +161,7 @@ mod tests {
             time_ms: 0,
             configuration: 0,
             members: (1..=4).map(member).collect(),
-            damage: damage.map(str::to_owned),
+            corruption: corruption.map(str::to_owned),
         }
     }
 
@@ -177,17 +177,17 @@ mod tests {
     }
 
     #[test]
-    fn damaged_disks_are_no_majority() {
-        let (whole, damaged) = (disk(None), disk(Some("bad checksum")));
-        let refused = lost(&[(2, &whole), (3, &whole)], &[]).unwrap_err();
+    fn corrupt_disks_do_not_count_toward_a_majority() {
+        let (intact, corrupt) = (disk(None), disk(Some("bad checksum")));
+        let refused = lost(&[(2, &intact), (3, &intact)], &[]).unwrap_err();
         assert!(
             refused
                 .advice()
                 .to_string()
                 .starts_with("start these voters with `paxosctl start -n n2,n3`")
         );
-        assert!(lost(&[(2, &whole), (3, &whole)], &[2]).is_ok(), "n2 is fenced");
-        let lost = lost(&[(2, &damaged), (3, &whole)], &[]).unwrap();
+        assert!(lost(&[(2, &intact), (3, &intact)], &[2]).is_ok(), "n2 is fenced");
+        let lost = lost(&[(2, &corrupt), (3, &intact)], &[]).unwrap();
         let names: Vec<&str> = lost.iter().map(|member| member.name.as_str()).collect();
         assert_eq!(names, ["n1", "n4"]);
     }

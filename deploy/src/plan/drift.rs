@@ -28,7 +28,7 @@ pub fn warnings(inventory: &Inventory, facts: &AllFacts) -> Vec<Message> {
     let mut notes = Vec::new();
     for host in &inventory.hosts {
         let Some(found) = facts.get(&host.id) else { continue };
-        notes.extend(found.damage(&host.name).map(|damage| damage.what));
+        notes.extend(found.modification_warning(&host.name).map(|modification| modification.what));
         notes.extend(found.troubles.iter().map(|trouble| diagnosis::of(host, trouble).message()));
     }
     notes

@@ -80,7 +80,7 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 pub(super) fn of_node(status: &NodeStatus) -> impl Iterator<Item = Finding> {
     let checks = [
         lost_data,
-        damage,
+        corruption,
         blocked_install,
         stuck,
         restarts,
@@ -123,7 +123,7 @@ fn lost_data(status: &NodeStatus) -> Option<Finding> {
 }
 
 /// Reports lost slots, corrupt files, or a repair within the last week (PaxosDiskDamaged).
-fn damage(status: &NodeStatus) -> Option<Finding> {
+fn corruption(status: &NodeStatus) -> Option<Finding> {
     let (name, scrub) = (&status.name, status.scrub.filter(|_| !status.has_lost_data)?);
     if let Some(slots) = status.lost_slots() {
         return Some(Finding {
@@ -138,8 +138,8 @@ fn damage(status: &NodeStatus) -> Option<Finding> {
             next_step: "it will fetch them as soon as it reaches a node that has them".into(),
         });
     }
-    if scrub.damaged_count > 0 {
-        let files = counted(scrub.damaged_count as usize, "corrupt file");
+    if scrub.corrupt_count > 0 {
+        let files = counted(scrub.corrupt_count as usize, "corrupt file");
         return Some(Finding {
             severity: Severity::Unreliable,
             what: message!("{name} has {files}, so it might fail to restart").about(name),
@@ -159,7 +159,7 @@ fn damage(status: &NodeStatus) -> Option<Finding> {
         needs_up: false,
         next_step: message!(
             "its disk may fail again. ",
-            Verb::DamageLogs.on(name),
+            Verb::CorruptionLogs.on(name),
             " lists the files"
         ),
     })

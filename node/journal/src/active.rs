@@ -209,7 +209,7 @@ fn write(
     bytes: &[u8],
 ) -> Result<bool> {
     match disk.write((name, file), at, bytes) {
-        Err(error) if rule!(UnreadableSectorIsReplaced, error.is_damage()) => {
+        Err(error) if rule!(UnreadableSectorIsReplaced, error.is_corruption()) => {
             file.stop_read_ahead()
         }
         written => return written.map(|()| false),

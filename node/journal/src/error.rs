@@ -59,12 +59,12 @@ impl Error {
     }
 
     /// True if durable data was altered, is missing, or is on an unreadable sector.
-    pub fn is_damage(&self) -> bool {
-        self.damaged_file().is_some()
+    pub fn is_corruption(&self) -> bool {
+        self.corrupt_file().is_some()
     }
 
-    /// Returns the affected file if [`Error::is_damage`] is true for this error.
-    pub fn damaged_file(&self) -> Option<&Path> {
+    /// Returns the affected file if [`Error::is_corruption`] is true for this error.
+    pub fn corrupt_file(&self) -> Option<&Path> {
         match self {
             Error::Corrupt { file, .. } | Error::Missing { file, .. } => Some(file),
             Error::Io { path, source, .. } if is_unreadable(source) => Some(path),

@@ -93,7 +93,7 @@ impl GroupHeader {
         })
     }
 
-    pub(crate) fn body_is_whole(&self, body: &[u8]) -> bool {
+    pub(crate) fn body_is_intact(&self, body: &[u8]) -> bool {
         crc32fast::hash(body) == self.body_crc
     }
 
@@ -204,7 +204,7 @@ mod tests {
         assert_eq!((header.kind, header.synced), (Kind::Records, 4000));
         assert_eq!(header.group_bytes(), bytes.len() as u64);
         let body = &bytes[48..48 + header.body_bytes as usize];
-        assert!(header.body_is_whole(body));
+        assert!(header.body_is_intact(body));
         let expected = [(3, &b"three"[..]), (0, b""), (9, b"nine!")];
         let expected = expected.map(|(label, bytes)| Entry::Record { label, bytes });
         assert_eq!(entries(&header, body).unwrap(), expected);
@@ -219,9 +219,9 @@ mod tests {
         for bit in 0..(48 + body_bytes) * 8 {
             let mut bytes = good.clone();
             bytes[bit / 8] ^= 1 << (bit % 8);
-            let whole = GroupHeader::decode(PLACE, &bytes)
-                .is_some_and(|header| header.body_is_whole(&bytes[48..48 + body_bytes]));
-            assert!(!whole, "bit {bit} was flipped, but the group was accepted");
+            let is_intact = GroupHeader::decode(PLACE, &bytes)
+                .is_some_and(|header| header.body_is_intact(&bytes[48..48 + body_bytes]));
+            assert!(!is_intact, "bit {bit} was flipped, but the group was accepted");
         }
     }
 

@@ -20,8 +20,9 @@ pub(crate) struct Index {
     /// Maps each segment that replay needs to the offset up to which it is durable.
     pub(crate) synced_ends: BTreeMap<u64, u64>,
     /// The number of the newest segment known to be corrupt, or 0 if there is none.
-    pub(crate) damaged: u64,
-    /// Corrupt segments that [`Reader::take_damaged`](crate::Reader::take_damaged) has not returned
+    pub(crate) newest_corrupt: u64,
+    /// Corrupt segments that
+    /// [`Reader::take_corrupt_segments`](crate::Reader::take_corrupt_segments) has not returned
     /// yet.
     pub(crate) unreported: Vec<u64>,
 }
@@ -67,10 +68,10 @@ impl Index {
 
     /// Queues a corrupt segment to be reported to the journal's caller. Segments older than one
     /// that is already known to be corrupt need no report, because the same trim removes both.
-    pub(crate) fn report_damage(&mut self, number: u64) {
-        if number > self.damaged && self.synced_ends.contains_key(&number) {
-            self.damaged = number;
-            rules::rule!(SeenDamageIsReported, self.unreported.push(number));
+    pub(crate) fn report_corruption(&mut self, number: u64) {
+        if number > self.newest_corrupt && self.synced_ends.contains_key(&number) {
+            self.newest_corrupt = number;
+            rules::rule!(DetectedCorruptionIsReported, self.unreported.push(number));
         }
     }
 

@@ -76,9 +76,9 @@ pub struct Journal {
 /// The state of the active segment's file.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Condition {
-    Whole,
+    Intact,
     /// New groups should go to a new segment, so that a trim can remove this one.
-    Damaged,
+    Corrupt,
     /// The file was removed, truncated or replaced, so replay would never find new groups written
     /// to it.
     FileLost,
@@ -148,7 +148,7 @@ impl Journal {
             pool,
             closed,
             active,
-            condition: Condition::Whole,
+            condition: Condition::Intact,
             trimmed: VecDeque::new(),
             reader,
             unindexed: Vec::new(),
@@ -330,7 +330,7 @@ impl Journal {
         let condition = self.inspect_active();
         if !self.active.has_room_for_records(bytes) || condition == Condition::FileLost {
             self.roll(group.checkpoint, bytes, purpose)?;
-        } else if condition == Condition::Damaged {
+        } else if condition == Condition::Corrupt {
             unless_full(self.roll(group.checkpoint, bytes, Purpose::Ordinary))?;
         }
         let start = self.active.end();
@@ -356,13 +356,13 @@ impl Journal {
             Condition::DirectoryLost
         } else if is_lost {
             Condition::FileLost
-        } else if self.active.had_bad_sector || self.reader.index().damaged == number {
-            Condition::Damaged
+        } else if self.active.had_bad_sector || self.reader.index().newest_corrupt == number {
+            Condition::Corrupt
         } else {
-            Condition::Whole
+            Condition::Intact
         };
-        if matches!(self.condition, Condition::FileLost | Condition::Damaged) {
-            self.reader.index().report_damage(number);
+        if matches!(self.condition, Condition::FileLost | Condition::Corrupt) {
+            self.reader.index().report_corruption(number);
         }
         self.condition
     }
@@ -432,7 +432,7 @@ impl Journal {
         for closed in self.trimmed.drain(..count.min(self.trimmed.len())) {
             let name = file_name(SEGMENT, closed.header.number);
             // Do not reuse a corrupt file, because it may occupy bad sectors.
-            if closed.header.number <= self.reader.index().damaged {
+            if closed.header.number <= self.reader.index().newest_corrupt {
                 self.pool.remove(&name)?;
             } else {
                 self.pool.recycle(&name)?;

@@ -173,7 +173,7 @@ impl Pool {
     pub(crate) fn allocate_spares(&mut self) -> Result<()> {
         let mut index = 0;
         while index < self.ready.len() {
-            if self.discard_if_damaged(index)? {
+            if self.discard_if_corrupt(index)? {
                 continue;
             }
             let name = file_name(SPARE, self.ready[index].number);
@@ -214,7 +214,7 @@ impl Pool {
         else {
             return Ok(false);
         };
-        if self.discard_if_damaged(index)? {
+        if self.discard_if_corrupt(index)? {
             return Ok(true);
         }
         let spare = &mut self.ready[index];
@@ -265,7 +265,7 @@ impl Pool {
             // The data does not fit in a normal spare file, so create a larger one on demand.
             return self.create(needed_bytes.next_multiple_of(4096));
         }
-        while !self.ready.is_empty() && self.discard_if_damaged(0)? {}
+        while !self.ready.is_empty() && self.discard_if_corrupt(0)? {}
         let held_back = if purpose == Purpose::Ordinary { self.reserve } else { 0 };
         while self.ready.len() <= held_back && (self.ready.is_empty() || !self.disk_has_room()?) {
             self.add_missing()?;
@@ -275,7 +275,7 @@ impl Pool {
 
     /// Drops a spare file from the pool if it was removed or truncated externally. Returns false if
     /// it is intact.
-    fn discard_if_damaged(&mut self, index: usize) -> Result<bool> {
+    fn discard_if_corrupt(&mut self, index: usize) -> Result<bool> {
         let name = file_name(SPARE, self.ready[index].number);
         match self.file_bytes(&name) {
             Ok(bytes) if bytes == self.ready[index].file_bytes => return Ok(false),

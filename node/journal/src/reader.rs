@@ -35,7 +35,7 @@ impl Reader {
 
     /// Returns the names of the segments in which normal reads and writes have found corruption
     /// since the last call. The caller should preserve their records elsewhere and then trim them.
-    pub fn take_damaged(&self) -> Vec<String> {
+    pub fn take_corrupt_segments(&self) -> Vec<String> {
         self.index().unreported.drain(..).map(|number| file_name(SEGMENT, number)).collect()
     }
 
@@ -56,7 +56,7 @@ impl Reader {
         if !index.synced_ends.contains_key(&number) {
             return Ok(());
         }
-        index.damaged = index.damaged.max(number);
+        index.newest_corrupt = index.newest_corrupt.max(number);
         Err(error)
     }
 
@@ -85,8 +85,8 @@ impl Reader {
                 Entry::Record { label, bytes } if labels.contains(&label) => visit(bytes),
                 _ => Ok(()),
             });
-            if read.as_ref().is_err_and(|error| error.is_damage() || error.is_not_found()) {
-                self.index().report_damage(number);
+            if read.as_ref().is_err_and(|error| error.is_corruption() || error.is_not_found()) {
+                self.index().report_corruption(number);
             }
             read?;
         }

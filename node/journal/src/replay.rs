@@ -53,7 +53,7 @@ pub trait Replayer {
     /// Called at a point where durable records were lost. Return the error to abort the replay. If
     /// replay continues, a [`Reader`](crate::Reader) finds only later records, because a lost
     /// record may have superseded an earlier one.
-    fn damaged(&mut self, error: Error) -> Result<()>;
+    fn on_corruption(&mut self, error: Error) -> Result<()>;
 
     /// Called after the last entry. Returns the highest label that a lost record may have had. The
     /// corrupt segments stay on disk until that label is trimmed.
@@ -68,7 +68,7 @@ impl Replayer for Strict<'_, '_> {
         (self.0)(entry)
     }
 
-    fn damaged(&mut self, error: Error) -> Result<()> {
+    fn on_corruption(&mut self, error: Error) -> Result<()> {
         Err(error)
     }
 
@@ -130,7 +130,7 @@ pub fn salvage(disk: &dyn Disk, visit: &mut dyn FnMut(Entry<'_>)) -> Result<()> 
         while let Ok(Some((offset, group))) = reader.next_header(from) {
             from = offset + ALIGNMENT;
             let Ok(body) = reader.body(offset, &group) else { continue };
-            if group.body_is_whole(body) {
+            if group.body_is_intact(body) {
                 entries(&group, body).into_iter().flatten().for_each(&mut *visit);
             }
         }
@@ -151,7 +151,7 @@ pub(crate) fn read_span(
     let mut offset = offsets.start;
     while offset < offsets.end {
         let Some(group) = reader.group_at(offset)? else {
-            return Err(reader.damaged_group(offset));
+            return Err(reader.corrupt_group_error(offset));
         };
         let Some(entries) = entries(&group, reader.body(offset, &group)?) else {
             return Err(reader.corrupt(offset, MALFORMED));
@@ -177,7 +177,7 @@ pub(crate) fn verify(
     while offset < reader.header.file_bytes {
         let bytes = if offset < end {
             let group = reader.group_at(offset)?;
-            group.ok_or_else(|| reader.damaged_group(offset))?.group_bytes()
+            group.ok_or_else(|| reader.corrupt_group_error(offset))?.group_bytes()
         } else {
             reader.bytes(offset, WINDOW_BYTES.min(reader.header.file_bytes - offset))?.len() as u64
         };
@@ -222,8 +222,8 @@ pub(crate) fn survey(disk: &dyn Disk, replayer: &mut dyn Replayer) -> Result<Sur
             survey.replay(closed, end, replayer)
         });
         match replayed {
-            Err(error) if error.is_damage() => {
-                survey.skip_damage(number, error, replayer)?;
+            Err(error) if error.is_corruption() => {
+                survey.skip_corruption(number, error, replayer)?;
                 survey.add(Segment::unreadable(number));
             }
             replayed => replayed?,
@@ -232,7 +232,10 @@ pub(crate) fn survey(disk: &dyn Disk, replayer: &mut dyn Replayer) -> Result<Sur
     survey.replay(reader, survey.tail.end, replayer)?;
     let lost_label = replayer.finish()?;
     for segment in &mut survey.segments {
-        if rule!(DamagedSegmentWaitsForItsLabels, segment.header.number <= survey.index.damaged) {
+        if rule!(
+            CorruptSegmentWaitsForItsLabels,
+            segment.header.number <= survey.index.newest_corrupt
+        ) {
             segment.max_label = segment.max_label.max(lost_label);
         }
     }
@@ -253,15 +256,15 @@ impl Survey {
         self.segments.push(segment);
     }
 
-    fn skip_damage(
+    fn skip_corruption(
         &mut self,
         number: u64,
         error: Error,
         replayer: &mut dyn Replayer,
     ) -> Result<()> {
-        replayer.damaged(error)?;
-        rule!(RecordsBeforeDamageAreNotRead, self.index.forget_records());
-        self.index.damaged = number;
+        replayer.on_corruption(error)?;
+        rule!(RecordsBeforeCorruptionAreNotRead, self.index.forget_records());
+        self.index.newest_corrupt = number;
         Ok(())
     }
 
@@ -279,9 +282,12 @@ impl Survey {
             let group =
                 reader.group_at(offset)?.filter(|group| offset + group.group_bytes() <= end);
             let Some(group) = group else {
-                let error =
-                    rule!(ClosedSegmentIsWhole, reader.damaged_group(offset), instead_of = break);
-                self.skip_damage(segment.header.number, error, replayer)?;
+                let error = rule!(
+                    ClosedSegmentIsIntact,
+                    reader.corrupt_group_error(offset),
+                    instead_of = break
+                );
+                self.skip_corruption(segment.header.number, error, replayer)?;
                 offset = reader.next_header(offset + ALIGNMENT)?.map_or(end, |(next, _)| next);
                 continue;
             };
@@ -308,7 +314,7 @@ impl Survey {
         }
         self.add(segment);
         if reader.has_unreadable_sectors() {
-            self.index.report_damage(segment.header.number);
+            self.index.report_corruption(segment.header.number);
         }
         Ok(())
     }
@@ -344,18 +350,20 @@ fn find_tail(disk: &dyn Disk, reader: &mut SegmentReader) -> Result<Tail> {
     let mut tail = Tail { end, claimed: 0, data_end: 0, first, stale: Vec::new() };
     tail.follow_groups(disk, reader)?;
     let mut later = reader.headers_from(tail.end)?;
-    let mut last_damage = None;
+    let mut last_corrupt_offset = None;
     loop {
-        let damage = tail.end;
+        let corrupt_offset = tail.end;
         let shows_sync = |(_, group): &(u64, GroupHeader)| {
-            required!(UnfinishedWriteIsCutOff, group.synced > damage)
+            required!(UnfinishedWriteIsCutOff, group.synced > corrupt_offset)
         };
-        let is_checkpoint = damage == SEGMENT_HEADER_BYTES;
-        if !is_checkpoint && !rule!(DamagedSyncedGroupIsError, later.iter().any(shows_sync)) {
+        let is_checkpoint = corrupt_offset == SEGMENT_HEADER_BYTES;
+        if !is_checkpoint && !rule!(CorruptSyncedGroupIsError, later.iter().any(shows_sync)) {
             break;
         }
-        last_damage = Some(damage);
-        let Some((next, _)) = later.iter().find(|(offset, _)| *offset > damage) else { break };
+        last_corrupt_offset = Some(corrupt_offset);
+        let Some((next, _)) = later.iter().find(|(offset, _)| *offset > corrupt_offset) else {
+            break;
+        };
         tail.end = *next;
         tail.follow_groups(disk, reader)?;
         later.retain(|(offset, _)| *offset >= tail.end);
@@ -363,10 +371,10 @@ fn find_tail(disk: &dyn Disk, reader: &mut SegmentReader) -> Result<Tail> {
     rule!(UnreadableEndIsError, reader.check_group_readable(tail.end)?);
     // Stale headers get erased. If they are the only evidence that the corrupt group was durable,
     // the next replay would mistake it for a torn write.
-    if let Some(damage) = last_damage
-        && rule!(DamageStaysKnown, tail.claimed <= damage)
+    if let Some(corrupt_offset) = last_corrupt_offset
+        && rule!(CorruptionStaysKnown, tail.claimed <= corrupt_offset)
     {
-        return Err(reader.corrupt(damage, "the newest fsynced data is corrupt"));
+        return Err(reader.corrupt(corrupt_offset, "the newest fsynced data is corrupt"));
     }
     // Keep seals: they hold no records, and what they state remains true. One of them may be the
     // copy of the last seal.

@@ -90,7 +90,7 @@ impl SegmentHeader {
     /// Returns the format version and the header, or `None` if the header is corrupt.
     pub(crate) fn decode(page: &[u8]) -> Option<(u32, SegmentHeader)> {
         let crc = crc32fast::hash(&page[..HEADER_FIELDS_BYTES - 4]);
-        let is_whole = &page[0..8] == MAGIC && u32_at(page, HEADER_FIELDS_BYTES - 4) == crc;
+        let is_intact = &page[0..8] == MAGIC && u32_at(page, HEADER_FIELDS_BYTES - 4) == crc;
         let header = SegmentHeader {
             number: u64_at(page, 16),
             salt: u64_at(page, 24),
@@ -99,7 +99,7 @@ impl SegmentHeader {
             first: u64_at(page, 48),
             owner: Owner::decode(&page[HEADER_FIELDS_BYTES..]),
         };
-        is_whole.then_some((u32_at(page, 8), header))
+        is_intact.then_some((u32_at(page, 8), header))
     }
 }
 

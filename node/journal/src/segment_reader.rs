@@ -85,7 +85,7 @@ impl SegmentReader {
     pub(crate) fn group_at(&mut self, offset: u64) -> Result<Option<GroupHeader>> {
         let Some(group) = self.header_at(offset)? else { return Ok(None) };
         let body = self.body(offset, &group)?;
-        Ok(group.body_is_whole(body).then_some(group))
+        Ok(group.body_is_intact(body).then_some(group))
     }
 
     fn header_at(&mut self, offset: u64) -> Result<Option<GroupHeader>> {
@@ -195,7 +195,7 @@ impl SegmentReader {
     }
 
     /// Returns the error for a durable group that is not intact.
-    pub(crate) fn damaged_group(&mut self, offset: u64) -> Error {
+    pub(crate) fn corrupt_group_error(&mut self, offset: u64) -> Error {
         let unreadable = self.check_group_readable(offset).err();
         unreadable.unwrap_or_else(|| self.corrupt(offset, "fsynced data is corrupt"))
     }

@@ -57,7 +57,7 @@ mod tests {
     use crate::vm::{Budget, Machine};
 
     #[test]
-    fn cache_holds_a_whole_queue_library_and_keeps_its_limit() {
+    fn cache_fits_a_queue_library_and_stays_within_its_limit() {
         let mut machine = Machine::new(crate::library::install);
         let budget = Budget { steps: u64::MAX, memory_bytes: 1 << 20 };
         let mut images = Images::default();

@@ -220,7 +220,7 @@ impl Holder {
     }
 
     fn quorum_expires_us(&self, configuration: &Configuration) -> u64 {
-        let drift_percent = rule!(WholeDriftIsSubtracted, self.terms.drift_percent, instead_of = 1);
+        let drift_percent = rule!(FullDriftIsSubtracted, self.terms.drift_percent, instead_of = 1);
         let voters = self
             .grants
             .iter()

@@ -33,7 +33,7 @@ rules::names! {
     CandidacyWaitsForGrant,
     GrantSurvivesRestart,
     DriftIsSubtracted,
-    WholeDriftIsSubtracted,
+    FullDriftIsSubtracted,
     LeaseEndsWithBallot,
     ReleaseEndsBallot,
     ReleaseEndsOneGrant,

@@ -223,7 +223,7 @@ async fn final_verdict(redis: &Redis, mut history: History) -> Verdict {
 /// A transaction must execute either all of its commands or none.
 #[tokio::test]
 #[ignore = "needs Redis"]
-async fn a_transaction_is_done_as_a_whole_or_not_at_all() {
+async fn a_transaction_is_atomic() {
     let Some(redis) = redis_server().await else { return };
     let mut client = Client::new(redis.target.clone(), 0);
     let words = |words: &[&'static str]| words.iter().map(|word| Bytes::from(*word)).collect();

@@ -223,13 +223,13 @@ mod tests {
 
     #[test]
     fn half_a_reply_stays_where_it_is() {
-        let whole = b"*2\r\n$3\r\nabc\r\n-MOVED 1 127.0.0.1:6379\r\n";
-        for cut in 0..whole.len() {
-            let mut input = BytesMut::from(&whole[..cut]);
+        let complete = b"*2\r\n$3\r\nabc\r\n-MOVED 1 127.0.0.1:6379\r\n";
+        for cut in 0..complete.len() {
+            let mut input = BytesMut::from(&complete[..cut]);
             assert_eq!(take(&mut input), Ok(None), "cut at {cut}");
             assert_eq!(input.len(), cut);
         }
-        let mut input = BytesMut::from(&whole[..]);
+        let mut input = BytesMut::from(&complete[..]);
         input.extend_from_slice(b"+next");
         let Ok(Some(Reply::Array(elements))) = take(&mut input) else { panic!("an array") };
         assert_eq!(elements[1].moved_to(), Some("127.0.0.1:6379"));

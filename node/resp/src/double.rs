@@ -45,8 +45,8 @@ fn write_decimal(decimal: Decimal, out: &mut fmt::Formatter<'_>) -> fmt::Result 
     } else if last_power >= 0 {
         write!(out, "{digits:0<width$}", width = first_power as usize + 1)
     } else if first_power >= 0 {
-        let (whole, fraction) = digits.split_at(first_power as usize + 1);
-        write!(out, "{whole}.{fraction}")
+        let (integer, fraction) = digits.split_at(first_power as usize + 1);
+        write!(out, "{integer}.{fraction}")
     } else {
         write!(out, "0.{digits:0>width$}", width = -last_power as usize)
     }

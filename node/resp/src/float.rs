@@ -13,7 +13,7 @@ pub fn parse_start(text: &[u8]) -> Option<(f64, usize)> {
 
 /// The parts of a number such as `12.5e-3`.
 struct Pieces<'a> {
-    whole: &'a [u8],
+    integer: &'a [u8],
     fraction: &'a [u8],
     exponent: i64,
     /// The input that follows the number.
@@ -30,10 +30,10 @@ fn behind<'a>(text: &'a [u8], word: &str) -> Option<&'a [u8]> {
 }
 
 fn pieces<'a>(text: &'a [u8], radix: u32, marker: &str) -> Option<Pieces<'a>> {
-    let (whole, rest) = split_digits(text, radix);
+    let (integer, rest) = split_digits(text, radix);
     let (fraction, rest) = behind(rest, ".").map_or((&[][..], rest), |it| split_digits(it, radix));
     let (exponent, rest) = behind(rest, marker).and_then(exponent).unwrap_or((0, rest));
-    (whole.len() + fraction.len() > 0).then_some(Pieces { whole, fraction, exponent, rest })
+    (integer.len() + fraction.len() > 0).then_some(Pieces { integer, fraction, exponent, rest })
 }
 
 fn exponent(text: &[u8]) -> Option<(i64, &[u8])> {
@@ -54,10 +54,10 @@ fn decimal(text: &[u8]) -> Option<(f64, &[u8])> {
 }
 
 fn hexadecimal(text: &[u8]) -> Option<(f64, &[u8])> {
-    let Pieces { whole, fraction, exponent, rest } = pieces(behind(text, "0x")?, 16, "p")?;
+    let Pieces { integer, fraction, exponent, rest } = pieces(behind(text, "0x")?, 16, "p")?;
     let mut mantissa = 0_u64;
     let mut power = exponent - 4 * fraction.len() as i64;
-    for &digit in whole.iter().chain(fraction) {
+    for &digit in integer.iter().chain(fraction) {
         let value = u64::from(char::from(digit).to_digit(16)?);
         if mantissa >> 60 == 0 {
             mantissa = mantissa << 4 | value;

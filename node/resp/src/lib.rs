@@ -17,6 +17,6 @@ pub use double::DoubleText;
 pub use key_hash_slot::{HASH_SLOTS, hash_slot};
 pub use reply::Reply;
 pub use request::{
-    ParsedRequest, ProtocolError, RequestLimits, RequestParser, longer_than, whole_bytes_max,
+    ParsedRequest, ProtocolError, RequestLimits, RequestParser, longer_than, total_bytes_max,
 };
 pub use writer::{Protocol, ReplyWriter};

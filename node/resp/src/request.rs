@@ -22,7 +22,7 @@ const RESERVES_AFTER_BYTES: usize = 1 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RequestLimits {
-    /// Maximum length of an argument. See also [`whole_bytes_max`].
+    /// Maximum length of an argument. See also [`total_bytes_max`].
     pub command_bytes_max: usize,
     pub arguments_max: usize,
     /// Whether the client has authenticated. Some error messages depend on it.
@@ -55,7 +55,7 @@ impl RequestLimits {
 
 /// Maximum total length of a command or transaction. It leaves room for the keys, options and
 /// headers that accompany a value of `command_bytes_max` bytes.
-pub fn whole_bytes_max(command_bytes_max: usize) -> usize {
+pub fn total_bytes_max(command_bytes_max: usize) -> usize {
     command_bytes_max.saturating_add(command_bytes_max / 16)
 }
 
@@ -204,7 +204,7 @@ impl RequestParser {
         let length: usize = length.ok_or(invalid("invalid bulk length"))?;
         let argument = self.position..self.position + length;
         let (end, bytes_max) = (argument.end + 2, limits.command_bytes_max);
-        if length > bytes_max || self.released_bytes + end > whole_bytes_max(bytes_max) {
+        if length > bytes_max || self.released_bytes + end > total_bytes_max(bytes_max) {
             return Err(match limits.authenticated {
                 true => ProtocolError::TooLong(bytes_max),
                 false => invalid(format!(

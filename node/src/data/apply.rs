@@ -245,7 +245,7 @@ impl Data {
                 self.clients.complete_with_end(id);
             }
             Applied::Refused => self.refuse_for_full_disks(current),
-            Applied::Part(Joined::Whole(write)) => {
+            Applied::Part(Joined::Complete(write)) => {
                 self.apply_command(current, Command::decode(&write))
             }
             // Only the last part carries the client's request.

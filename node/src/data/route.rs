@@ -8,7 +8,7 @@ use rules::rule;
 use store::Limit;
 use store::apply::SessionAction;
 use store::commands::{self, SubscriptionChange, Transaction};
-use store::resp::{CommandBuf, Reply, longer_than, whole_bytes_max};
+use store::resp::{CommandBuf, Reply, longer_than, total_bytes_max};
 
 use super::Data;
 use super::batching::LARGE_BYTES;
@@ -235,7 +235,7 @@ impl Data {
         // The queued commands and the watched keys each have a size limit, but together they form
         // one command in the log (PITFALLS 66).
         let bytes_max = self.command_bytes_max();
-        if parts[0].len() + parts[1].len() > whole_bytes_max(bytes_max) {
+        if parts[0].len() + parts[1].len() > total_bytes_max(bytes_max) {
             let longer = longer_than(bytes_max);
             let because = format!("the transaction, together with its watched keys, is {longer}");
             return Ok(Route::Refuse(Limit::Size, Transaction::discarded(&because)));

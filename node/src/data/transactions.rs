@@ -9,7 +9,7 @@ use super::clients::{Call, ClientId, ClientRequest, Exec, Queue, REQUEST_BYTES};
 use crate::status::metrics::Op;
 use store::Limit;
 use store::commands::{self, ConnectionEffect, Handler, Transaction, TransactionStep as Step};
-use store::resp::{Command, Reply, longer_than, whole_bytes_max};
+use store::resp::{Command, Reply, longer_than, total_bytes_max};
 
 const QUEUED: Reply = Reply::Simple(std::borrow::Cow::Borrowed("QUEUED"));
 
@@ -123,7 +123,7 @@ impl Data {
     fn queue(&mut self, id: ClientId, push: impl FnOnce(&mut Queue, usize) -> bool) {
         let bytes_max = self.command_bytes_max();
         let Some(queue) = self.queue_of(id) else { return };
-        if push(queue, whole_bytes_max(bytes_max)) {
+        if push(queue, total_bytes_max(bytes_max)) {
             self.clients.answer(id, Op::Local, &QUEUED);
         } else {
             self.clients.statistics.count_refusal(Limit::Size);

@@ -33,7 +33,7 @@ use paxos::NodeId;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-use super::{Damaged, read_error};
+use super::{DataDirError, read_error};
 use crate::settings::store_versions;
 use crate::tls::NodeKey;
 
@@ -189,7 +189,7 @@ pub fn check_place(
     let (path, found, wanted) = (path.display(), place(found), place(wanted));
     ensure!(
         found == wanted,
-        Damaged {
+        DataDirError {
             reason: Reason::Foreign,
             cause: format!("{path} belongs to {found}, but the settings are for {wanted}"),
             advice: "Check data_dir. If it is correct, move this file elsewhere and run \
@@ -204,15 +204,15 @@ pub fn check_place(
 /// Call this once per process, while holding the journal lock.
 pub fn next_process(data_dir: &Path, owner: Owner) -> Result<Process> {
     let path = data_dir.join(STARTS);
-    let damaged = |what: &str| {
-        Damaged::corrupt(format!(
+    let corrupt = |what: &str| {
+        DataDirError::corrupt(format!(
             "{} is corrupt: {what}. Do not use an old copy of this file, because its counters are \
              out of date",
             path.display()
         ))
     };
     let file = match File::open(&path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => bail!(damaged("it is missing")),
+        Err(error) if error.kind() == ErrorKind::NotFound => bail!(corrupt("it is missing")),
         file => file.map_err(|error| read_error(&path, error))?,
     };
     let mut entries = Vec::new();
@@ -220,7 +220,7 @@ pub fn next_process(data_dir: &Path, owner: Owner) -> Result<Process> {
         let mut entry = [0; ENTRY_LEN as usize];
         match file.read_exact_at(&mut entry, offset) {
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
-                bail!(damaged("it is too short"))
+                bail!(corrupt("it is too short"))
             }
             Err(error) if journal::is_unreadable(&error) => continue,
             read => read.with_context(cannot("read", &path))?,
@@ -229,7 +229,7 @@ pub fn next_process(data_dir: &Path, owner: Owner) -> Result<Process> {
         entries.extend(decode_starts(&path, &entry)?.filter(|_| is_ours));
     }
     let Some(last) = entries.into_iter().max_by_key(|process| process.starts) else {
-        bail!(damaged("neither of its two entries has a valid checksum and belongs to this node"));
+        bail!(corrupt("neither of its two entries has a valid checksum and belongs to this node"));
     };
     let mut previous = [0; PREVIOUS_COUNT];
     previous[0] = last.nonce;
@@ -303,8 +303,8 @@ fn with_checksum(line: &str) -> String {
 }
 
 fn decode(path: &Path, text: &[u8]) -> Result<Identity> {
-    let damaged = |what: &dyn fmt::Display| {
-        Damaged::corrupt(format!(
+    let corrupt = |what: &dyn fmt::Display| {
+        DataDirError::corrupt(format!(
             "{} is corrupt: {what}. This file never changes, so you can restore an exact copy if \
              you have one",
             path.display()
@@ -312,15 +312,15 @@ fn decode(path: &Path, text: &[u8]) -> Result<Identity> {
     };
     let text = String::from_utf8_lossy(text);
     let line = text.lines().next().unwrap_or_default();
-    ensure!(text == with_checksum(line), damaged(&"its checksum does not match"));
+    ensure!(text == with_checksum(line), corrupt(&"its checksum does not match"));
     // A newer schema may have different fields, so read the schema number first.
-    let value: serde_json::Value = serde_json::from_str(line).map_err(|error| damaged(&error))?;
+    let value: serde_json::Value = serde_json::from_str(line).map_err(|error| corrupt(&error))?;
     refuse_newer(path, "schema", value["schema"].as_u64().unwrap_or(0), SCHEMA.into())?;
-    let stored = serde_json::from_value::<Stored>(value).map_err(|error| damaged(&error))?;
-    let key = NodeKey::from_pkcs8(stored.private_key).map_err(|error| damaged(&error))?;
+    let stored = serde_json::from_value::<Stored>(value).map_err(|error| corrupt(&error))?;
+    let key = NodeKey::from_pkcs8(stored.private_key).map_err(|error| corrupt(&error))?;
     ensure!(
         key.public() == stored.public_key,
-        damaged(&"its public and private keys do not match")
+        corrupt(&"its public and private keys do not match")
     );
     let incarnation = u64::from_be_bytes(stored.incarnation);
     Ok(Identity { cluster: stored.cluster_uuid, id: NodeId(stored.id), incarnation, key })

@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn damaged_file_and_file_of_another_cluster_are_ignored() {
+    fn corrupt_or_foreign_file_is_ignored() {
         let dir = tempfile::tempdir().unwrap();
         let changes = LeaderChanges { count: 7, ..LeaderChanges::default() };
         assert_eq!(read(dir.path(), "ours").count, 0);

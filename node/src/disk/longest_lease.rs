@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 
-use super::Damaged;
+use super::DataDirError;
 use super::small_file::SmallFile;
 
 pub(crate) const LONGEST_LEASE: SmallFile = SmallFile { name: "longest_lease_us", version: 2 };
@@ -18,7 +18,7 @@ pub(crate) const LONGEST_LEASE: SmallFile = SmallFile { name: "longest_lease_us"
 pub fn longest_lease_us(data_dir: &Path, lease_us: u64) -> Result<u64> {
     let path = LONGEST_LEASE.path(data_dir);
     let previous_us = match LONGEST_LEASE.read(data_dir)? {
-        Some(text) => text.parse().map_err(|_| LONGEST_LEASE.damaged(data_dir, &text))?,
+        Some(text) => text.parse().map_err(|_| LONGEST_LEASE.corruption_error(data_dir, &text))?,
         None => 0,
     };
     if lease_us > previous_us {
@@ -33,7 +33,7 @@ pub fn longest_lease_us(data_dir: &Path, lease_us: u64) -> Result<u64> {
 /// case the node must assume that it granted the longest possible lease.
 pub(crate) fn repaired_longest_lease_us(data_dir: &Path, lease_us: u64) -> Result<(u64, bool)> {
     match longest_lease_us(data_dir, lease_us) {
-        Err(error) if error.is::<Damaged>() => {
+        Err(error) if error.is::<DataDirError>() => {
             tracing::error!(
                 "found corruption at startup in {}",
                 LONGEST_LEASE.path(data_dir).display()

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail};
 use api::start_error::Reason;
 use paxos::Slot;
 
-use super::Damaged;
+use super::DataDirError;
 use super::small_file::SmallFile;
 use crate::os::binary::RELEASE;
 
@@ -81,7 +81,7 @@ pub(crate) fn refuse_removed(data_dir: &Path) -> Result<()> {
 
 /// Records on disk that this data directory must never vote again. Returns the error that the node
 /// exits with.
-pub fn fence(data_dir: &Path, name: &str, reason: &str) -> Damaged {
+pub fn fence(data_dir: &Path, name: &str, reason: &str) -> DataDirError {
     // An empty file is enough to fence the node, so this works even if the disk has no space for
     // the reason.
     let write = || {
@@ -97,7 +97,7 @@ pub fn fence(data_dir: &Path, name: &str, reason: &str) -> Damaged {
 }
 
 /// Returns the error of an earlier [`fence`].
-fn fenced(data_dir: &Path, name: &str) -> Option<Damaged> {
+fn fenced(data_dir: &Path, name: &str) -> Option<DataDirError> {
     fence_reason(data_dir).map(|reason| fence_error(data_dir, name, &reason))
 }
 
@@ -108,8 +108,8 @@ fn fence_reason(data_dir: &Path) -> Option<String> {
     FENCED.read(data_dir).ok()?
 }
 
-fn fence_error(data_dir: &Path, name: &str, reason: &str) -> Damaged {
-    Damaged {
+fn fence_error(data_dir: &Path, name: &str, reason: &str) -> DataDirError {
+    DataDirError {
         reason: Reason::Fenced,
         cause: format!("{name} is fenced, because its data directory is stale ({reason})"),
         advice: format!(
@@ -154,7 +154,7 @@ impl Outvoted {
             let (release, contradiction) = (release.to_owned(), contradiction.to_owned());
             return Ok(Some(Outvoted { release, confirmed, contradiction }));
         }
-        bail!(OUTVOTED.damaged(data_dir, &text))
+        bail!(OUTVOTED.corruption_error(data_dir, &text))
     }
 
     /// Removes the file, once a different release has replayed the journal successfully.

@@ -18,14 +18,14 @@ pub(crate) const SKIPPED: SmallFile = SmallFile { name: "skipped", version: 1 };
 pub fn read(data_dir: &Path, cluster: ClusterUuid) -> Result<Vec<Position>> {
     let text = SKIPPED.read(data_dir)?.unwrap_or_default();
     let positions: Result<Vec<Position>, _> = text.split_whitespace().map(str::parse).collect();
-    let mut positions = positions.with_context(|| SKIPPED.damaged(data_dir, &text))?;
+    let mut positions = positions.with_context(|| SKIPPED.corruption_error(data_dir, &text))?;
     if positions.first().is_some_and(|first| first.slot == 0) {
         let stated = positions.remove(0);
-        let is_whole =
+        let is_intact =
             (0..=positions.len()).any(|count| checksum(cluster, &positions[..count]) == stated);
         ensure!(
-            rules::required!(SkippedRequestsHaveChecksum, is_whole),
-            SKIPPED.damaged(data_dir, &text)
+            rules::required!(SkippedRequestsHaveChecksum, is_intact),
+            SKIPPED.corruption_error(data_dir, &text)
         );
     }
     Ok(positions)

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, bail};
 use api::start_error::Reason;
 
-use super::Damaged;
+use super::DataDirError;
 
 pub(crate) struct SmallFile {
     pub(crate) name: &'static str,
@@ -36,7 +36,7 @@ impl SmallFile {
         let (path, ours) = (path.display(), self.version);
         match line.strip_prefix(VERSION_LINE).and_then(|version| version.parse::<u32>().ok()) {
             Some(found) if found == ours => Ok(Some(content.trim_end().into())),
-            Some(found) => bail!(Damaged {
+            Some(found) => bail!(DataDirError {
                 reason: Reason::UnsupportedFormat,
                 cause: format!(
                     "{path} has version {found}, but this release reads only version {ours}; nothing \
@@ -47,16 +47,16 @@ impl SmallFile {
                          is corrupt: run `paxosctl member rebuild`"
                         .to_owned(),
             }),
-            None => bail!(Damaged::corrupt(format!(
+            None => bail!(DataDirError::corrupt(format!(
                 "{path} is corrupt: it ends with `{line}` instead of a version"
             ))),
         }
     }
 
     /// Returns the error for a file with invalid content.
-    pub(crate) fn damaged(&self, data_dir: &Path, content: &str) -> Damaged {
+    pub(crate) fn corruption_error(&self, data_dir: &Path, content: &str) -> DataDirError {
         let path = self.path(data_dir);
-        Damaged::corrupt(format!("{} is corrupt: it contains `{content}`", path.display()))
+        DataDirError::corrupt(format!("{} is corrupt: it contains `{content}`", path.display()))
     }
 
     /// Removes the file durably.

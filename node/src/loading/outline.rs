@@ -42,8 +42,8 @@ impl Replayer for FirstPass<'_> {
         Ok(())
     }
 
-    fn damaged(&mut self, error: journal::Error) -> Result<(), journal::Error> {
-        self.outline.repair.on_damage(error);
+    fn on_corruption(&mut self, error: journal::Error) -> Result<(), journal::Error> {
+        self.outline.repair.on_corruption(error);
         Ok(())
     }
 

@@ -17,7 +17,7 @@ use crate::consensus::marker::Marker;
 pub(super) struct Repair {
     /// The names of the corrupt files.
     pub(super) files: BTreeSet<String>,
-    last_damage: Option<Error>,
+    last_corruption: Option<Error>,
     /// The first marker after the last corrupt region.
     marker: Option<Marker>,
     /// An intact record proves that all slots below this one are chosen.
@@ -25,13 +25,13 @@ pub(super) struct Repair {
 }
 
 impl Repair {
-    pub(super) fn on_damage(&mut self, error: Error) {
-        let name = error.damaged_file().and_then(|path| path.file_name()).unwrap_or_default();
+    pub(super) fn on_corruption(&mut self, error: Error) {
+        let name = error.corrupt_file().and_then(|path| path.file_name()).unwrap_or_default();
         if self.files.insert(name.display().to_string()) {
             tracing::error!(%error, "found corruption in the journal at startup");
         }
-        self.last_damage = Some(error);
-        rule!(MarkerFollowsLastDamage, self.marker = None);
+        self.last_corruption = Some(error);
+        rule!(MarkerFollowsLastCorruption, self.marker = None);
     }
 
     pub(super) fn on_record(&mut self, record: &Record) {
@@ -39,7 +39,7 @@ impl Repair {
         if let Record::ChosenRange { below, .. } | Record::TrimmedBelow(below) = record {
             self.chosen_below = self.chosen_below.max(*below);
         }
-        if self.last_damage.is_some() {
+        if self.last_corruption.is_some() {
             self.marker = self.marker.or(Marker::in_record(record));
         }
     }
@@ -47,11 +47,11 @@ impl Repair {
     /// Returns the slot below which entries may be lost. Returns the corruption as an error if it
     /// may have destroyed the latest promise or a vote on an undecided slot.
     pub(super) fn lost_below(&mut self, snapshot_below: Slot) -> Result<Slot, Error> {
-        let Some(damage) = self.last_damage.take() else { return Ok(Slot::FIRST) };
+        let Some(corruption) = self.last_corruption.take() else { return Ok(Slot::FIRST) };
         let chosen_below = self.chosen_below.max(snapshot_below);
         match self.marker.map(|marker| marker.entries_below) {
             Some(below) if required!(RepairNeedsChosenSlots, below <= chosen_below) => Ok(below),
-            _ => Err(damage),
+            _ => Err(corruption),
         }
     }
 }

@@ -126,17 +126,17 @@ fn a_node_that_falls_back_to_the_older_snapshot_is_no_older_copy() {
         let snapshots = FaultyDisk::new(2);
         write_snapshot(&snapshots, 10);
         write_snapshot(&snapshots, 20);
-        let whole = start(&journal, &snapshots);
-        assert_eq!(whole.snapshots.last().map(|(below, _)| *below), Some(Slot(20)));
+        let intact = start(&journal, &snapshots);
+        assert_eq!(intact.snapshots.last().map(|(below, _)| *below), Some(Slot(20)));
         // `memory` is what a peer remembers about this node's disk. The peer checks the first
         // message from each new process of this node against it.
         let memory = DiskHistory::default();
-        let first = hello(1, Remembered::of(&whole.engine.replica));
+        let first = hello(1, Remembered::of(&intact.engine.replica));
         memory.check(&first, "here").expect("the peer has no history yet");
         memory.met(&first);
-        let Remembered { promised, last_slot } = Remembered::durable(&whole.engine.replica);
+        let Remembered { promised, last_slot } = Remembered::durable(&intact.engine.replica);
         memory.stated(promised, last_slot);
-        drop(whole);
+        drop(intact);
 
         let length = snapshots.contents("snapshot-00000000000000000020").len() as u64;
         snapshots.flip("snapshot-00000000000000000020", length / 2, 1);
@@ -270,12 +270,12 @@ fn hashes(node: &Engine) -> Vec<(u64, u128)> {
 fn each_slot_is_applied_by_the_version_in_effect() {
     let log = a_log(true);
     let nowhere = FaultyDisk::new(2);
-    let of_whole_log = start_newer(&journal_with(&log), &nowhere);
+    let full_replay = start_newer(&journal_with(&log), &nowhere);
     assert_eq!(
-        (of_whole_log.data.store.version(), of_whole_log.first_unapplied()),
+        (full_replay.data.store.version(), full_replay.first_unapplied()),
         (STORE_VERSION_NEWEST, Slot(LAST + 1))
     );
-    let expected = hashes(&of_whole_log);
+    let expected = hashes(&full_replay);
     assert_eq!(expected.iter().map(|(slot, _)| *slot).collect::<Vec<_>>(), [64, 128]);
     // In both logs, the oldest version is in effect until slot `RAISED`, so the states after slot 64 are
     // equal. Only one log then raises the version, so the states after slot 128 differ.
@@ -303,7 +303,7 @@ fn each_slot_is_applied_by_the_version_in_effect() {
             let newer: Vec<_> =
                 expected.iter().filter(|(slot, _)| *slot > since).copied().collect();
             assert_eq!(what, newer, "from a snapshot taken after slot {since}");
-            assert_eq!(node.data.store.state_hash(), of_whole_log.data.store.state_hash());
+            assert_eq!(node.data.store.state_hash(), full_replay.data.store.state_hash());
         }
     }
 }

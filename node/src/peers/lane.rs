@@ -236,14 +236,14 @@ mod tests {
             (Frame::Snapshot(part), 1),
         ] {
             let mut out = OutBuffer::default();
-            let whole = frame.clone().into_bytes(1);
+            let contiguous = frame.clone().into_bytes(1);
             out.push(frame.encode().expect("the frame is not too long"), 1);
             let mut pieces = Vec::new();
             while let Some(piece) = out.front().cloned() {
                 out.advance(piece.len());
                 pieces.push(piece);
             }
-            assert_eq!((pieces.concat(), out.len_bytes), (whole, 0));
+            assert_eq!((pieces.concat(), out.len_bytes), (contiguous, 0));
             let same = pieces.iter().filter(|piece| piece.as_ptr() == payload.as_ptr());
             assert_eq!(same.count(), count);
         }

@@ -25,7 +25,7 @@ use crate::snapshot::verify_checksums;
 const BYTES_PER_US: u64 = 8;
 const PAUSE_EVERY_BYTES: u64 = 1 << 20;
 
-pub(super) struct Damage {
+pub(super) struct Corruption {
     pub(super) kind: Kind,
     pub(super) name: String,
     pub(super) error: String,
@@ -88,13 +88,13 @@ impl Files {
     }
 
     /// Returns the corrupt files, and rewrites the small ones among them.
-    pub(super) fn scrub(&self, snapshot_names: Vec<String>) -> Vec<Damage> {
+    pub(super) fn scrub(&self, snapshot_names: Vec<String>) -> Vec<Corruption> {
         // The directory may merely have been moved or unmounted, so nothing must be written in its
         // place.
         if !self.journal.is_in_place() {
             let error = "the directory is missing, or is no longer the one that this node opened"
                 .to_owned();
-            return vec![Damage { kind: Kind::Small, name: JOURNAL_DIR.to_owned(), error }];
+            return vec![Corruption { kind: Kind::Small, name: JOURNAL_DIR.to_owned(), error }];
         }
         let mut unpaused_bytes = 0;
         let mut pace = |bytes| {
@@ -128,8 +128,8 @@ impl Files {
             let path = self.data_dir.path().join(name);
             let compare =
                 || (read(&path)? == *content).then_some(()).context("its content has changed");
-            let Some(damage) = check(Kind::Small, &path, compare) else { continue };
-            found.push(damage);
+            let Some(corruption) = check(Kind::Small, &path, compare) else { continue };
+            found.push(corruption);
             if may_rewrite && let Err(error) = write_durably(&path, content) {
                 tracing::error!(%error, "cannot rewrite {}", path.display());
             }
@@ -145,13 +145,17 @@ fn create_durably(dir: &Path) -> std::io::Result<()> {
     File::open(dir.join(".."))?.sync_all()
 }
 
-fn check(kind: Kind, path: &Path, verify: impl FnOnce() -> Result<()>) -> Option<Damage> {
+fn check(kind: Kind, path: &Path, verify: impl FnOnce() -> Result<()>) -> Option<Corruption> {
     // If the file cannot be opened, `verify` reports it.
     if let Ok(file) = File::open(path) {
         let _ = fadvise(file, 0, None, Advice::DontNeed);
     }
     let error = format!("{:#}", verify().err()?);
-    Some(Damage { kind, name: path.file_name().unwrap_or_default().display().to_string(), error })
+    Some(Corruption {
+        kind,
+        name: path.file_name().unwrap_or_default().display().to_string(),
+        error,
+    })
 }
 
 fn read(path: &Path) -> Result<Vec<u8>> {

@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn truncated_and_damaged_backups_are_refused() {
+    fn truncated_and_corrupt_backups_are_rejected() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let path = backup(dir.path(), 300);
         let good = fs::read(&path).expect("read");
@@ -331,9 +331,9 @@ mod tests {
                 "{text}"
             );
         }
-        let mut damaged = good.clone();
-        damaged[good.len() / 2] ^= 1;
-        assert!(said(&damaged).contains("bad checksum"));
+        let mut corrupt = good.clone();
+        corrupt[good.len() / 2] ^= 1;
+        assert!(said(&corrupt).contains("bad checksum"));
         said(b"#!/bin/sh\necho this is something else\n");
         said(&[&good[..], b"x"].concat());
     }

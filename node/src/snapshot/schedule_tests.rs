@@ -17,7 +17,7 @@ use crate::engine::Engine;
 /// Two snapshot files are corrupt at startup. The node must keep them until it has written a new
 /// snapshot, and then remove them.
 #[test]
-fn damaged_files_found_at_the_start_are_removed_after_the_next_snapshot() {
+fn corrupt_files_found_at_startup_are_removed_after_the_next_snapshot() {
     let disk = FaultyDisk::new(1);
     [10, 20, 30].into_iter().for_each(|below| write_snapshot(&disk, below, 1_000));
     let name = |below| super::file::name_of(Slot(below));

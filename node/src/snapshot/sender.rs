@@ -112,7 +112,7 @@ impl Snapshots {
 
     /// Handles a peer's report that `file` arrived corrupt. The local file may be corrupt too, so
     /// it is verified again before the next offer.
-    pub(super) fn on_damaged(&mut self, peer: NodeId, file: FileId) {
+    pub(super) fn on_corrupt(&mut self, peer: NodeId, file: FileId) {
         tracing::warn!(%peer, below = %file.below, "the peer cannot read a snapshot from this node");
         self.metrics.observe_snapshot(SnapshotKind::Send, Duration::ZERO, false);
         self.lagging.remove(&peer);

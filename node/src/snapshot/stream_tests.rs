@@ -80,7 +80,7 @@ struct World {
     away: Option<NodeId>,
     /// The node whose snapshot parts are corrupted in transit, by flipping one bit of each. `None`
     /// for no corruption.
-    damages: Option<NodeId>,
+    corrupt_sender: Option<NodeId>,
     sent_bytes: u64,
 }
 
@@ -100,7 +100,7 @@ impl World {
             busy_until_us: BTreeMap::new(),
             cut: false,
             away: None,
-            damages: None,
+            corrupt_sender: None,
             sent_bytes: 0,
         }
     }
@@ -159,7 +159,7 @@ impl World {
                 let busy_until_us = self.busy_until_us.entry((from, to)).or_default();
                 let begins_us = (*busy_until_us).max(now.mono_us);
                 *busy_until_us = begins_us + len_bytes * SECOND / rate;
-                let part = if self.damages == Some(from) { damaged(part) } else { part };
+                let part = if self.corrupt_sender == Some(from) { corrupted(part) } else { part };
                 self.carried.push_back((*busy_until_us, from, to, part));
             }
         }
@@ -199,7 +199,7 @@ impl World {
 }
 
 /// If the message carries file content, flips one bit of it.
-fn damaged(part: TransferMessage) -> TransferMessage {
+fn corrupted(part: TransferMessage) -> TransferMessage {
     match part {
         TransferMessage::Part { file, offset, bytes } => {
             let mut bytes = bytes.to_vec();
@@ -365,7 +365,7 @@ fn oldest_snapshot_is_removed_when_a_transfer_ends() {
 
 /// Creates a node A whose newest snapshot file, snapshot-60, was corrupted after it was written.
 /// Node A has applied all slots below `below`.
-fn with_damaged_snapshot(below: u64) -> (World, FaultyDisk) {
+fn with_corrupt_snapshot(below: u64) -> (World, FaultyDisk) {
     let mut world = World::new(1_000_000, 1_000_000);
     let disk = world.machines[&A].disk.clone();
     write_snapshot(&disk, 60, 1_000_000);
@@ -381,12 +381,12 @@ fn with_damaged_snapshot(below: u64) -> (World, FaultyDisk) {
 /// newest file, and no part of the corrupt one.
 #[test]
 fn a_rotten_file_is_not_sent() {
-    let (mut world, disk) = with_damaged_snapshot(70);
+    let (mut world, disk) = with_corrupt_snapshot(70);
     world.until(60, A, |world| world.below(B) == 50);
     assert!(world.sent_bytes < 1_200_000, "{} bytes were sent", world.sent_bytes);
     // Wait until the node has written a new snapshot and removed the corrupt file.
-    let damaged = "snapshot-00000000000000000060";
-    world.until(200, A, |_| !disk.list().expect("list").iter().any(|name| name == damaged));
+    let corrupted = "snapshot-00000000000000000060";
+    world.until(200, A, |_| !disk.list().expect("list").iter().any(|name| name == corrupted));
     let mut names = disk.list().expect("list");
     names.sort();
     assert_eq!(names, [50, 70].map(|below| format!("snapshot-{below:020}")));
@@ -395,8 +395,8 @@ fn a_rotten_file_is_not_sent() {
 /// The node has applied nothing since the corrupt snapshot, so the new snapshot covers the same
 /// slots and replaces the corrupt file. The node must keep the new file.
 #[test]
-fn new_snapshot_of_the_same_slots_replaces_the_damaged_file() {
-    let (mut world, disk) = with_damaged_snapshot(60);
+fn new_snapshot_of_the_same_slots_replaces_the_corrupt_file() {
+    let (mut world, disk) = with_corrupt_snapshot(60);
     let newest = "snapshot-00000000000000000060";
     world.until(200, A, |_| verify(&disk, newest).is_ok());
     // The node removes corrupt files after it has written the new snapshot.
@@ -410,7 +410,7 @@ fn new_snapshot_of_the_same_slots_replaces_the_damaged_file() {
 /// A file is corrupted while it is being sent. The receiver must detect and report this. The sender
 /// must then verify the file and send a different one.
 #[test]
-fn file_that_becomes_damaged_is_not_sent_again() {
+fn file_that_becomes_corrupt_is_not_sent_again() {
     let mut world = World::new(200_000, 1_000_000);
     let disk = world.machines[&A].disk.clone();
     write_snapshot(&disk, 60, 1_000_000);
@@ -424,12 +424,12 @@ fn file_that_becomes_damaged_is_not_sent_again() {
 /// Everything that node A sends is corrupted in transit. The receiver must install none of it, give
 /// no file its final name, and report each corrupt file. It must then accept another peer's file.
 #[test]
-fn a_file_that_is_damaged_on_the_way_is_refused_and_anothers_is_taken() {
+fn file_corrupted_in_transit_is_rejected_and_fetched_from_another_peer() {
     let mut world = World::new(1_000_000, 1_000_000);
     let disk = FaultyDisk::new(4);
     write_snapshot(&disk, 50, 1_000_000);
     world.machines.insert(C, Machine::new(C, &disk));
-    world.damages = Some(A);
+    world.corrupt_sender = Some(A);
     world.until(60, A, |world| world.sent_bytes > 2_500_000);
     assert_eq!(world.below(B), 1, "a corrupt snapshot was installed");
     let names = world.machines[&B].disk.list().expect("list");

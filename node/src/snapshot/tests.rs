@@ -84,7 +84,7 @@ fn an_older_snapshot_of_another_peer_takes_the_place_of_half_a_newer_one() {
     let mut files = Files::new(Arc::new(source.clone()));
     assert!(matches!(written(&mut files, jobs(Slot(50), 300_000)), Done::Written { .. }));
     let name = names(&source).pop().expect("the file");
-    let whole = Bytes::from(source.contents(&name));
+    let contents = Bytes::from(source.contents(&name));
     let checked = files.work(Job::Check { below: Slot(50) });
     let Some(Done::Checked { result: Ok(older), .. }) = checked else {
         panic!("verification failed")
@@ -97,7 +97,7 @@ fn an_older_snapshot_of_another_peer_takes_the_place_of_half_a_newer_one() {
     let newer = FileId { below: Slot(60), bytes: 8 << 20, sum: 1 };
     let received = files.work(part(newer, 0, half));
     assert!(matches!(received, Some(Done::Received { have: 1_000, .. })));
-    let (head, tail) = (whole.slice(..100_000), whole.slice(100_000..));
+    let (head, tail) = (contents.slice(..100_000), contents.slice(100_000..));
     let received = files.work(part(older, 0, head));
     assert!(matches!(received, Some(Done::Received { have: 100_000, .. })));
     let received = files.work(part(older, 100_000, tail));
@@ -279,7 +279,7 @@ fn a_large_snapshot_is_synced_piece_by_piece() {
 /// If a snapshot file is corrupt at any position, reading it must return an error that names the
 /// file. It must not panic, or use more memory than the file's size.
 #[test]
-fn a_damaged_file_is_an_error() {
+fn a_corrupt_file_is_an_error() {
     let disk = FaultyDisk::new(1);
     write_snapshot(&disk, 20, 300);
     let name = names(&disk).pop().expect("the file");

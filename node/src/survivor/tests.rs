@@ -119,7 +119,7 @@ fn entries_after_a_gap_need_the_configuration_in_effect() {
 /// records have no ballot. They must not be applied with the old configuration, but must be applied
 /// if another disk holds the lost slots.
 #[test]
-fn chosen_values_after_a_gap_in_a_damaged_journal_are_not_applied() {
+fn chosen_values_after_a_gap_in_a_corrupt_journal_are_not_applied() {
     let chosen = |slot| Record::Chosen { slot: Slot(slot), value: set("v") };
     for is_known in [true, false] {
         let mut log = Log::default();
@@ -143,23 +143,23 @@ fn chosen_values_after_a_gap_in_a_damaged_journal_are_not_applied() {
 /// this value was chosen. The accepted value's ballot identifies the configuration, so the value
 /// must be applied if that configuration is known.
 #[test]
-fn chosen_value_of_a_damaged_journal_gets_the_configuration_of_the_accepted_value() {
+fn salvaged_value_gets_the_configuration_of_the_accepted_value() {
     for (configuration, is_usable) in [(0, true), (1, false)] {
         let accepted = accepted(10, configuration, 1);
         let Record::Accepted { slot, value, .. } = accepted.clone() else { unreachable!() };
         let chosen = Record::Chosen { slot, value };
-        for is_damaged_first in [true, false] {
+        for is_corrupt_first in [true, false] {
             let mut log = Log::default();
-            if is_damaged_first {
+            if is_corrupt_first {
                 log.add_salvaged(chosen.clone());
             }
             log.add(accepted.clone());
-            if !is_damaged_first {
+            if !is_corrupt_first {
                 // `paxosctl recover` merges the logs on one host. If the corrupt disk is on another
                 // host, its log arrives as the list that `records` returns.
-                let mut damaged = Log::default();
-                damaged.add_salvaged(chosen.clone());
-                damaged.records(Slot(5)).into_iter().for_each(|record| log.add(record));
+                let mut corrupt = Log::default();
+                corrupt.add_salvaged(chosen.clone());
+                corrupt.records(Slot(5)).into_iter().for_each(|record| log.add(record));
             }
             // A value that was never chosen must not replace a chosen one.
             let ballot = Ballot { configuration, ..ballot(9) };
@@ -176,16 +176,16 @@ fn chosen_value_of_a_damaged_journal_gets_the_configuration_of_the_accepted_valu
 /// newer configuration but never chosen. The chosen value must be used, whichever disk is read
 /// first.
 #[test]
-fn chosen_value_of_a_damaged_journal_outranks_a_newer_configuration() {
+fn salvaged_value_outranks_a_newer_configuration() {
     let chosen = accepted(10, 0, 1);
     let Record::Accepted { slot, value, .. } = chosen.clone() else { unreachable!() };
-    let mut damaged = Log::default();
-    damaged.add(chosen);
-    damaged.add_salvaged(Record::Chosen { slot, value: value.clone() });
-    let damaged = damaged.records(Slot(5));
+    let mut corrupt = Log::default();
+    corrupt.add(chosen);
+    corrupt.add_salvaged(Record::Chosen { slot, value: value.clone() });
+    let corrupt = corrupt.records(Slot(5));
     let ballot = Ballot { configuration: 1, ..ballot(9) };
     let other = vec![Record::Accepted { slot, ballot, value: set("never chosen") }];
-    for disks in [[&damaged, &other], [&other, &damaged]] {
+    for disks in [[&corrupt, &other], [&other, &corrupt]] {
         let mut log = Log::default();
         disks.into_iter().flatten().for_each(|record| log.add(record.clone()));
         let (entries, _) = log.decide(Slot(5), 0);

@@ -31,7 +31,7 @@ rules::names! {
     AnyLimitRefusesDryRun,
     LoginKeepsItsShareOfSessions,
     LoginGetsItsShareOfSessions,
-    LimitStopsWholeRequest,
+    LimitAbortsEntireRequest,
     LoginNeedsRightsToSettings,
     RightsAreCheckedAtExecution,
 }

@@ -166,16 +166,16 @@ pub(crate) fn chunk_ends_before_a_command_that_needs_the_ordinary_path() {
 }
 
 #[test]
-fn damaged_further_commands_are_not_executed() {
+fn corrupt_commands_in_a_chunk_are_not_executed() {
     let (mut cluster, _, link) = linked();
-    let whole = chunk(0, "DEL k other").further;
-    let mut damaged = Vec::from_iter((0..whole.len()).map(|end| whole[..end].to_vec()));
+    let intact = chunk(0, "DEL k other").further;
+    let mut corrupt = Vec::from_iter((0..intact.len()).map(|end| intact[..end].to_vec()));
     let command = CommandBuf::of(["DEL", "k"]);
     for inside in [&b""[..], &[0xff; 9], &[command.as_command().encoded(), b"\x01"].concat()] {
-        damaged.push(Vec::new());
-        put_word(damaged.last_mut().unwrap(), inside);
+        corrupt.push(Vec::new());
+        put_word(corrupt.last_mut().unwrap(), inside);
     }
-    for (further, number) in damaged.into_iter().zip(1..) {
+    for (further, number) in corrupt.into_iter().zip(1..) {
         link.request(&mut cluster, &Request::Chunk(Chunk { further, ..chunk(number, "") }));
         assert_eq!(link.ask_plain(&mut cluster, "SET k v"), "[+OK] end");
     }

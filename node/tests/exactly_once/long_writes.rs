@@ -66,8 +66,8 @@ fn short_write_passes_a_long_one_and_sees_nothing_of_it() {
 
 #[test]
 #[ignore = "slow"]
-fn long_write_is_whole_or_absent_after_the_death_of_the_leader() {
-    for (place, chosen_count, is_whole) in
+fn long_write_is_all_or_nothing_after_the_leader_crashes() {
+    for (place, chosen_count, is_complete) in
         [(0, 1, false), (0, 40, false), (0, 64, true), (1, 1, true), (1, 40, true), (1, 64, true)]
     {
         let mut cluster = cluster();
@@ -78,7 +78,7 @@ fn long_write_is_whole_or_absent_after_the_death_of_the_leader() {
         cluster.cut_off(0);
         cluster.restart(0);
         cluster.wait(1_000);
-        let expected = if is_whole { format!("${}", value()) } else { "$-1".to_owned() };
+        let expected = if is_complete { format!("${}", value()) } else { "$-1".to_owned() };
         assert!(
             cluster.ask(2, reader, "GET k") == expected,
             "on node {place}, after {chosen_count} slots"

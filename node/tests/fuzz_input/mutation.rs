@@ -47,7 +47,7 @@ const TEXTS: &[&str] =
 pub fn mutated(samples: &[Vec<u8>], dice: &mut Dice, mend: fn(&mut Vec<u8>)) -> Vec<u8> {
     let mut bytes = samples[dice.below(samples.len())].clone();
     for _ in 0..=dice.below(4) {
-        damage(&mut bytes, samples, dice);
+        corrupt(&mut bytes, samples, dice);
     }
     if dice.below(4) > 0 {
         mend(&mut bytes);
@@ -55,7 +55,7 @@ pub fn mutated(samples: &[Vec<u8>], dice: &mut Dice, mend: fn(&mut Vec<u8>)) -> 
     bytes
 }
 
-fn damage(bytes: &mut Vec<u8>, samples: &[Vec<u8>], dice: &mut Dice) {
+fn corrupt(bytes: &mut Vec<u8>, samples: &[Vec<u8>], dice: &mut Dice) {
     // Half of the mutations hit the first 64 bytes, because a wrong header affects everything after
     // it.
     let reach = if dice.below(2) == 0 { 64 } else { usize::MAX };

@@ -116,7 +116,7 @@ impl Follower {
         let shared: Arc<dyn Disk> = Arc::new(snapshot_disk.clone());
         let (mut snapshots, jobs) =
             Snapshots::new(Arc::clone(&shared), EVERY_BYTES, start.snapshots, metrics);
-        if !start.damaged.is_empty() {
+        if !start.corrupt_files.is_empty() {
             snapshots.renew(&start.engine.replica);
         }
         let (log_reader, reads) = LogReader::new(start.log);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use faulty_disk::FaultyDisk;
 use journal::{Disk, Owner};
 use node::disk::identity::{self, ClusterUuid};
-use node::disk::{Damaged, first_members, retired, skipped};
+use node::disk::{DataDirError, first_members, retired, skipped};
 use node::snapshot::{Done, Files, Job, verify_checksums};
 use node::wire::PeerDisk;
 use paxos::{NodeId, Slot};
@@ -23,15 +23,15 @@ const OF_OTHER_CLUSTER: Owner = Owner { cluster: [9; 16], ..N2 };
 
 /// Flips each bit of the file in turn, and calls `check` while it is flipped.
 fn flip_each_bit(path: &Path, mut check: impl FnMut()) {
-    let whole = fs::read(path).unwrap();
-    for bit in (0..8 * whole.len()).filter(|bit| whole[bit / 8] != 0) {
-        let mut bytes = whole.clone();
+    let intact = fs::read(path).unwrap();
+    for bit in (0..8 * intact.len()).filter(|bit| intact[bit / 8] != 0) {
+        let mut bytes = intact.clone();
         bytes[bit / 8] ^= 1 << (bit % 8);
         let file = fs::File::options().write(true).open(path).unwrap();
         std::io::Write::write_all(&mut &file, &bytes).unwrap();
         check();
     }
-    fs::write(path, whole).unwrap();
+    fs::write(path, intact).unwrap();
 }
 
 #[test]
@@ -63,7 +63,7 @@ pub(crate) fn foreign_segment_from_the_previous_release_is_rejected() {
     };
     assert!(start_as(N2).is_ok());
     for owner in [OF_OTHER_CLUSTER, Owner { node: 3, ..N2 }] {
-        assert!(start_as(owner).is_err_and(|error| error.is::<Damaged>()), "{owner}");
+        assert!(start_as(owner).is_err_and(|error| error.is::<DataDirError>()), "{owner}");
     }
 }
 

@@ -6,7 +6,7 @@ use faulty_disk::FaultyDisk;
 use journal::{Disk, Group, Journal};
 use node::consensus::Effects;
 use node::consensus::marker::MARKER_WITHIN_US;
-use node::disk::Damaged;
+use node::disk::DataDirError;
 use node::log::entry::Head;
 use node::peers::Remembered;
 use node::snapshot::backup;
@@ -64,7 +64,7 @@ impl Follower {
         self.turn();
     }
 
-    fn damage(&self, bytes: &[u8]) {
+    fn corrupt(&self, bytes: &[u8]) {
         let (name, offset) = find(&self.journal, bytes);
         self.journal.flip(&name, offset, 1);
     }
@@ -74,7 +74,7 @@ impl Follower {
         let started = Follower::try_start(self.journal, self.snapshot_disk, Vec::new());
         let error = started.err().expect("the node should not start");
         assert!(
-            error.is::<Damaged>() && error.to_string().contains("member rebuild n2"),
+            error.is::<DataDirError>() && error.to_string().contains("member rebuild n2"),
             "{error}"
         );
     }
@@ -137,7 +137,7 @@ fn node_that_lost_its_last_entry_still_names_its_slot() {
     let mut follower = Follower::new();
     follower.learn(1..3);
     follower.mark();
-    follower.damage(b"k2");
+    follower.corrupt(b"k2");
     assert_eq!(Remembered::of(&follower.restart().node.replica).last_slot, Slot(2));
 }
 
@@ -149,18 +149,18 @@ pub(crate) fn node_that_lost_an_open_vote_needs_a_rebuild() {
     follower.answer(accept(1, 30, "open"));
     follower.learn(1..20);
     follower.mark();
-    follower.damage(b"open");
+    follower.corrupt(b"open");
     follower.assert_needs_rebuild();
 }
 
 #[test]
-pub(crate) fn damage_behind_the_last_marker_needs_a_rebuild() {
+pub(crate) fn corruption_after_the_last_marker_needs_a_rebuild() {
     let mut follower = Follower::new();
     follower.learn(1..3);
     follower.mark();
     follower.answer(accept(1, 3, "open"));
-    follower.damage(b"k1");
-    follower.damage(b"open");
+    follower.corrupt(b"k1");
+    follower.corrupt(b"open");
     follower.assert_needs_rebuild();
 }
 
@@ -172,7 +172,7 @@ pub(crate) fn marker_keeps_the_promise_and_the_disks_of_peers() {
     (follower.disks.news, follower.disks.all) = (vec![disk], vec![disk]);
     follower.answer(prepare(ROUND, 1));
     follower.mark();
-    follower.damage(&ROUND.to_le_bytes());
+    follower.corrupt(&ROUND.to_le_bytes());
     let follower = follower.restart();
     assert_eq!(follower.node.replica.promised(), ballot(ROUND));
     assert_eq!(follower.disks.all, [disk]);
@@ -184,10 +184,10 @@ pub(crate) fn marker_keeps_the_promise_and_the_disks_of_peers() {
 pub(crate) fn node_with_a_changed_list_of_members_needs_a_rebuild() {
     for id in [3, 4] {
         let mut follower = Follower::new();
-        let mut whole = members();
+        let mut original = members();
         let client_address = "10.0.0.3:6379".to_owned();
-        whole.members.insert(NodeId(id), Member { client_address, ..Member::default() });
-        let bytes = wire::encode_records(&[Record::Configuration(whole)], &[]);
+        original.members.insert(NodeId(id), Member { client_address, ..Member::default() });
+        let bytes = wire::encode_records(&[Record::Configuration(original)], &[]);
         follower
             .appender
             .journal
@@ -207,19 +207,19 @@ fn older_vote_does_not_pass_for_the_lost_chosen_value() {
     let (replica, output) = follower.node.replica_mut();
     replica.record_chosen(output);
     follower.mark();
-    follower.damage(b"chosen");
+    follower.corrupt(b"chosen");
     let follower = follower.restart();
     assert_eq!(follower.node.first_unapplied(), Slot::FIRST);
     assert!(follower.node.replica.lacks_trimmed());
 }
 
 #[test]
-fn damage_in_slots_that_a_snapshot_covers_needs_no_peer() {
+fn corruption_in_slots_that_a_snapshot_covers_needs_no_peer() {
     let mut follower = Follower::new();
     follower.learn(1..20);
     follower.take_snapshot();
     follower.learn(20..25);
-    follower.damage(b"k10");
+    follower.corrupt(b"k10");
     assert_eq!(follower.restart().state(), state_below(25));
 }
 
@@ -263,8 +263,8 @@ fn crash_at_any_step_of_a_repair_leaves_a_disk_that_is_repaired_again() {
     let mut follower = Follower::start(disk.clone(), disk.clone());
     follower.learn(1..7);
     follower.mark();
-    follower.damage(b"k6");
-    let (damaged, _) = find(&disk, b"k5");
+    follower.corrupt(b"k6");
+    let (corrupt_segment, _) = find(&disk, b"k5");
     for count in 0..1_000 {
         let disk = disk.fork();
         disk.kill();
@@ -274,7 +274,10 @@ fn crash_at_any_step_of_a_repair_leaves_a_disk_that_is_repaired_again() {
         disk.crash(count);
         let mut follower = Follower::start(disk.clone(), disk.clone());
         if follower.node.replica.lacks_trimmed() {
-            assert!(segments(&disk).contains(&damaged), "step {count}: deleted before the repair");
+            assert!(
+                segments(&disk).contains(&corrupt_segment),
+                "step {count}: deleted before the repair"
+            );
         }
         follower.assert_no_vote_in(6);
         assert!(follower.catch_up(15));

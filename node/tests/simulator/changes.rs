@@ -112,8 +112,8 @@ impl Simulation {
     /// Returns true if the voters that have lost no data still form a quorum, even if the node
     /// `one_more` loses its data too.
     fn can_spare(&self, configuration: &Configuration, one_more: Option<NodeId>) -> bool {
-        let is_whole = |id: &NodeId| !self.spoiled.contains(id) && one_more != Some(*id);
-        configuration.voters().filter(is_whole).count() >= configuration.quorum_size()
+        let is_intact = |id: &NodeId| !self.spoiled.contains(id) && one_more != Some(*id);
+        configuration.voters().filter(is_intact).count() >= configuration.quorum_size()
     }
 
     // ---- which changes are requested ----------------------------------------------------------

@@ -34,11 +34,11 @@ rare! {
     SectorUnreadable: "a sector became unreadable",
     ForeignSegment: "a node got a segment from another node",
     ForeignSnapshot: "a node got a snapshot from another cluster",
-    MajorityDamaged: "a majority of the voters had corrupt files",
-    StartedWithDamage: "a node started with corrupt files but lost no slots",
+    MajorityCorrupt: "a majority of the voters had corrupt files",
+    StartedWithCorruption: "a node started with corrupt files but lost no slots",
     StartedWithLostSlots: "a node started with corrupt files and needed slots from a peer",
     RepairInterrupted: "the power failed during a repair",
-    ScrubFoundDamage: "a running node had files to repair",
+    ScrubFoundCorruption: "a running node had files to repair",
     SlotsOnNoNode: "the cluster stopped because no node could supply lost slots",
     DiskLost: "a disk was lost",
     FormattedAgain: "a node was reformatted",
@@ -154,7 +154,7 @@ rare! {
     ExperimentDeafLeader: "experiment: another node became leader when the leader received no messages",
     ExperimentOlderCopy: "experiment: the peers rejected a stale disk",
     ExperimentLostDisk: "experiment: a node that lost its disk was replaced by a new node",
-    ExperimentDamagedMajority: "experiment: the cluster recovered after all nodes crashed and all but one had corrupt \
+    ExperimentCorruptMajority: "experiment: the cluster recovered after all nodes crashed and all but one had corrupt \
          files",
     ClosedUnanswered: "a connection closed with requests pending",
     ImpatientLongScript: "a client with a short timeout sent a long script",
@@ -173,7 +173,7 @@ pub const LEFT_TO_PROTOCOL: &[Rare] = &[Rare::StaleTally];
 pub const OF_ACTORS: RangeInclusive<Rare> = Rare::WokenBlpop..=Rare::SubscriberClosedForSnapshot;
 
 /// Disk corruption events that a few runs must cover.
-pub const OF_DAMAGE: RangeInclusive<Rare> = Rare::RotRefused..=Rare::ScrubFoundDamage;
+pub const CORRUPTION_EVENTS: RangeInclusive<Rare> = Rare::RotRefused..=Rare::ScrubFoundCorruption;
 
 /// Stale-disk and fencing events that a few runs must cover.
 pub const OF_FENCING: RangeInclusive<Rare> = Rare::OlderCopy..=Rare::OnlyWitnessOfFive;

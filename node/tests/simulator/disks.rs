@@ -114,7 +114,7 @@ impl Simulation {
             self.coverage.count(Rare::CutInWrite);
             return self.power_cut(node);
         }
-        if !machine.sync_fails && !self.spoiled.contains(&node) && !self.damaged.contains(&node) {
+        if !machine.sync_fails && !self.spoiled.contains(&node) && !self.corrupted.contains(&node) {
             return self
                 .checker
                 .fail(format!("a disk of {node} failed without an injected fault: {error}"));
@@ -138,7 +138,7 @@ impl Simulation {
             self.coverage.add(Rare::SentFromJournal, u64::from(is_ok && read.node != node));
             if !is_ok
                 && !machine.doomed
-                && !self.damaged.contains(&node)
+                && !self.corrupted.contains(&node)
                 && read.slots.start >= process.node.replica.first_available()
             {
                 self.checker.fail(format!("{node} cannot read evicted entries: {read:?}"));

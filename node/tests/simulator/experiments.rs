@@ -18,8 +18,8 @@ use proof::history::{Action, Outcome};
 
 use super::chance::Chance;
 use super::changes::join;
+use super::corruption::{HEADER_BYTES, Harm, files};
 use super::coverage::Rare;
-use super::damage::{HEADER_BYTES, Harm, files};
 use super::plan::Fault;
 use super::simulation::Simulation;
 use super::{MS, SECOND};
@@ -49,7 +49,7 @@ enum Experiment {
     /// A follower loses its disk, and a new node replaces it.
     LostDisk,
     /// Old records are corrupted on all voters but one, and then all nodes lose power.
-    DamagedMajority,
+    CorruptMajority,
 }
 
 const EXPERIMENTS: [Experiment; 12] = [
@@ -64,7 +64,7 @@ const EXPERIMENTS: [Experiment; 12] = [
     Experiment::DeafLeader,
     Experiment::OlderCopy,
     Experiment::LostDisk,
-    Experiment::DamagedMajority,
+    Experiment::CorruptMajority,
 ];
 
 /// Time to wait before an experiment, so that heartbeats tell every node that the others have
@@ -130,7 +130,7 @@ impl Simulation {
             Experiment::StopLeader => self.expect_stop(leader, &others),
             Experiment::OlderCopy => self.expect_refusal(hub),
             Experiment::LostDisk => self.expect_replacement(hub),
-            Experiment::DamagedMajority => self.expect_other_leader(experiment, &voters),
+            Experiment::CorruptMajority => self.expect_other_leader(experiment, &voters),
             Experiment::QuorumLoss
             | Experiment::ConstrainedElection
             | Experiment::Chained
@@ -180,7 +180,7 @@ impl Simulation {
             Experiment::StopLeader => self.stop(leader),
             Experiment::OlderCopy => self.back_up(hub),
             Experiment::LostDisk => self.lose_disk(hub),
-            Experiment::DamagedMajority => self.damage_all_but(hub, &voters),
+            Experiment::CorruptMajority => self.corrupt_all_but(hub, &voters),
             Experiment::QuorumLoss => self.links(Fault::QuorumLoss, hub),
             Experiment::ConstrainedElection => {
                 self.cut.extend([(hub, leader), (leader, hub)]);
@@ -202,19 +202,21 @@ impl Simulation {
     }
 
     /// Corrupts bytes that have been on disk for a while. No node may refuse to start after this.
-    fn damage_all_but(&mut self, whole: NodeId, voters: &[NodeId]) {
-        let victims = voters.iter().filter(|voter| **voter != whole);
+    fn corrupt_all_but(&mut self, intact: NodeId, voters: &[NodeId]) {
+        let victims = voters.iter().filter(|voter| **voter != intact);
         let older = Vec::from_iter(victims.map(|id| self.machines[id].after_power_cut()));
         self.pass(2 * MARKER_WITHIN_US);
         for node in voters {
             self.power_cut(*node);
         }
         for copy in older {
-            let Some(damage) = self.draw_damage(copy.id, &copy) else { continue };
-            let is_in_newest = files(&self.machines[&copy.id].journal).last() == Some(&damage.file);
-            let is_in_group = damage.harm == Harm::FlippedBit && damage.offset >= HEADER_BYTES;
+            let Some(corruption) = self.draw_corruption(copy.id, &copy) else { continue };
+            let is_in_newest =
+                files(&self.machines[&copy.id].journal).last() == Some(&corruption.file);
+            let is_in_group =
+                corruption.harm == Harm::FlippedBit && corruption.offset >= HEADER_BYTES;
             if !is_in_newest || is_in_group {
-                self.inflict(copy.id, &damage);
+                self.inflict(copy.id, &corruption);
             }
         }
     }
@@ -435,7 +437,7 @@ impl Experiment {
             Experiment::DeafLeader => Rare::ExperimentDeafLeader,
             Experiment::OlderCopy => Rare::ExperimentOlderCopy,
             Experiment::LostDisk => Rare::ExperimentLostDisk,
-            Experiment::DamagedMajority => Rare::ExperimentDamagedMajority,
+            Experiment::CorruptMajority => Rare::ExperimentCorruptMajority,
         }
     }
 }

@@ -80,7 +80,7 @@ impl Simulation {
                     Some(sync_us);
             }
             Fault::FailSync => self.fail_sync(victim),
-            Fault::Damage => self.damage_disks(victim),
+            Fault::Corruption => self.corrupt_disks(victim),
             Fault::RotSnapshot => self.rot_snapshot(victim),
             Fault::LoseDisk => self.lose_disk(victim),
             Fault::FormatAgain => self.format_again(victim),

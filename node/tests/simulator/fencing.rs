@@ -6,8 +6,8 @@
 use paxos::NodeId;
 
 use super::MS;
+use super::corruption::{HEADER_BYTES, files};
 use super::coverage::Rare;
-use super::damage::{HEADER_BYTES, files};
 use super::simulation::{Event, Simulation};
 
 const ASK_EVERY_US: u64 = 5 * MS;

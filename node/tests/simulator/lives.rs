@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use node::disk::Damaged;
+use node::disk::DataDirError;
 use node::peers::Remembered;
 use paxos::NodeId;
 
@@ -44,7 +44,7 @@ impl Simulation {
         let replayed = self.checker.check_journal(node, &machine.journal);
         let was_there = machine.newest_snapshot_file();
         match machine.start(self.time_us, nonce, initial, self.broken) {
-            Ok(Loaded { found, snapshot_below, damaged }) => {
+            Ok(Loaded { found, snapshot_below, corrupt }) => {
                 let machine = &self.machines[&node];
                 let replica = &machine.listening().expect("just started").node.replica;
                 match replayed {
@@ -60,11 +60,11 @@ impl Simulation {
                 if was_there.is_some_and(|slot| slot > snapshot_below) {
                     self.coverage.count(Rare::OlderSnapshotUsed);
                 }
-                if !damaged.is_empty() {
+                if !corrupt.is_empty() {
                     self.repair_begins(node, nonce);
                 }
                 self.trace(|| {
-                    format!("{node} starts from {snapshot_below}, {found:?} {damaged:?}")
+                    format!("{node} starts from {snapshot_below}, {found:?} {corrupt:?}")
                 });
                 let machine = &self.machines[&node];
                 let process = machine.listening().expect("just started");
@@ -99,7 +99,7 @@ impl Simulation {
         let text = format!("{error:#}");
         self.trace(|| format!("{node} refuses to start: {text}"));
         let names_file = text.contains("segment-") || text.contains("no journal file");
-        if !error.is::<Damaged>() || !self.spoiled.contains(&node) || !names_file {
+        if !error.is::<DataDirError>() || !self.spoiled.contains(&node) || !names_file {
             return self.checker.fail(format!("{node} refuses to start: {text}"));
         }
         self.coverage.count(Rare::RotRefused);

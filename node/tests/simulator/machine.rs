@@ -148,7 +148,7 @@ pub struct Loaded {
     /// The first slot after the snapshot.
     pub snapshot_below: Slot,
     /// The names of the corrupt files.
-    pub damaged: Vec<String>,
+    pub corrupt: Vec<String>,
 }
 
 struct Client {
@@ -340,7 +340,7 @@ impl Machine {
             uncovered_bytes,
             peer_disks,
             found,
-            damaged,
+            corrupt_files,
         } = loading::load(origin, now, &mut |_| ())?;
         node.data.profile.node = self.id.0;
         node.data.profile.is_open = true;
@@ -371,7 +371,7 @@ impl Machine {
         let metrics = Arc::clone(&METRICS);
         let (core, jobs) = Snapshots::new(Arc::clone(&snapshots), every_bytes, kept, metrics);
         let mut core = core.behind(uncovered_bytes);
-        if !damaged.is_empty() {
+        if !corrupt_files.is_empty() {
             core.renew(&node.replica);
         }
         let (log_reader, reads) = LogReader::new(log);
@@ -414,7 +414,7 @@ impl Machine {
             reads_without_lease: 0,
         });
         self.remember_lease();
-        Ok(Loaded { found, snapshot_below, damaged })
+        Ok(Loaded { found, snapshot_below, corrupt: corrupt_files })
     }
 
     /// Updates the longest lease that this machine may have granted. A real node stores it on disk

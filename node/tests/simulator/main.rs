@@ -22,8 +22,8 @@ mod checker;
 mod clients;
 #[path = "../../paxos/tests/harness/clock.rs"]
 mod clock;
+mod corruption;
 mod coverage;
-mod damage;
 mod disks;
 mod experiments;
 mod faults;
@@ -50,7 +50,7 @@ use std::ops::RangeInclusive;
 use std::sync::Mutex;
 
 use broken::{Broken, SEEDS_MAX};
-use coverage::{LEFT_TO_PROTOCOL, OF_ACTORS, OF_DAMAGE, OF_FENCING, OF_GATEWAYS, Rare};
+use coverage::{CORRUPTION_EVENTS, LEFT_TO_PROTOCOL, OF_ACTORS, OF_FENCING, OF_GATEWAYS, Rare};
 use plan::TRAITS;
 use proof::history::Action;
 use rare::Event;
@@ -180,11 +180,11 @@ fn clients_of_gateways_notice_no_single_fault() {
 /// A few seeds are enough to cover each kind of repair.
 #[test]
 #[ignore = "slow"]
-fn damaged_disks_are_repaired() {
+fn corrupt_disks_are_repaired() {
     let less =
         Less::parse("without=experiment,gateways,actors,types").expect("the options are valid");
     let life = |seed| (seed, run(Run { seed, less: less.clone(), ..Run::default() }));
-    expect_events((0..SEEDS_MAX).map(life), &OF_DAMAGE);
+    expect_events((0..SEEDS_MAX).map(life), &CORRUPTION_EVENTS);
 }
 
 /// Returns the runs in which nodes often lose their newest records, each with its seed.

@@ -108,8 +108,8 @@ pub enum Fault {
     SlowSync,
     FailSync,
     /// Files on one or more nodes are modified, truncated, removed, made unreadable or replaced
-    /// with foreign ones (`damage.rs`).
-    Damage,
+    /// with foreign ones (`corruption.rs`).
+    Corruption,
     RotSnapshot,
     /// Everything on the node's disks is lost. With `FormatAgain`, the disks are then reformatted.
     /// With `ForeignDisk`, they hold the data of another node.
@@ -158,7 +158,7 @@ const FAULTS: [Fault; 35] = [
     Fault::SlowDiskLeader,
     Fault::SlowSync,
     Fault::FailSync,
-    Fault::Damage,
+    Fault::Corruption,
     Fault::RotSnapshot,
     Fault::LoseDisk,
     Fault::FormatAgain,

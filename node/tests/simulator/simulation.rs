@@ -215,7 +215,7 @@ pub struct Simulation {
     /// Nodes that have lost fsynced data. The remaining voters always form a quorum without them.
     pub(super) spoiled: BTreeSet<NodeId>,
     /// Nodes whose files were corrupted at some point. They may be a majority.
-    pub(super) damaged: BTreeSet<NodeId>,
+    pub(super) corrupted: BTreeSet<NodeId>,
     /// Configuration changes that were requested from leaders. Each item has the new configuration,
     /// and the coverage event to count if it is chosen.
     pub(super) asked: Vec<(Configuration, Option<Rare>)>,
@@ -335,7 +335,7 @@ impl Simulation {
             paused_until_us: BTreeMap::new(),
             suspended: BTreeSet::new(),
             spoiled: BTreeSet::new(),
-            damaged: BTreeSet::new(),
+            corrupted: BTreeSet::new(),
             asked: Vec::new(),
             current_dirs: BTreeMap::new(),
             answers_from_us: BTreeMap::new(),

@@ -40,7 +40,7 @@ mod alone_on_machine {
             }
             bytes
         };
-        let (half, whole) = (long(most / 2 + most / 16), long(most + 1));
+        let (half, too_long) = (long(most / 2 + most / 16), long(most + 1));
         assert_eq!(cluster.half_closed(&command(&[b"SET", b"k", &half])), b"+OK\r\n");
         let beyond = most.to_string();
         let transaction = [
@@ -50,7 +50,7 @@ mod alone_on_machine {
             command(&[b"EXEC"]),
         ];
         let cases = [
-            ("SET", command(&[b"SET", b"k", &whole])),
+            ("SET", command(&[b"SET", b"k", &too_long])),
             ("three times the limit", command(&[b"SET", b"k", &long(3 * most)])),
             ("MSET", command(&[b"MSET", b"a", &half, b"b", &half])),
             ("APPEND", command(&[b"APPEND", b"k", &half])),

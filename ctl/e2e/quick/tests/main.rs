@@ -2,4 +2,4 @@
 //! a real sshd.
 
 mod kill_rounds;
-mod whole_way;
+mod lifecycle;

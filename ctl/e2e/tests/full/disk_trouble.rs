@@ -105,7 +105,7 @@ async fn failed_sync_ends_the_process_and_is_never_retried_pitfall_2() {
 /// The node must refuse to start, without modifying any file. Its message must name the file, the
 /// offset of the corruption, and the command that rebuilds the node from its peers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn damaged_journal_is_refused_with_its_offset_and_a_solution() {
+async fn corrupt_journal_is_reported_with_its_offset_and_a_remedy() {
     let mut cluster = start(3, |_| ()).await;
     let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
     let victim = leader % 3 + 1;

@@ -54,7 +54,7 @@ mod alone_on_machine {
 /// A follower forwards the rest of its write to the next leader. The write sent to the killed
 /// leader gets no reply.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn write_of_64_mib_is_whole_or_absent_after_a_kill_of_the_leader() {
+async fn write_of_64_mib_is_atomic_when_the_leader_is_killed() {
     let (mut cluster, leader) = cluster(|_| ()).await;
     let first_slot = status_of(&cluster, leader).await.chosen_slot;
     let mut writes = Vec::new();
@@ -69,8 +69,8 @@ async fn write_of_64_mib_is_whole_or_absent_after_a_kill_of_the_leader() {
     let is_answered = writes.remove(0).await.unwrap().is_ok();
     cluster.node(leader).start().unwrap();
     cluster.wait_until_caught_up(SOON).await.unwrap();
-    let (mut reader, whole) = (connect(&cluster, leader).await, Reply::Bulk(value().into()));
-    assert!(reader.call(&[b"GET", b"f"]).await.unwrap() == whole);
+    let (mut reader, complete) = (connect(&cluster, leader).await, Reply::Bulk(value().into()));
+    assert!(reader.call(&[b"GET", b"f"]).await.unwrap() == complete);
     let read = reader.call(&[b"GET", b"l"]).await.unwrap();
-    assert!(read == whole || (read == Reply::Nil && !is_answered));
+    assert!(read == complete || (read == Reply::Nil && !is_answered));
 }

@@ -8,7 +8,7 @@ mod cannot_serve;
 mod chaos;
 mod clients;
 mod compatibility;
-mod damage;
+mod corruption;
 mod dev_tools;
 mod disk_trouble;
 mod failover;

@@ -7,7 +7,7 @@ mod changed_commands;
 mod cloud_hosts;
 mod compose;
 mod copies;
-mod damaged_disks;
+mod corrupt_disks;
 mod development_builds;
 mod diagnosis;
 mod failed_starts;

@@ -1,5 +1,5 @@
 //! Tests that nodes detect and repair corruption in any of their files while clients use a gateway.
-//! `damage/table.rs` lists the outcome for each file.
+//! `corruption/table.rs` lists the outcome for each file.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,7 +15,7 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use test_support::wait::until;
 
-use crate::damage::data_dir::used_offsets;
+use crate::corruption::data_dir::used_offsets;
 use e2e::local_cluster::{SOON, TestCluster, scrub, start, wait_for_writes};
 
 /// Path prefixes of all files that a node needs at startup.
@@ -86,7 +86,7 @@ impl Experiment {
         }
     }
 
-    async fn damage_running(&mut self, id: u32, kind: &'static str, harm: &str) {
+    async fn corrupt_running_node(&mut self, id: u32, kind: &'static str, harm: &str) {
         let before = scrub(&self.cluster, id).await;
         let (kind, path) = self.choose_file(id, kind);
         // The end of a segment may not be fsynced yet.
@@ -97,8 +97,14 @@ impl Experiment {
     }
 
     /// If the node needs a rebuild, its intact files are restored instead.
-    /// `scenarios/damaged_disks.rs` tests real rebuilds.
-    async fn damage_stopped(&mut self, id: u32, kind: &'static str, harm: &str, is_killed: bool) {
+    /// `scenarios/corrupt_disks.rs` tests real rebuilds.
+    async fn corrupt_stopped_node(
+        &mut self,
+        id: u32,
+        kind: &'static str,
+        harm: &str,
+        is_killed: bool,
+    ) {
         let node = self.cluster.node(id);
         if is_killed {
             node.kill()
@@ -111,7 +117,7 @@ impl Experiment {
         copy_dir(&data_dir, &copy);
         let (kind, path) = self.choose_file(id, kind);
         spoil(&path, harm, 100, &mut self.random);
-        let needs_rebuild = self.start_damaged(id).await;
+        let needs_rebuild = self.start_corrupt_node(id).await;
         if needs_rebuild {
             self.cluster.node(id).kill();
             copy_dir(&copy, &data_dir);
@@ -125,7 +131,7 @@ impl Experiment {
     }
 
     /// Returns false when the node serves, and true when it exits because it needs a rebuild.
-    async fn start_damaged(&mut self, id: u32) -> bool {
+    async fn start_corrupt_node(&mut self, id: u32) -> bool {
         let node = self.cluster.node(id);
         node.start().unwrap();
         until("the node serves or exits", async || {
@@ -171,7 +177,7 @@ async fn clients_notice_no_repair_at_any_node() {
     let mut experiment = Experiment::start(1).await;
     for (id, harm) in (1..).zip(HARMS) {
         for kind in &KINDS[..2] {
-            experiment.damage_running(id, kind, harm).await;
+            experiment.corrupt_running_node(id, kind, harm).await;
         }
     }
     let before = scrub(&experiment.cluster, 1).await;
@@ -181,8 +187,8 @@ async fn clients_notice_no_repair_at_any_node() {
         before + 2,
         "the snapshot directory was removed"
     );
-    experiment.damage_stopped(2, KINDS[0], "changed", false).await;
-    experiment.damage_stopped(3, KINDS[1], "cut", true).await;
+    experiment.corrupt_stopped_node(2, KINDS[0], "changed", false).await;
+    experiment.corrupt_stopped_node(3, KINDS[1], "cut", true).await;
     experiment.finish().await;
 }
 
@@ -193,7 +199,7 @@ mod long_runs {
     /// the bytes.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "long run"]
-    async fn two_hundred_random_damages_stay_unnoticed() {
+    async fn two_hundred_random_corruptions_are_invisible_to_clients() {
         let mut experiment = Experiment::start(2).await;
         for number in 0..200 {
             let random = &mut experiment.random;
@@ -201,8 +207,8 @@ mod long_runs {
             let (kind, harm) = (*kinds.choose(random).unwrap(), *HARMS.choose(random).unwrap());
             let (id, is_killed) = (random.random_range(1..=3), random.random_bool(0.5));
             match number % 2 {
-                0 => experiment.damage_running(id, kind, harm).await,
-                _ => experiment.damage_stopped(id, kind, harm, is_killed).await,
+                0 => experiment.corrupt_running_node(id, kind, harm).await,
+                _ => experiment.corrupt_stopped_node(id, kind, harm, is_killed).await,
             }
         }
         experiment.finish().await;

@@ -112,7 +112,7 @@ async fn is_needed_and_there(cluster: &mut TestCluster, node: u32) {
 /// so the node must start from them and catch up. Its peers must not mistake its data for a stale
 /// disk, which they would reject (PITFALLS 7, 10).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn node_starts_from_the_older_snapshot_if_the_newest_is_damaged() {
+async fn node_starts_from_the_older_snapshot_if_the_newest_is_corrupt() {
     let mut cluster = small_snapshots().await;
     let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
     let victim = leader % 3 + 1;
@@ -141,7 +141,7 @@ async fn node_starts_from_the_older_snapshot_if_the_newest_is_damaged() {
 /// had data. Without that record, its peers would mistake its data for a stale disk and reject the
 /// node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn node_with_a_damaged_received_snapshot_is_not_refused() {
+async fn node_with_a_corrupt_received_snapshot_is_not_rejected() {
     let mut cluster = small_snapshots().await;
     let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
     let victim = leader % 3 + 1;
@@ -192,7 +192,7 @@ async fn node_with_a_damaged_received_snapshot_is_not_refused() {
 /// The newest snapshots of two running nodes are corrupt, and must not be sent. The third node,
 /// which needs a snapshot, must still catch up (PITFALLS 6, 68).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn damaged_snapshot_is_not_sent() {
+async fn corrupt_snapshot_is_not_sent() {
     let mut cluster = small_snapshots().await;
     let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
     let victim = leader % 3 + 1;

@@ -244,7 +244,7 @@ async fn host_without_a_writable_directory_can_be_skipped() {
 }
 
 #[tokio::test]
-async fn files_arrive_whole_or_not_at_all() {
+async fn uploads_are_atomic() {
     let Some(sshd) = Sshd::start() else { return };
     sshd.create_node_dirs("n1");
     let session = Session::connect(&sshd.trusted()).await.unwrap();

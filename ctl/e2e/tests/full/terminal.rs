@@ -94,9 +94,9 @@ fn run_fits_each_width_follows_resizes_and_leaves_its_last_view() {
             // Until tmux reports its new width, it truncates the rows of the previous view, which
             // then also fit.
             let last_title = if columns == 200 { " FSYNC p99" } else { " LAG" };
-            let is_whole = |line: &str| line.starts_with("NODE ") && line.ends_with(last_title);
+            let is_complete = |line: &str| line.starts_with("NODE ") && line.ends_with(last_title);
             fits(screen, columns, &texts)
-                && screen.lines().map(str::trim_end).any(is_whole)
+                && screen.lines().map(str::trim_end).any(is_complete)
                 && screen.contains("APPLIED") == (columns == 200)
         });
     }

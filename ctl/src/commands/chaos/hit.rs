@@ -43,7 +43,7 @@ impl Hit {
             Fault::KillLeader | Fault::KillFollower | Fault::KillAll => Harm::Killed,
             Fault::PauseLeader | Fault::PauseFollower => Harm::Frozen,
             Fault::SlowLeader | Fault::SlowFollower => Harm::SlowDisk,
-            Fault::DamagedDisk => Harm::DamagedDisk,
+            Fault::DamagedDisk => Harm::CorruptDisk,
             _ => Harm::CutOff,
         };
         let nodes = match fault {
@@ -77,9 +77,9 @@ impl Hit {
                     let disk = admin::Fault::Disk { slower_ms: SLOWER_MS, seconds: SECONDS_MAX };
                     cluster.node(*id).admin(&Request::Chaos(disk))?;
                 }
-                Harm::DamagedDisk => {
+                Harm::CorruptDisk => {
                     let directory = cluster.node(*id).data_dir().join("journal");
-                    damage_journal(&directory)
+                    corrupt_journal(&directory)
                         .map_err(file_error("corrupt a file in", &directory))?;
                 }
             }
@@ -102,7 +102,7 @@ impl Hit {
                 Harm::SlowDisk => {
                     drop(cluster.node(*id).admin(&Request::Chaos(admin::Fault::Heal))?)
                 }
-                Harm::DamagedDisk => drop(cluster.node(*id).admin(&Request::Scrub)?),
+                Harm::CorruptDisk => drop(cluster.node(*id).admin(&Request::Scrub)?),
             }
         }
         for id in self.deaf.keys() {
@@ -114,13 +114,13 @@ impl Hit {
 
 /// Changes one byte in the first group of the oldest segment, which the node would need at its next
 /// startup.
-fn damage_journal(directory: &Path) -> io::Result<()> {
+fn corrupt_journal(directory: &Path) -> io::Result<()> {
     let names = fs::read_dir(directory)?.flatten().map(|entry| entry.file_name());
     let oldest = names.filter(|name| name.to_string_lossy().starts_with("segment-")).min();
     let path = directory.join(oldest.ok_or(io::ErrorKind::NotFound)?);
     let file = match fs::File::options().read(true).write(true).open(path) {
         // The node has just trimmed its log.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return damage_journal(directory),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return corrupt_journal(directory),
         file => file?,
     };
     let mut byte = [0];
@@ -155,7 +155,7 @@ fn describe(fault: Fault, harm: Harm, leader: u32, nodes: &[u32]) -> (String, St
             format!("partitioning {subject} from the other nodes"),
             format!("{subject} {were} partitioned from the other nodes"),
         ),
-        (_, Harm::DamagedDisk) => (
+        (_, Harm::CorruptDisk) => (
             format!("corrupting the journals of {object}"),
             format!("{subject} ran with corrupt journals"),
         ),

@@ -13,12 +13,12 @@ pub enum Harm {
     Frozen,
     CutOff,
     SlowDisk,
-    DamagedDisk,
+    CorruptDisk,
 }
 
 impl Harm {
     const ALL: [Harm; 5] =
-        [Harm::Killed, Harm::Frozen, Harm::CutOff, Harm::SlowDisk, Harm::DamagedDisk];
+        [Harm::Killed, Harm::Frozen, Harm::CutOff, Harm::SlowDisk, Harm::CorruptDisk];
 
     /// The label in the chart legend.
     pub fn words(self) -> &'static str {
@@ -27,7 +27,7 @@ impl Harm {
             Harm::Frozen => "frozen",
             Harm::CutOff => "partitioned",
             Harm::SlowDisk => "slow disk",
-            Harm::DamagedDisk => "corrupt disk",
+            Harm::CorruptDisk => "corrupt disk",
         }
     }
 
@@ -38,7 +38,7 @@ impl Harm {
             Harm::Frozen => "frozen",
             Harm::CutOff => "cut",
             Harm::SlowDisk => "slow",
-            Harm::DamagedDisk => "damaged",
+            Harm::CorruptDisk => "damaged",
         }
     }
 }

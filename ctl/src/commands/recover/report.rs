@@ -12,7 +12,7 @@ pub(super) struct Report {
     /// The nodes in `from` that last refused to start because their data was corrupt or stale.
     pub(super) refusing: Vec<String>,
     /// The name of each node with a corrupt disk, and what could not be read from it.
-    pub(super) damages: Vec<(String, String)>,
+    pub(super) corrupt_disks: Vec<(String, String)>,
     /// The members whose disks were not read.
     pub(super) lost: Vec<LostMember>,
     /// The lost members that may still be running.
@@ -22,11 +22,11 @@ pub(super) struct Report {
 
 impl Report {
     /// Returns why the backup may be missing more than just the last writes of the lost members.
-    pub(super) fn damage(&self) -> Option<String> {
-        let damaged = Vec::from_iter(self.damages.iter().map(|(name, _)| name.as_str()));
+    pub(super) fn corruption(&self) -> Option<String> {
+        let corrupt = Vec::from_iter(self.corrupt_disks.iter().map(|(name, _)| name.as_str()));
         match self.merged.missing {
-            0 if damaged.is_empty() => None,
-            0 => Some(format!("part of the data on {} is unreadable", damaged.join(", "))),
+            0 if corrupt.is_empty() => None,
+            0 => Some(format!("part of the data on {} is unreadable", corrupt.join(", "))),
             slots => Some(format!("the saved data is missing the writes of {slots} slots")),
         }
     }
@@ -39,14 +39,14 @@ impl Report {
         let lost = Vec::from_iter(self.lost.iter().map(|member| member.name.as_str())).join(", ");
         let Merged { below, missing, missing_last, unusable, unconfirmed, .. } = self.merged;
         let last_saved_slot = below.saturating_sub(1).saturating_sub(missing_last);
-        let extent = if self.damage().is_some() { "the usable" } else { "all" };
+        let extent = if self.corruption().is_some() { "the usable" } else { "all" };
         let mut text = format!(
             "Saved in {place}: {extent} data of {from}, up to slot {last_saved_slot}{time}.\n"
         );
-        for (name, damage) in &self.damages {
-            text += &format!("Unreadable on {name}: {damage}\n");
+        for (name, corruption) in &self.corrupt_disks {
+            text += &format!("Unreadable on {name}: {corruption}\n");
         }
-        if !self.damages.is_empty() && missing == 0 {
+        if !self.corrupt_disks.is_empty() && missing == 0 {
             text += &format!(
                 "Together, the disks still have every slot up to slot {last_saved_slot}.\n"
             );
@@ -113,18 +113,18 @@ impl Report {
 mod tests {
     use super::*;
 
-    fn whole() -> Report {
+    fn intact_report() -> Report {
         let merged = Merged { below: 500, ..Merged::default() };
         Report { from: vec!["n3".to_owned()], merged, ..Report::default() }
     }
 
     #[test]
     fn missing_slots_at_the_end_are_not_called_saved() {
-        let said = whole().explain("x.paxos", None);
+        let said = intact_report().explain("x.paxos", None);
         assert!(said.contains("all data of n3, up to slot 499."), "{said}");
         assert!(said.contains("after slot 499, if there were any."), "{said}");
         let merged = Merged { below: 1_000, missing: 503, missing_last: 500, ..Merged::default() };
-        let said = Report { merged, ..whole() }.explain("x.paxos", None);
+        let said = Report { merged, ..intact_report() }.explain("x.paxos", None);
         assert!(said.contains("the usable data of n3, up to slot 499."), "{said}");
         let lost = "after slot 499 (at least 500 slots), and the writes in 3 earlier slots.";
         assert!(said.contains(lost), "{said}");
@@ -132,8 +132,8 @@ mod tests {
 
     #[test]
     fn unreadable_file_is_named_even_if_no_slot_is_known_to_be_missing() {
-        let damages = vec![("n3".to_owned(), "segment-1".to_owned())];
-        let said = Report { damages, ..whole() }.explain("x.paxos", None);
+        let corrupt_disks = vec![("n3".to_owned(), "segment-1".to_owned())];
+        let said = Report { corrupt_disks, ..intact_report() }.explain("x.paxos", None);
         assert!(
             said.contains("Unreadable on n3: segment-1") && !said.contains("all data"),
             "{said}"

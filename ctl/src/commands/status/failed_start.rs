@@ -22,7 +22,7 @@ impl<'a> FailedStart<'a> {
     pub(super) fn of(host: &'a Host, facts: &Facts) -> Option<FailedStart<'a>> {
         let failure = StartFailure::of(host, facts)?;
         if let (StartFailure::Installation { .. }, Some(warning)) =
-            (&failure, facts.damage(&host.name))
+            (&failure, facts.modification_warning(&host.name))
         {
             return Some(FailedStart { host, hint: warning.hint(), is_reported: true });
         }

@@ -51,8 +51,9 @@ pub(super) async fn read(context: &Context, inventory: &Inventory) -> Result<Det
         let troubles = facts.get(&host.id).into_iter().flat_map(|facts| &facts.troubles);
         let troubles =
             troubles.map(|trouble| deploy::reach::diagnosis::of(host, trouble).message());
-        let damage = facts.get(&host.id).and_then(|facts| facts.damage(&host.name));
-        Vec::from_iter(troubles.chain(damage.map(|it| it.hint().into())))
+        let corruption =
+            facts.get(&host.id).and_then(|facts| facts.modification_warning(&host.name));
+        Vec::from_iter(troubles.chain(corruption.map(|it| it.hint().into())))
     };
     Ok(Details {
         json: json!({ "hosts": hosts.iter().map(host_json).collect::<Vec<Value>>() }),

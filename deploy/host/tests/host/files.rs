@@ -10,7 +10,7 @@ fn put(bytes: &[u8]) -> Put {
 }
 
 #[test]
-fn partial_or_damaged_copy_replaces_no_file() {
+fn partial_or_corrupt_copy_replaces_no_file() {
     let host = Host::plain();
     let (mut serve, good) = (host.locked(), binary("good"));
     serve.put(Place::Release, &good).unwrap();

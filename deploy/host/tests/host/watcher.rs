@@ -124,7 +124,7 @@ fn watcher_that_waits_for_a_lost_disk_does_not_start_a_new_node() {
 }
 
 #[test]
-fn damaged_state_is_named_in_the_log_after_a_reboot() {
+fn corrupt_state_file_is_logged_after_a_reboot() {
     let host = Host::plain();
     host.up().0.as_node("echo '{' > state.json");
     host.cut_power();

@@ -220,8 +220,8 @@ fn boot(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
              /etc/cron.deny"
         ));
     }
-    if let Some(damage) = facts.damage(&host.name) {
-        return warn(damage.hint());
+    if let Some(finding) = facts.modification_warning(&host.name) {
+        return warn(finding.hint());
     }
     if !wants_autostart {
         return pass(format!(

@@ -36,7 +36,7 @@ pub fn id_for_rebuild(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) 
         status.leader.is_some()
             && !status.has_lost_data
             && !older_copies(statuses(facts)).contains(&status.id)
-            && status.scrub.is_none_or(|it| it.damaged_count == 0)
+            && status.scrub.is_none_or(|it| it.corrupt_count == 0)
     };
     let is_healthy = facts.get(&host.id).is_some_and(|found| {
         found.identity().is_some() && found.status.as_ref().is_some_and(works_with_intact_data)

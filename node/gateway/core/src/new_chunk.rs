@@ -29,7 +29,7 @@ pub(crate) fn further_count<'a>(
     bytes_max: usize,
 ) -> usize {
     let mut is_in_transaction = false;
-    let (mut whole_count, mut bytes) = (0, 0);
+    let (mut complete_count, mut bytes) = (0, 0);
     for (index, command) in unsent.enumerate() {
         bytes += further_bytes(command);
         if bytes > bytes_max {
@@ -42,10 +42,10 @@ pub(crate) fn further_count<'a>(
             _ => break,
         }
         if !is_in_transaction {
-            whole_count = index + 1;
+            complete_count = index + 1;
         }
     }
-    whole_count
+    complete_count
 }
 
 /// Fills the empty `chunk` with `commands` and writes it to `out`.

@@ -159,10 +159,10 @@ impl Sockets {
     /// as a shorter frame.
     pub(crate) fn drop_partial_reply(&mut self, socket: Socket) {
         let Some(Connection { unread, .. }) = self.open.get_mut(&socket) else { return };
-        if let Some(whole_bytes) = frame_bytes(&unread.bytes)
+        if let Some(total_bytes) = frame_bytes(&unread.bytes)
             && unread.bytes[0] == kind::EXECUTED
         {
-            let rest = header(kind::EXECUTED, whole_bytes - unread.bytes.len());
+            let rest = header(kind::EXECUTED, total_bytes - unread.bytes.len());
             *unread = Buffer { bytes: rest[..].into(), removed_bytes: 0 };
         }
     }

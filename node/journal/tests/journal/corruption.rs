@@ -64,7 +64,7 @@ fn assert_refused(disk: &FaultyDisk, name: &str, why: &str) -> u64 {
 }
 
 #[test]
-pub(crate) fn damaged_synced_group_is_an_error_and_damaged_last_group_is_cut_off() {
+pub(crate) fn corrupt_synced_group_is_an_error_and_corrupt_last_group_is_discarded() {
     let Sample { disk, active, starts, first_id, .. } = sample();
     let (tail, end) = (starts[4], starts[5]);
     for at in (0..60).chain(4096..end) {
@@ -100,8 +100,8 @@ fn salvage_returns_all_undamaged_groups() {
     refusal(&disk, "a synced group is corrupt");
     let mut found = Replayed::default();
     journal::salvage(&disk, &mut |entry| found.see(entry)).unwrap();
-    let whole: Vec<u64> = (1..first_id + 4).filter(|id| *id != first_id + 1).collect();
-    assert_eq!(found.ids, whole);
+    let intact: Vec<u64> = (1..first_id + 4).filter(|id| *id != first_id + 1).collect();
+    assert_eq!(found.ids, intact);
 }
 
 #[test]
@@ -117,13 +117,13 @@ fn zeroed_end_loses_only_its_groups_and_truncated_file_is_refused() {
             assert_refused(&zeroed, active, &format!("all zero from {at} on"));
         } else if at >= starts[1] {
             let (_, replayed, _) = open(&zeroed).unwrap();
-            let whole = starts[2..].iter().filter(|end| **end <= at).count() as u64;
+            let intact = starts[2..].iter().filter(|end| **end <= at).count() as u64;
             // The group that contains `at` may still be intact, if only its padding or bytes that
             // were already zero were overwritten.
             let found = replayed.next_id() - first_id;
             assert!(
-                found == whole || found == whole + 1,
-                "zero from {at}: {found}, {whole} intact"
+                found == intact || found == intact + 1,
+                "zero from {at}: {found}, {intact} intact"
             );
         }
         // Segments are preallocated to their full size, so a crash never truncates one. A truncated
@@ -148,7 +148,7 @@ fn zeroes_before_a_synced_group_are_reported_as_corruption() {
 }
 
 #[test]
-pub(crate) fn damage_anywhere_in_a_closed_segment_is_an_error() {
+pub(crate) fn corruption_anywhere_in_a_closed_segment_is_an_error() {
     let Sample { disk, closed, .. } = sample();
     let contents = disk.contents(closed);
     let end = contents.iter().rposition(|byte| *byte != 0).unwrap() as u64;
@@ -169,7 +169,7 @@ pub(crate) fn damage_anywhere_in_a_closed_segment_is_an_error() {
 // A seal proves that the last group was synced. The journal writes one when it is opened and when
 // it is idle. After that, corruption in the last group is an error too.
 #[test]
-fn damaged_last_group_is_an_error_after_a_seal() {
+fn corrupt_last_group_is_an_error_after_a_seal() {
     let Sample { disk, active, starts, first_id, .. } = sample();
     let last = starts[4];
     let doubtful = disk.fork();
@@ -286,12 +286,12 @@ fn unreadable_byte_is_an_error() {
         let disk = disk.fork();
         disk.fail_reads_at(name, at);
         let error = refusal(&disk, "an unreadable byte");
-        assert!(error.damaged_file().is_some_and(|path| path.ends_with(name)), "{error}");
+        assert!(error.corrupt_file().is_some_and(|path| path.ends_with(name)), "{error}");
     }
 }
 
 #[test]
-fn damaged_length_reads_no_more_than_a_segment() {
+fn corrupt_length_reads_no_more_than_a_segment() {
     let Sample { disk, active, starts, .. } = sample();
     let segment_bytes = disk.contents(active).len() as u64;
     for start in &starts[..5] {

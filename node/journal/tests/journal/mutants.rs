@@ -15,13 +15,14 @@ use crate::{corruption, crashes, full, skipping, unsynced};
 
 const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     GroupBelongsToItsSegment: unsynced::old_groups_in_a_recycled_file_never_return,
-    DamagedSyncedGroupIsError:
-        corruption::damaged_synced_group_is_an_error_and_damaged_last_group_is_cut_off,
-    ClosedSegmentIsWhole: corruption::damage_anywhere_in_a_closed_segment_is_an_error,
-    RecordsBeforeDamageAreNotRead: skipping::record_is_not_read_if_a_lost_one_may_have_replaced_it,
-    DamagedSegmentWaitsForItsLabels:
-        skipping::damaged_segment_stays_until_its_lost_labels_are_trimmed,
-    DamageStaysKnown: skipping::damage_directly_before_an_unfinished_write_is_refused,
+    CorruptSyncedGroupIsError:
+        corruption::corrupt_synced_group_is_an_error_and_corrupt_last_group_is_discarded,
+    ClosedSegmentIsIntact: corruption::corruption_anywhere_in_a_closed_segment_is_an_error,
+    RecordsBeforeCorruptionAreNotRead:
+        skipping::record_is_not_read_if_a_lost_one_may_have_replaced_it,
+    CorruptSegmentWaitsForItsLabels:
+        skipping::corrupt_segment_stays_until_its_lost_labels_are_trimmed,
+    CorruptionStaysKnown: skipping::corruption_just_before_an_incomplete_write_is_rejected,
     EchoOfSealStays: skipping::lost_last_sector_is_noticed_after_the_echo_of_a_seal,
     UnfinishedWriteIsCutOff:
         unsynced::journal_opens_after_a_crash_with_any_subset_of_unsynced_blocks,
@@ -30,7 +31,7 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     UnreadableSectorIsReplaced: skipping::journal_writes_over_unreadable_sectors,
     SegmentBelongsToItsOwner: skipping::segment_of_another_owner_is_never_replayed,
     RemovedSegmentGetsNoRecords: skipping::groups_after_the_loss_of_the_active_segment_are_durable,
-    SeenDamageIsReported: skipping::failed_read_reports_its_segment_once,
+    DetectedCorruptionIsReported: skipping::failed_read_reports_its_segment_once,
     CutGroupsAreErased: unsynced::journal_opens_after_a_crash_with_any_subset_of_unsynced_blocks,
     UncertainEndIsRewritten: crashes::failed_sync_is_final_and_next_opening_writes_its_groups_again,
     SegmentNameIsSynced: crashes::synced_groups_survive_a_crash_after_each_disk_operation,

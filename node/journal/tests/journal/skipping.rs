@@ -10,7 +10,7 @@ use crate::support::{SMALL, create, everything, shared};
 #[derive(Default)]
 struct Lenient {
     labels: Vec<u64>,
-    damage_count: usize,
+    corruption_count: usize,
     lost_label: u64,
 }
 
@@ -22,9 +22,9 @@ impl Replayer for Lenient {
         Ok(())
     }
 
-    fn damaged(&mut self, _: Error) -> Result<(), Error> {
+    fn on_corruption(&mut self, _: Error) -> Result<(), Error> {
         self.labels.clear();
-        self.damage_count += 1;
+        self.corruption_count += 1;
         Ok(())
     }
 
@@ -55,7 +55,7 @@ fn journal_on(disk: FaultyDisk, labels: impl IntoIterator<Item = u64>) -> Faulty
     disk
 }
 
-fn damage(disk: &FaultyDisk, text: u8) {
+fn corrupt_record(disk: &FaultyDisk, text: u8) {
     for name in disk.list().unwrap() {
         if let Some(at) = disk.contents(&name).windows(100).position(|bytes| bytes == [text; 100]) {
             return disk.flip(&name, at as u64 + 700, 1);
@@ -71,18 +71,18 @@ fn open(disk: &FaultyDisk, lost_label: u64) -> Result<(Journal, Lenient), Error>
 }
 
 #[test]
-fn replay_returns_all_groups_behind_the_last_damage() {
-    let whole = journal_with(1..=20);
+fn replay_returns_all_groups_after_the_last_corruption() {
+    let intact = journal_with(1..=20);
     for first in 1..=20 {
         for last in first..=20 {
-            let disk = whole.fork();
+            let disk = intact.fork();
             for label in std::collections::BTreeSet::from([first, last]) {
-                damage(&disk, b'a' + label - 1);
+                corrupt_record(&disk, b'a' + label - 1);
             }
             for _ in 0..2 {
                 let (_, lenient) = open(&disk, 0).unwrap();
                 assert_eq!(lenient.labels, Vec::from_iter(u64::from(last) + 1..=20));
-                assert_eq!(lenient.damage_count, 1 + usize::from(first < last));
+                assert_eq!(lenient.corruption_count, 1 + usize::from(first < last));
                 disk.kill();
             }
         }
@@ -92,7 +92,7 @@ fn replay_returns_all_groups_behind_the_last_damage() {
 #[test]
 pub(crate) fn record_is_not_read_if_a_lost_one_may_have_replaced_it() {
     let disk = journal_with([7, 7, 8]);
-    damage(&disk, b'b');
+    corrupt_record(&disk, b'b');
     let mut texts = Vec::new();
     let visit = |bytes: &[u8]| {
         texts.push(bytes[0]);
@@ -103,9 +103,9 @@ pub(crate) fn record_is_not_read_if_a_lost_one_may_have_replaced_it() {
 }
 
 #[test]
-pub(crate) fn damaged_segment_stays_until_its_lost_labels_are_trimmed() {
+pub(crate) fn corrupt_segment_stays_until_its_lost_labels_are_trimmed() {
     let disk = journal_with([99].into_iter().chain(1..20));
-    damage(&disk, b'a');
+    corrupt_record(&disk, b'a');
     let (mut journal, _) = open(&disk, 99).unwrap();
     assert_eq!(journal.trim(99).unwrap(), 0);
     assert!(journal.trim(100).unwrap() > 0);
@@ -115,7 +115,7 @@ pub(crate) fn damaged_segment_stays_until_its_lost_labels_are_trimmed() {
 /// Only the headers of the incomplete groups c and d prove that b was synced, and opening the
 /// journal erases such headers.
 #[test]
-pub(crate) fn damage_directly_before_an_unfinished_write_is_refused() {
+pub(crate) fn corruption_just_before_an_incomplete_write_is_rejected() {
     let disk = FaultyDisk::new(1);
     let mut journal = create(&disk);
     for texts in ["a", "b", "cd"] {
@@ -123,11 +123,11 @@ pub(crate) fn damage_directly_before_an_unfinished_write_is_refused() {
         journal.sync().unwrap();
     }
     disk.kill();
-    damage(&disk, b'b');
-    damage(&disk, b'c');
-    damage(&disk, b'd');
+    corrupt_record(&disk, b'b');
+    corrupt_record(&disk, b'c');
+    corrupt_record(&disk, b'd');
     let before = everything(&disk);
-    assert!(open(&disk, 1).is_err_and(|error| error.is_damage()));
+    assert!(open(&disk, 1).is_err_and(|error| error.is_corruption()));
     assert!(before == everything(&disk));
 }
 
@@ -144,7 +144,7 @@ pub(crate) fn lost_last_sector_is_noticed_after_the_echo_of_a_seal() {
     assert_eq!(open(&disk, 1).unwrap().1.labels, [1; 4]);
     disk.kill();
     disk.overwrite("segment-000000000001", 8_192, &[0; 4_096]);
-    assert_eq!(open(&disk, 1).unwrap().1.damage_count, 1);
+    assert_eq!(open(&disk, 1).unwrap().1.corruption_count, 1);
 }
 
 const FIRST: &str = "segment-000000000001";
@@ -158,10 +158,10 @@ fn salvaged(disk: &FaultyDisk) -> Vec<u64> {
 
 #[test]
 pub(crate) fn unreadable_sector_costs_no_more_than_a_changed_one() {
-    let whole = journal_with(1..=11);
+    let intact = journal_with(1..=11);
     for name in [FIRST, SECOND] {
         for offset in (0..SMALL.segment_bytes).step_by(4_096) {
-            let (changed, unreadable) = (whole.fork(), whole.fork());
+            let (changed, unreadable) = (intact.fork(), intact.fork());
             changed.overwrite(name, offset, &[0xff; 4_096]);
             unreadable.fail_reads_at(name, offset);
             assert_eq!(salvaged(&unreadable), salvaged(&changed), "{name} at {offset}");
@@ -180,7 +180,7 @@ fn segment_with_an_unreadable_unused_sector_is_reported_and_closed() {
     disk.fail_reads_at(FIRST, 15_000);
     let (mut journal, lenient) = open(&disk, 0).unwrap();
     assert_eq!(lenient.labels, [1]);
-    assert_eq!(journal.reader().take_damaged(), [FIRST]);
+    assert_eq!(journal.reader().take_corrupt_segments(), [FIRST]);
     append(&mut journal, 2, b'b');
     assert_eq!(journal.trim(2).unwrap(), 1);
 }
@@ -198,7 +198,7 @@ pub(crate) fn journal_writes_over_unreadable_sectors() {
             append(&mut journal, label, b'x');
             journal.sync().unwrap();
         }
-        assert_eq!(journal.reader().take_damaged()[0], FIRST);
+        assert_eq!(journal.reader().take_corrupt_segments()[0], FIRST);
         disk.crash_keeping_nothing();
         assert!(open(&disk, 1).unwrap().1.labels.ends_with(&Vec::from_iter(2..=12)));
     }
@@ -245,8 +245,8 @@ pub(crate) fn groups_after_the_loss_of_the_active_segment_are_durable() {
         journal.sync().unwrap();
         disk.crash_keeping_nothing();
         let (_, lenient) = open(&disk, 1).unwrap();
-        assert_eq!((lenient.labels, lenient.damage_count), (vec![2], 1));
-        assert_eq!(journal.reader().take_damaged(), [FIRST]);
+        assert_eq!((lenient.labels, lenient.corruption_count), (vec![2], 1));
+        assert_eq!(journal.reader().take_corrupt_segments(), [FIRST]);
     }
 }
 
@@ -258,7 +258,7 @@ pub(crate) fn failed_read_reports_its_segment_once() {
         lose(&disk);
         for expected in [vec![FIRST], vec![]] {
             reader.read(1..=1, |_| Ok(())).unwrap_err();
-            assert_eq!(reader.take_damaged(), expected);
+            assert_eq!(reader.take_corrupt_segments(), expected);
         }
     }
 }

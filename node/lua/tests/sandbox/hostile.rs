@@ -36,12 +36,12 @@ fn budget_can_end_at_every_step() {
     let text =
         b"local f = coroutine.wrap(function() return redis.call('echo', cjson.encode({1})) end) \
                  return {pcall(loadstring('return ...'), f():gsub('1', '2'))}";
-    let whole = run(text, u64::MAX);
-    let needed: u64 = whole.split(' ').next().unwrap().parse().unwrap();
+    let complete = run(text, u64::MAX);
+    let needed: u64 = complete.split(' ').next().unwrap().parse().unwrap();
     for steps in 0..needed {
         assert_eq!(run(text, steps), format!("{steps} steps, OutOfSteps"));
     }
-    assert_eq!(run(text, needed), whole);
+    assert_eq!(run(text, needed), complete);
 }
 
 #[test]

@@ -88,13 +88,13 @@ fn budget_of_the_first_call_does_not_affect_the_image() {
     for kind in [Kind::Script, Kind::Library] {
         let fresh = || compile(kind, "local t = {('x'):rep(2000)}", "return #t[1]");
         let warm = fresh();
-        let whole = call(&warm, AMPLE, true);
-        let few_steps = (0..steps(&whole)).step_by(7).map(|steps| Budget { steps, ..AMPLE });
+        let complete = call(&warm, AMPLE, true);
+        let few_steps = (0..steps(&complete)).step_by(7).map(|steps| Budget { steps, ..AMPLE });
         let few_bytes = (0..20_000).step_by(8).map(|memory_bytes| Budget { memory_bytes, ..AMPLE });
         for budget in few_steps.chain(few_bytes) {
             let cold = fresh();
             assert_eq!(call(&cold, budget, true), call(&warm, budget, true), "{kind:?} {budget:?}");
-            assert_eq!(call(&cold, AMPLE, true), whole, "{kind:?} after {budget:?}");
+            assert_eq!(call(&cold, AMPLE, true), complete, "{kind:?} after {budget:?}");
         }
     }
 }

@@ -88,19 +88,19 @@ fn long_result_needs_less_than_four_times_its_size() {
 }
 
 #[test]
-fn each_budget_gives_the_whole_result_or_stops_the_script() {
+fn each_budget_yields_the_complete_result_or_aborts_the_script() {
     let text = "local t = {} for i = 1, 20 do t[i % 3 + 1] = redis.call('echo', cjson.encode({i})) end \
                 return {pcall(loadstring('return ...'), table.concat(t):rep(100):gsub('1', '2'))}";
     let reply = |result: &str| result.split_once(", ").unwrap().1.to_string();
-    let whole = reply(&run(text, usize::MAX));
-    assert_eq!(reply(&run(&format!("{COLLECT_ALWAYS}{text}"), usize::MAX)), whole);
+    let complete = reply(&run(text, usize::MAX));
+    assert_eq!(reply(&run(&format!("{COLLECT_ALWAYS}{text}"), usize::MAX)), complete);
 
     let budgets = Vec::from_iter((0..20_000).step_by(37));
     let results = Vec::from_iter(budgets.iter().map(|&bytes| run(text, bytes)));
     assert_eq!(reply(&results[0]), "OutOfMemory");
-    assert_eq!(reply(results.last().unwrap()), whole);
+    assert_eq!(reply(results.last().unwrap()), complete);
     for (&bytes, result) in budgets.iter().zip(&results).rev() {
-        assert!(reply(result) == whole || reply(result) == "OutOfMemory", "{result}");
+        assert!(reply(result) == complete || reply(result) == "OutOfMemory", "{result}");
         assert_eq!(&run(text, bytes), result, "the result depends on earlier budgets");
     }
 }

@@ -71,10 +71,10 @@ impl Replica {
     /// explains the failure. Otherwise the journal is corrupt, and peers that need any evicted slot
     /// get a snapshot from now on.
     pub fn fail_journal_read(&mut self, read: &JournalRead) -> bool {
-        let is_damaged = self.evicted.slots().contains(&read.slots.start);
-        if is_damaged {
+        let is_corrupt = self.evicted.slots().contains(&read.slots.start);
+        if is_corrupt {
             self.evicted = Evicted::none(self.acceptor.first_kept);
         }
-        is_damaged
+        is_corrupt
     }
 }

@@ -127,7 +127,7 @@ pub fn model_for(rule: Rule) -> Option<&'static Bounds> {
         | Rule::GrantBlocksOtherNodes
         | Rule::LeasedReadWaitsForOwnEntry => &ORDERED,
         Rule::GrantSurvivesRestart => &ORDERED_RESTART,
-        Rule::DriftIsSubtracted | Rule::WholeDriftIsSubtracted => &ORDERED_DRIFT,
+        Rule::DriftIsSubtracted | Rule::FullDriftIsSubtracted => &ORDERED_DRIFT,
         Rule::LeaseEndsWithBallot | Rule::ReleaseEndsBallot => &ORDERED_HANDOVER,
         Rule::OnlyVotersGrantLeases => &LEARNER,
         Rule::LeaseCountsFromSending | Rule::GrantNamesItsHeartbeat | Rule::SlowestGrantCounts => {

@@ -18,7 +18,7 @@ fn check(bytes: &str, expect: Result<Option<&[&str]>, ProtocolError>) {
 }
 
 #[test]
-fn whole_requests() {
+fn complete_requests_are_parsed() {
     check("*2\r\n$3\r\nGET\r\n$1\r\nk\r\n", Ok(Some(&["GET", "k"])));
     check("*2\r\n$3\r\nGET\r\n$0\r\n\r\n", Ok(Some(&["GET", ""])));
     check("PING\r\n", Ok(Some(&["PING"])));
@@ -113,10 +113,10 @@ fn command_may_have_millions_of_arguments() {
 #[test]
 fn any_cut_gives_the_same_requests() {
     let stream = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$5\r\nv\r\nvv\r\nPING \"a b\"\r\n*1\r\n$4\r\nPING\r\n\r\n*0\r\n";
-    let whole = outcome(stream, stream.len());
-    assert_eq!((whole.0.len(), &whole.1, whole.2), (5, &None, 0));
+    let unsplit = outcome(stream, stream.len());
+    assert_eq!((unsplit.0.len(), &unsplit.1, unsplit.2), (5, &None, 0));
     for piece in 1..stream.len() {
-        assert_eq!(outcome(stream, piece), whole, "in pieces of {piece}");
+        assert_eq!(outcome(stream, piece), unsplit, "in pieces of {piece}");
     }
 }
 

@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dismissed_link_with_a_long_backlog_ends_with_whole_frames() {
+    fn dismissed_upstream_with_long_backlog_closes_at_a_frame_boundary() {
         for sent_bytes in [0, 1, 1_004, 1_005, 1_007, 100_000] {
             let mut client = Client::default();
             client.connection.become_link(Default::default());

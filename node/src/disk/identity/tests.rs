@@ -116,7 +116,7 @@ fn interrupted_format_and_lost_disk_have_different_errors() {
 /// PITFALLS 58: truncates the file at every byte and flips every bit. A corrupt file must never be
 /// read as a different valid identity, and the node must not delete it.
 #[test]
-fn a_damaged_identity_is_refused_and_kept() {
+fn a_corrupt_identity_is_rejected_and_kept() {
     let (_dir, config) = fresh();
     format(&config).expect("format");
     let path = config.data_dir.join(IDENTITY);
@@ -155,7 +155,7 @@ fn another_nodes_data_is_refused() {
     assert!(error.contains("00112233445566778899aabbccddeeff") && error.contains("ffff"));
     let other = NodeConfig { id: 4, ..config.clone() };
     let error = load(&other).expect_err("another id");
-    assert_eq!(error.downcast_ref::<Damaged>().map(|it| it.reason), Some(Reason::Foreign));
+    assert_eq!(error.downcast_ref::<DataDirError>().map(|it| it.reason), Some(Reason::Foreign));
     let error = error.to_string();
     assert!(error.contains("belongs to node n3 of") && error.contains("for node n4 of"), "{error}");
     let invalid = NodeConfig { cluster_uuid: "demo".to_owned(), ..config };
@@ -234,7 +234,7 @@ fn start_counts_only_after_loading() {
 /// is also lost, the node would start with an empty one and forget its promises. The error must
 /// therefore not suggest restoring the file.
 #[test]
-fn damaged_starts_file_needs_a_new_node_and_no_old_copy() {
+fn corrupt_starts_file_advises_a_rebuild_and_not_a_restore() {
     let (_dir, config) = fresh();
     format(&config).expect("format");
     fs::write(config.data_dir.join(STARTS), [0; 2 * ENTRY_LEN as usize]).expect("write");

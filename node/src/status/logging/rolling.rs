@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn long_line_is_kept_whole_and_a_restart_continues_the_file() {
+    fn long_line_is_not_split_and_restart_appends_to_last_file() {
         let dir = tempfile::tempdir().unwrap();
         let long = "x".repeat(500);
         for _ in 0..2 {

@@ -31,7 +31,7 @@ pub(super) fn set(e: &Exposition, status: &NodeStatus) {
         (&table::DATA_LOST, status.has_lost_data.into()),
         (&table::LAST_COPY_SAVED, status.last_copy_file.is_some().into()),
         (&table::SNAPSHOT_INSTALL_BLOCKED, status.install_blocker.is_some().into()),
-        (&table::DAMAGED_FILES, scrub.damaged_count),
+        (&table::CORRUPT_FILES, scrub.corrupt_count),
         (&table::SCRUB_AGE, scrub.age_ms / 1_000),
         (&table::READ_ONLY, status.is_read_only.into()),
         (&table::STORE_BYTES, status.store_bytes),

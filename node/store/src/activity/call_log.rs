@@ -10,7 +10,7 @@ use crate::keyspace::{DATABASES, KeyList};
 use crate::resp::{Command, CommandBuf};
 
 /// Commands longer than this are kept only in [`shortened`] form.
-const WHOLE_BYTES_MAX: usize = 64 << 10;
+const UNSHORTENED_BYTES_MAX: usize = 64 << 10;
 /// Once a request's kept commands use this much memory, additional commands from scripts are
 /// dropped.
 const KEPT_BYTES_MAX: usize = 2 << 20;
@@ -203,7 +203,7 @@ impl CallLog {
             calls.has_dropped = true;
             return outcome;
         }
-        let is_shortened = label.has_secrets || command.encoded().len() > WHOLE_BYTES_MAX;
+        let is_shortened = label.has_secrets || command.encoded().len() > UNSHORTENED_BYTES_MAX;
         let words = match (label.has_secrets, is_shortened) {
             (true, _) => redacted(command),
             (false, true) => shortened(command),

@@ -93,8 +93,8 @@ impl BlockReader<'_> {
     fn accept<'c>(&self, encoded: &'c [u8]) -> Option<(&'static Spec, Command<'c>)> {
         let command = Command::decode(encoded);
         // These bytes have not been through a parser, so the last argument may be truncated.
-        let is_whole = command.words_after(command.len()).rest().encoded().is_empty();
-        let spec = check(command).ok().filter(|_| is_whole)?;
+        let is_complete = command.words_after(command.len()).rest().encoded().is_empty();
+        let spec = check(command).ok().filter(|_| is_complete)?;
         authorize(self.connection, spec, self.users).ok()?;
         check_rights(self.users, self.login, spec, command).ok()?;
         check_version(spec, self.store_version).ok()?;

@@ -43,7 +43,7 @@ fn field<'a>(mut args: Args<'_>, view: Access<View<'a>>) -> Outcome<Option<&'a [
 }
 
 /// Parses `key`, returns the hash and charges the steps for visiting all of its fields.
-fn whole<'a>(mut args: Args<'_>, view: Access<View<'a>>) -> Outcome<Unexpired<'a>> {
+fn all_fields<'a>(mut args: Args<'_>, view: Access<View<'a>>) -> Outcome<Unexpired<'a>> {
     let view = view.open()?;
     let hash = view.unexpired(view.collection(args.word()?, Kind::Hash)?)?;
     view.spend(hash.len())?;
@@ -77,7 +77,7 @@ fn hlen(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> 
 
 /// `HGETALL key`
 fn hgetall(args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
-    let hash = whole(args, view)?;
+    let hash = all_fields(args, view)?;
     reply.map(hash.len());
     for string in hash.iter().flatten() {
         reply.bulk(string);
@@ -87,7 +87,7 @@ fn hgetall(args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> O
 
 /// `HKEYS key`
 fn hkeys(args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
-    let hash = whole(args, view)?;
+    let hash = all_fields(args, view)?;
     reply.array(hash.len());
     for [name, _] in hash.iter() {
         reply.bulk(name);
@@ -97,7 +97,7 @@ fn hkeys(args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Out
 
 /// `HVALS key`
 fn hvals(args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
-    let hash = whole(args, view)?;
+    let hash = all_fields(args, view)?;
     reply.array(hash.len());
     for [_, value] in hash.iter() {
         reply.bulk(value);

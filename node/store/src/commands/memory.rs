@@ -39,7 +39,7 @@ fn stats(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Rep
     let (total_bytes, peak_bytes) = (stats.resident_bytes, stats.resident_peak_bytes);
     let (data_bytes, clients_bytes) = (stats.store.memory_bytes as u64, stats.clients_bytes as u64);
     let number = |number: u64| Reply::Integer(number as i64);
-    let ratio = |part: u64, whole: u64| Reply::Double(part as f64 / whole.max(1) as f64);
+    let ratio = |part: u64, total: u64| Reply::Double(part as f64 / total.max(1) as f64);
     Ok(Reply::map([
         ("peak.allocated", number(peak_bytes)),
         ("total.allocated", number(total_bytes)),

@@ -167,7 +167,7 @@ pub(super) fn execute(
             reply.with_room(room_bytes, |reply| execute_one(store, execution, *command, reply));
         let continues = outcome.is_ok() || rule!(TransactionContinuesAfterError, true);
         match write_error(outcome, reply) {
-            Err(Stop::Limit(limit)) if !rule!(LimitStopsWholeRequest, true) => {
+            Err(Stop::Limit(limit)) if !rule!(LimitAbortsEntireRequest, true) => {
                 reply.error(&store.refusal(limit))
             }
             outcome => outcome?,
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_carried_out_whole_with_its_errors() {
+    fn all_commands_run_even_if_some_fail() {
         let mut store = Store::new();
         run(&mut store, 10, 1, "SET k x");
         let reply =
@@ -354,9 +354,9 @@ mod tests {
         ];
         let commands = [words("SET a "), words("PING")];
         let argv = Transaction::write(&watches, &commands);
-        let whole = CommandBuf::of(&argv);
+        let encoded = CommandBuf::of(&argv);
         let transaction =
-            Transaction::read(whole.as_command()).expect("an encoded transaction can be decoded");
+            Transaction::read(encoded.as_command()).expect("an encoded transaction can be decoded");
         assert_eq!(transaction.watches[0], Watch { db: 0, key: &b"k"[..], slot: 7 });
         assert_eq!(transaction.commands[0], CommandBuf::of(["SET", "a", ""]).as_command());
         for cut in 0..argv.len() {

@@ -34,7 +34,7 @@ pub struct Part {
 pub enum Joined {
     Unfinished,
     /// The [encoded](Command::encoded) write. The caller must execute it now.
-    Whole(Vec<u8>),
+    Complete(Vec<u8>),
     /// An earlier part is missing, or there is not enough memory for the write.
     Lost,
 }
@@ -97,11 +97,11 @@ impl Store {
             return Joined::Unfinished;
         }
         // Unlike `concat`, this loop frees each piece as soon as it is copied.
-        let mut whole = Vec::with_capacity(write.next.offset);
+        let mut assembled = Vec::with_capacity(write.next.offset);
         for piece in write.pieces {
-            whole.extend_from_slice(&piece);
+            assembled.extend_from_slice(&piece);
         }
-        Joined::Whole(whole)
+        Joined::Complete(assembled)
     }
 
     /// Every node reserves memory for one maximum-length write. Additional concurrent writes must
@@ -187,8 +187,8 @@ mod tests {
             let mut store = Store::new();
             assert_eq!(add(&mut store, 1, 7, 0..cut), Joined::Unfinished);
             assert_eq!(add(&mut store, 2, 7, 0..4), Joined::Unfinished);
-            assert_eq!(add(&mut store, 1, 7, cut..9), Joined::Whole(b"abcdefghi".into()));
-            assert_eq!(add(&mut store, 2, 7, 4..9), Joined::Whole(b"abcdefghi".into()));
+            assert_eq!(add(&mut store, 1, 7, cut..9), Joined::Complete(b"abcdefghi".into()));
+            assert_eq!(add(&mut store, 2, 7, 4..9), Joined::Complete(b"abcdefghi".into()));
             assert_eq!(store.state_hash(), Store::new().state_hash());
         }
     }

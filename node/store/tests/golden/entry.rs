@@ -210,8 +210,8 @@ impl Node {
                 let encoded = [write.as_command().encoded()];
                 let part = Part::command(number(id), &encoded, number(start)..number(end));
                 match self.apply(number(node), part.as_command()) {
-                    Applied::Part(Joined::Whole(whole)) => {
-                        self.request(Command::decode(&whole), results)
+                    Applied::Part(Joined::Complete(assembled)) => {
+                        self.request(Command::decode(&assembled), results)
                     }
                     Applied::Part(Joined::Unfinished) => {
                         results.replies.push("unfinished".to_owned())

@@ -4,10 +4,10 @@
 #[expect(unsafe_code, reason = "a global allocator measures actual memory usage")]
 #[path = "../../../tests/fuzz_input/memory.rs"]
 mod allocator;
+mod atomic;
 mod heavy;
 mod memory;
 mod streams;
-mod whole;
 
 use store::activity::CallLog;
 use store::commands::{Cost, Transaction, Watch};
@@ -87,14 +87,14 @@ fn script(text: &str) -> CommandBuf {
 }
 
 fn transaction(commands: impl IntoIterator<Item = CommandBuf>) -> CommandBuf {
-    let mut whole = Transaction::head(&[] as &[Watch<&[u8]>]);
+    let mut atomic = Transaction::head(&[] as &[Watch<&[u8]>]);
     for command in commands {
-        whole.push(command.as_command().len().to_string().as_bytes());
+        atomic.push(command.as_command().len().to_string().as_bytes());
         for word in command.as_command().words() {
-            whole.push(word);
+            atomic.push(word);
         }
     }
-    whole
+    atomic
 }
 
 /// Repeats `pattern`, replacing `#` with each number from 1 to `count`.

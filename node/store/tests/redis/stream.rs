@@ -358,7 +358,7 @@ fn consumers_that_never_acknowledge_stop_at_the_reserve() {
 
 #[test]
 #[ignore = "slow"]
-fn refused_read_of_a_group_stops_its_whole_transaction() {
+fn rejected_xreadgroup_aborts_its_entire_transaction() {
     let store = &mut full_store();
     apply(store, 1, "XREADGROUP GROUP g c COUNT 1 STREAMS s >");
     let reply = apply(store, 1, "MULTI 0 4 XACK s g 1-0 7 XREADGROUP GROUP g c STREAMS s >");

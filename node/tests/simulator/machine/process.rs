@@ -128,7 +128,7 @@ impl Process {
         self.node.evict();
         let _ = self.leaving.transfer(&mut self.node, now);
         let journal_bytes = state.written_bytes.load(std::sync::atomic::Ordering::Relaxed);
-        if !self.appender.journal.reader().take_damaged().is_empty() {
+        if !self.appender.journal.reader().take_corrupt_segments().is_empty() {
             self.snapshots.renew(&self.node.replica);
         }
         let (stale, links) = (std::mem::take(&mut self.links.stale_peers), &self.links);
@@ -288,17 +288,17 @@ impl Process {
         if self.snapshots.is_renewing() {
             return false;
         }
-        let (reader, mut is_whole) = (self.appender.journal.reader(), true);
+        let (reader, mut is_intact) = (self.appender.journal.reader(), true);
         for (number, _) in reader.segments() {
-            is_whole &= reader.verify(number, &mut drop).is_ok();
+            is_intact &= reader.verify(number, &mut drop).is_ok();
         }
         for name in self.snapshots.needed_files() {
-            is_whole &= verify_checksums(snapshots, &name, &mut drop).is_ok();
+            is_intact &= verify_checksums(snapshots, &name, &mut drop).is_ok();
         }
-        if !is_whole {
+        if !is_intact {
             self.snapshots.renew(&self.node.replica);
         }
-        is_whole
+        is_intact
     }
 
     /// Returns true if a snapshot file task is pending.

@@ -275,7 +275,7 @@ fn commands_suggest_the_same_fix_for_a_shared_directory() {
 
 #[test]
 #[ignore = "needs root"]
-fn damaged_file_of_the_next_start_prevents_a_restart_until_check_repairs_it() {
+fn corrupt_startup_file_prevents_a_restart_until_check_repairs_it() {
     let Some(site) = Site::new("small", 1) else { return };
     let inventory = &site.open_inventory();
     site.ctl(inventory, &["up"]).expect(0);

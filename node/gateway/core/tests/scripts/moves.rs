@@ -31,7 +31,7 @@ fn pipeline_continues_behind_the_last_executed_command() {
 }
 
 #[test]
-fn only_whole_transactions_and_select_join_a_chunk() {
+fn only_complete_transactions_and_select_join_a_chunk() {
     for (further, count) in [
         ("SELECT 1; MULTI; INCR n; EXEC; GET n", 5),
         ("GET n; MULTI; INCR n", 1),

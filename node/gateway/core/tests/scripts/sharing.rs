@@ -289,7 +289,7 @@ fn only_its_own_client_collects_a_long_reply_of_a_broken_chunk() {
 }
 
 #[test]
-fn only_short_and_whole_pipelines_that_begin_with_a_write_are_shared() {
+fn only_short_complete_pipelines_that_start_with_a_write_are_shared() {
     let long = ["INCR n"; 33].join("; ");
     for (commands, at_old_node, at_new_node) in [
         ("INCR n; GET n", "chunk 3.2+5; INCR n", "chunk 3.2+5; INCR n"),

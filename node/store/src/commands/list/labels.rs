@@ -25,7 +25,7 @@ impl Label {
 
     pub(super) fn of(name: &[u8]) -> Label {
         match name.try_into() {
-            Ok(whole) => Label(u128::from(u64::from_be_bytes(whole)) * ONE),
+            Ok(integer) => Label(u128::from(u64::from_be_bytes(integer)) * ONE),
             Err(_) => Label(u128::from_be_bytes(name.try_into().unwrap_or_default())),
         }
     }

@@ -23,8 +23,8 @@ pub(in crate::commands) fn items(ziplist: &[u8]) -> Option<impl Iterator<Item = 
         found += 1;
     }
     let has_count = count == MANY || usize::from(count) == found;
-    let is_whole = has_count && length as usize == ziplist.len();
-    is_whole.then(|| std::iter::from_fn(move || take_item(&mut rest)))
+    let is_intact = has_count && length as usize == ziplist.len();
+    is_intact.then(|| std::iter::from_fn(move || take_item(&mut rest)))
 }
 
 fn take_item<'a>(rest: &mut &'a [u8]) -> Option<Cow<'a, [u8]>> {

@@ -3,7 +3,7 @@
 use super::block::ENTRIES_MAX;
 use super::groups::{group_of_key, subcommand_error};
 use super::id::Id;
-use super::layout::{Clock, Consumer, Counters, Group, Name, Section, Stream, damaged};
+use super::layout::{Clock, Consumer, Counters, Group, Name, Section, Stream, corrupt};
 use crate::commands::prelude::*;
 
 /// The default `COUNT` of `XINFO STREAM key FULL`.
@@ -172,7 +172,7 @@ impl Full<'_> {
         field(reply, "pel-count").count(ranks.len());
         field(reply, "pending").array(ranks.len().min(self.count));
         for id in self.stream.ids(ranks).take(self.count) {
-            let pending = self.stream.pending(group, id)?.ok_or_else(damaged)?;
+            let pending = self.stream.pending(group, id)?.ok_or_else(corrupt)?;
             reply.array(3 + usize::from(with_owners));
             id.write(reply);
             if with_owners {

@@ -205,10 +205,10 @@ impl Clock {
 }
 
 fn decode<T: BorshDeserialize>(value: &[u8]) -> Outcome<T> {
-    borsh::from_slice(value).map_err(|_| damaged())
+    borsh::from_slice(value).map_err(|_| corrupt())
 }
 
-pub(super) fn damaged() -> Stop {
+pub(super) fn corrupt() -> Stop {
     error("ERR the stream is damaged: delete its key")
 }
 
@@ -302,7 +302,7 @@ impl<'a> Stream<'a> {
     }
 
     pub(super) fn owner_name(self, pending: Pending) -> Outcome<&'a [u8]> {
-        let name = self.get(&Section::ConsumerNames.of(pending.owner))?.ok_or_else(damaged)?;
+        let name = self.get(&Section::ConsumerNames.of(pending.owner))?.ok_or_else(corrupt)?;
         self.execution.spend(name.len() / STEP_BYTES)?;
         Ok(name)
     }

@@ -12,7 +12,7 @@ use super::block::{Block, BlockBuf};
 use super::editor::{StreamEditor, edit_silently};
 use super::id::Id;
 use super::layout::{
-    Clock, Consumer, Group, Header, NEVER, Pending, Section, Stream, UNKNOWN, damaged,
+    Clock, Consumer, Group, Header, NEVER, Pending, Section, Stream, UNKNOWN, corrupt,
 };
 use crate::commands::prelude::*;
 use crate::commands::rdb::listpack::{Items, Listpack};
@@ -101,7 +101,7 @@ fn write_group(stream: Stream<'_>, group: Group, clock: Clock, out: &mut Writer<
     let ranks = stream.ranks(&group.pending());
     out.count(ranks.len());
     for id in stream.ids(ranks) {
-        let pending = stream.pending(group, id)?.ok_or_else(damaged)?;
+        let pending = stream.pending(group, id)?.ok_or_else(corrupt)?;
         out.bytes(&id.to_bytes())?;
         out.bytes(&clock.unix_ms(pending.delivered_ms).to_le_bytes())?;
         out.number(pending.delivery_count as u64);

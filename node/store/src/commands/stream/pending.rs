@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use super::editor::edit_silently;
 use super::groups::key_and_group;
 use super::id::Id;
-use super::layout::{Clock, Consumer, Group, Stream, damaged};
+use super::layout::{Clock, Consumer, Group, Stream, corrupt};
 use crate::commands::prelude::*;
 
 /// The arguments `[IDLE milliseconds] start end count [consumer]`.
@@ -105,7 +105,7 @@ fn write_list(
         if count == filter.count {
             break;
         }
-        let pending = stream.pending(group, id)?.ok_or_else(damaged)?;
+        let pending = stream.pending(group, id)?.ok_or_else(corrupt)?;
         let idle_ms = clock.idle_ms(pending.delivered_ms);
         if idle_ms >= filter.idle_ms_min {
             reply.array(4);

@@ -4,7 +4,7 @@ use super::block::Entry;
 use super::editor::{StreamEditor, edit_as_consumer};
 use super::groups::key_and_group;
 use super::id::Id;
-use super::layout::{Group, Pending, Stream, damaged};
+use super::layout::{Group, Pending, Stream, corrupt};
 use crate::commands::prelude::*;
 
 /// `CLAIM` stops after skipping this many deleted pending entries. The next call resumes after
@@ -260,7 +260,7 @@ fn idle_ids(
         }
     }
     for id in deleted {
-        let pending = editor.view().pending(group, id)?.ok_or_else(damaged)?;
+        let pending = editor.view().pending(group, id)?.ok_or_else(corrupt)?;
         editor.remove(&group.delivered_at(pending.delivered_ms).and_id(id))?;
     }
     Ok(idle)
@@ -273,8 +273,8 @@ fn claim(
     id: Id,
     reply: &mut ReplyWriter,
 ) -> Outcome {
-    let old = editor.view().pending(group, id)?.ok_or_else(damaged)?;
-    let entry = editor.view().entry(id)?.ok_or_else(damaged)?;
+    let old = editor.view().pending(group, id)?.ok_or_else(corrupt)?;
+    let entry = editor.view().entry(id)?.ok_or_else(corrupt)?;
     write_delivery(editor, request, entry, Some(old), reply)?;
     let pending = Pending {
         owner: editor.activate_consumer(group, request.consumer)?,
@@ -339,7 +339,7 @@ fn deliver_again(
     for id in ids {
         editor.view().write_entry(id, reply)?;
         if editor.view().has_entry(id)? {
-            let mut pending = editor.view().pending(group, id)?.ok_or_else(damaged)?;
+            let mut pending = editor.view().pending(group, id)?.ok_or_else(corrupt)?;
             pending.delivered_ms = editor.clock.now_ms;
             pending.delivery_count = pending.delivery_count.wrapping_add(1);
             editor.set_pending(group, id, pending)?;

@@ -8,7 +8,7 @@
 use super::block::{Block, ENTRIES_MAX};
 use super::editor::StreamEditor;
 use super::id::Id;
-use super::layout::{BLOCK_STEPS, Header, Section, damaged};
+use super::layout::{BLOCK_STEPS, Header, Section, corrupt};
 use super::references::{Groups, Policy};
 use crate::commands::prelude::*;
 
@@ -147,7 +147,7 @@ impl Trim {
             if surplus == len {
                 editor.remove_block(base)?;
             } else {
-                let first_kept = block.entries().nth(surplus).ok_or_else(damaged)?.id;
+                let first_kept = block.entries().nth(surplus).ok_or_else(corrupt)?.id;
                 editor.set_block(&block.filtered(|id| id >= first_kept))?;
             }
             groups.remove_pending(editor, &ids)?;

@@ -1,6 +1,6 @@
 //! Queries that the node uses to handle a blocked `XREAD` or `XREADGROUP`.
 
-use super::layout::{Stream, damaged};
+use super::layout::{Stream, corrupt};
 use super::reading::{StreamRead, history_start, read_start};
 use crate::commands::prelude::*;
 use crate::resp::{Command, CommandBuf};
@@ -43,7 +43,7 @@ pub(in crate::commands) fn supply(
     if count == 0
         && let Some(id) = stream.ids(stream.ranks_delivered_until(group, i64::MAX)).next()
     {
-        let oldest = stream.pending(group, id)?.ok_or_else(damaged)?;
+        let oldest = stream.pending(group, id)?.ok_or_else(corrupt)?;
         return Ok(Supply::At(
             idle_ms_min.unsigned_abs().saturating_add_signed(oldest.delivered_ms),
         ));

@@ -27,7 +27,7 @@ pub(crate) struct Compaction {
 struct Restored {
     /// The index of the first such change. It identifies the key in the set of restored elements.
     first: usize,
-    is_whole: bool,
+    is_entire_record: bool,
 }
 
 impl Keyspace {
@@ -76,24 +76,25 @@ fn find_needed(changes: &[(u8, Place, Change)]) -> Vec<bool> {
     let mut has_lost_event = false;
     let mut answers = Vec::new();
     for (index, (db, _, change)) in changes.iter().enumerate() {
-        let nothing = Restored { first: index, is_whole: false };
+        let nothing = Restored { first: index, is_entire_record: false };
         let name = (*db, change.key().unwrap_or_default());
         match change {
             Change::Inserted(_) | Change::Replaced(_) => {
                 let restored = keys.entry(name).or_insert(nothing);
-                answers.push(!restored.is_whole);
-                restored.is_whole = true;
+                answers.push(!restored.is_entire_record);
+                restored.is_entire_record = true;
             }
             Change::Elements { old_elements, .. } if old_elements.len() <= ELEMENTS_MAX => {
                 let restored = keys.entry(name).or_insert(nothing);
                 for old_element in old_elements {
                     answers.push(
-                        !restored.is_whole && elements.insert((restored.first, old_element.name())),
+                        !restored.is_entire_record
+                            && elements.insert((restored.first, old_element.name())),
                     );
                 }
             }
             Change::Elements { .. } | Change::Expires { .. } | Change::Written { .. } => {
-                answers.push(!keys.get(&name).is_some_and(|restored| restored.is_whole));
+                answers.push(!keys.get(&name).is_some_and(|restored| restored.is_entire_record));
             }
             // After these changes, a key name refers to a different record.
             Change::Renamed { from, .. } => {

@@ -40,7 +40,7 @@ fn a_snapshot_is_the_moment_it_began() {
 }
 
 #[test]
-fn a_damaged_snapshot_is_refused() {
+fn corrupt_snapshot_is_rejected() {
     let mut store = Store::new();
     apply(&mut store, 1, &["SET", "a", "1"]);
     apply(&mut store, 1, &["SET", "b", "2", "EX", "10"]);
@@ -49,9 +49,9 @@ fn a_damaged_snapshot_is_refused() {
     let bytes: Vec<u8> = chunks.concat();
     assert!(load(&head, std::slice::from_ref(&bytes)).is_ok());
     for index in 0..bytes.len() {
-        let mut damaged = bytes.clone();
-        damaged[index] ^= 1;
-        assert!(load(&head, &[damaged]).is_err(), "byte {index}");
+        let mut corrupt = bytes.clone();
+        corrupt[index] ^= 1;
+        assert!(load(&head, &[corrupt]).is_err(), "byte {index}");
         assert!(load(&head, &[bytes[..index].to_vec()]).is_err(), "truncated at {index}");
     }
 }

@@ -126,7 +126,7 @@ impl Fleet {
     fn begin(&mut self, fault: Fault) -> (Vec<Fault>, Active, Vec<Evidence>) {
         match fault {
             Fault::Transfer => (vec![fault], Active::Over, self.transfer()),
-            Fault::DamagedDisk => (vec![fault], Active::Over, self.damage_journal()),
+            Fault::DamagedDisk => (vec![fault], Active::Over, self.corrupt_journal()),
             Fault::Grow | Fault::Shrink | Fault::RemoveLeader | Fault::Replace => {
                 let (done, evidence) = self.change_members(fault);
                 (done, Active::Over, evidence)
@@ -207,7 +207,7 @@ impl Fleet {
 
     /// Kills a voter, corrupts a byte of its oldest segment, and restarts it. It must repair the
     /// file.
-    fn damage_journal(&mut self) -> Vec<Evidence> {
+    fn corrupt_journal(&mut self) -> Vec<Evidence> {
         let (leader, others) = self.leader_and_voters();
         let node = if self.rng.random_bool(0.5) { leader } else { others[0] };
         // Wait for a marker first: without one, the node would correctly require an operator.

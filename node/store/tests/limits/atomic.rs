@@ -135,7 +135,7 @@ fn any_limits(random: &mut SmallRng, data_bytes: u64, cost: Cost) -> Limits {
 
 #[test]
 #[ignore = "slow"]
-fn request_under_tiny_limits_has_its_whole_effect_or_none() {
+fn request_under_tiny_limits_is_all_or_nothing() {
     let first: u64 = std::env::var("PROPTEST_RNG_SEED").map_or(0, |it| it.parse().unwrap());
     let state = |node: &Node| {
         (node.store.state_hash(), node.store.memory_bytes(), node.store.next_deadline_ms())
@@ -144,8 +144,8 @@ fn request_under_tiny_limits_has_its_whole_effect_or_none() {
     for seed in first..first + 250 {
         let random = &mut SmallRng::seed_from_u64(seed);
         let (request, mut unlimited) = (any_request(random), before.clone());
-        let whole = unlimited.apply(&request, 1 << 20);
-        let limits = any_limits(random, before.store.memory_bytes() as u64, whole.cost);
+        let reference = unlimited.apply(&request, 1 << 20);
+        let limits = any_limits(random, before.store.memory_bytes() as u64, reference.cost);
 
         // The other node keeps no reply, and its trees have different shapes.
         let (mut own, mut other) = (before.clone(), before.reloaded());
@@ -157,7 +157,7 @@ fn request_under_tiny_limits_has_its_whole_effect_or_none() {
             (at_other.cost, at_other.refusal),
             "seed {seed}"
         );
-        assert!(applied.refusal.is_some() || applied.reply == whole.reply, "seed {seed}");
+        assert!(applied.refusal.is_some() || applied.reply == reference.reply, "seed {seed}");
         let expected = if applied.refusal.is_some() { &before } else { &unlimited };
         for node in [&own, &other, &other.reloaded()] {
             assert_eq!(state(node), state(expected), "seed {seed}, {:?}", applied.refusal);

@@ -59,7 +59,9 @@ pub(super) fn list(data_dir: &Path) -> BTreeMap<Kind, PathBuf> {
             "admin.sock" => Kind::AdminSocket,
             // These names exist only while the node is writing the file.
             "journal/filling-" | "snapshots/snapshot-.part" => continue,
-            _ => panic!("the file `{name}` is new: give it a kind, and a row in damage/table.rs"),
+            _ => {
+                panic!("the file `{name}` is new: give it a kind, and a row in corruption/table.rs")
+            }
         };
         found.entry(kind).or_insert(path);
     }

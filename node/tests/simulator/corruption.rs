@@ -24,7 +24,7 @@ const OWNER_OFFSET: usize = 60;
 const SECTOR_BYTES: u64 = 4096;
 
 #[derive(Clone, Debug)]
-pub(super) struct Damage {
+pub(super) struct Corruption {
     pub(super) file: String,
     pub(super) offset: u64,
     pub(super) harm: Harm,
@@ -48,7 +48,7 @@ enum Forecast {
     Starts,
 }
 
-impl Damage {
+impl Corruption {
     fn is_in_journal(&self) -> bool {
         self.file.starts_with("segment-")
     }
@@ -77,7 +77,7 @@ impl Damage {
 
     pub(super) fn apply(&self, machine: &Machine) {
         let disk = if self.is_in_journal() { &machine.journal } else { &machine.snapshots };
-        let Damage { file, offset, harm } = self;
+        let Corruption { file, offset, harm } = self;
         match harm {
             Harm::FlippedBit => disk.flip(file, *offset, 1 << (offset % 8)),
             Harm::Zeroed => {
@@ -107,16 +107,16 @@ fn owner_of_segment(bytes: &[u8]) -> Option<Owner> {
 
 impl Simulation {
     /// Corrupts files on `victim`. One time in three, it also corrupts files on most other nodes.
-    pub(super) fn damage_disks(&mut self, victim: NodeId) {
+    pub(super) fn corrupt_disks(&mut self, victim: NodeId) {
         let hits_more = self.chance.one_in(3);
         for node in self.ids() {
             if node == victim || hits_more && !self.chance.one_in(3) {
-                self.damage_disk(node);
+                self.corrupt_disk(node);
             }
         }
     }
 
-    fn damage_disk(&mut self, node: NodeId) {
+    fn corrupt_disk(&mut self, node: NodeId) {
         let machine = &self.machines[&node];
         if machine.process.is_none() || machine.doomed || machine.sync_fails {
             return;
@@ -128,7 +128,7 @@ impl Simulation {
             }
         }
         for _ in 0..*self.chance.pick(&[1, 1, 2, 4]) {
-            self.damage_file(node);
+            self.corrupt_file(node);
         }
         if let Some(nonce) = self.machines[&node].nonce() {
             let delay_us = self.chance.below(1_000 * MS);
@@ -136,20 +136,20 @@ impl Simulation {
         }
     }
 
-    fn damage_file(&mut self, node: NodeId) {
+    fn corrupt_file(&mut self, node: NodeId) {
         let copy = self.machines[&node].after_power_cut();
-        let Some(damage) = self.draw_damage(node, &copy) else { return };
+        let Some(corruption) = self.draw_corruption(node, &copy) else { return };
         // The only evidence that the newest segment exists is a control record in the previous one.
         // If earlier corruption hit that record, removing the segment amounts to losing the newest
         // records, which only peers can detect (`fencing.rs`).
-        let is_newest = files(&copy.journal).last() == Some(&damage.file);
-        if damage.harm == Harm::Removed && is_newest && self.damaged.contains(&node) {
+        let is_newest = files(&copy.journal).last() == Some(&corruption.file);
+        if corruption.harm == Harm::Removed && is_newest && self.corrupted.contains(&node) {
             return;
         }
-        damage.apply(&copy);
-        if !damage.looks_unfinished(&copy.journal) && self.can_bear(node, copy) {
-            self.trace(|| format!("{node}: {damage:?}"));
-            self.inflict(node, &damage);
+        corruption.apply(&copy);
+        if !corruption.looks_unfinished(&copy.journal) && self.can_bear(node, copy) {
+            self.trace(|| format!("{node}: {corruption:?}"));
+            self.inflict(node, &corruption);
         }
     }
 
@@ -203,7 +203,7 @@ impl Simulation {
                 Rare::ForeignSnapshot
             });
             put(&self.machines[&node]);
-            self.damaged.insert(node);
+            self.corrupted.insert(node);
         }
     }
 
@@ -217,19 +217,19 @@ impl Simulation {
         disk
     }
 
-    pub(super) fn inflict(&mut self, node: NodeId, damage: &Damage) {
-        damage.apply(&self.machines[&node]);
-        self.coverage.add(Rare::SectorUnreadable, u64::from(damage.harm == Harm::Unreadable));
-        self.damaged.insert(node);
+    pub(super) fn inflict(&mut self, node: NodeId, corruption: &Corruption) {
+        corruption.apply(&self.machines[&node]);
+        self.coverage.add(Rare::SectorUnreadable, u64::from(corruption.harm == Harm::Unreadable));
+        self.corrupted.insert(node);
         let configuration = self.checker.configuration();
-        let count = configuration.voters().filter(|id| self.damaged.contains(id)).count();
+        let count = configuration.voters().filter(|id| self.corrupted.contains(id)).count();
         let is_majority = count > 1 && count >= configuration.quorum_size();
-        self.coverage.add(Rare::MajorityDamaged, u64::from(is_majority));
+        self.coverage.add(Rare::MajorityCorrupt, u64::from(is_majority));
     }
 
     /// Picks a corruption that hits one of the fsynced bytes in `copy`, in a file that the node
     /// still has.
-    pub(super) fn draw_damage(&mut self, node: NodeId, copy: &Machine) -> Option<Damage> {
+    pub(super) fn draw_corruption(&mut self, node: NodeId, copy: &Machine) -> Option<Corruption> {
         let own = &self.machines[&node];
         let (disk, own) = match self.chance.one_in(3) {
             true => (&copy.snapshots, &own.snapshots),
@@ -256,7 +256,7 @@ impl Simulation {
             Harm::Removed,
             Harm::Unreadable,
         ];
-        Some(Damage {
+        Some(Corruption {
             file,
             offset: *self.chance.pick(&used) as u64,
             harm: *self.chance.pick(&harms),
@@ -276,14 +276,15 @@ impl Simulation {
     }
 
     fn other_knows(&self, node: NodeId, below: Slot) -> bool {
-        self.whole_members().any(|(id, it)| id != node && it.node.replica.first_unchosen() >= below)
+        self.intact_members()
+            .any(|(id, it)| id != node && it.node.replica.first_unchosen() >= below)
     }
 
     fn members_up(&self) -> impl Iterator<Item = (NodeId, &Process)> {
         self.up().filter(|(id, _)| self.checker.configuration().contains(*id))
     }
 
-    fn whole_members(&self) -> impl Iterator<Item = (NodeId, &Process)> {
+    fn intact_members(&self) -> impl Iterator<Item = (NodeId, &Process)> {
         self.members_up().filter(|(_, process)| !process.node.replica.lacks_trimmed())
     }
 
@@ -294,7 +295,7 @@ impl Simulation {
         self.coverage.count(if lacks {
             Rare::StartedWithLostSlots
         } else {
-            Rare::StartedWithDamage
+            Rare::StartedWithCorruption
         });
         if !self.calm && self.chance.one_in(2) {
             self.coverage.count(Rare::RepairInterrupted);
@@ -307,9 +308,9 @@ impl Simulation {
     pub(super) fn scrub(&mut self, node: NodeId) -> bool {
         let machine = self.machines.get_mut(&node).expect("the machine exists");
         let Some(process) = &mut machine.process else { return true };
-        let is_whole = process.scrub(&machine.snapshots);
-        self.coverage.add(Rare::ScrubFoundDamage, u64::from(!is_whole));
-        is_whole
+        let is_intact = process.scrub(&machine.snapshots);
+        self.coverage.add(Rare::ScrubFoundCorruption, u64::from(!is_intact));
+        is_intact
     }
 
     /// Waits until the nodes have fetched their lost slots. Returns false if they legitimately
@@ -324,10 +325,10 @@ impl Simulation {
         let Some(first_lost) = lacking(self) else { return true };
         let configuration = self.checker.configuration();
         let voter_count =
-            self.whole_members().filter(|(id, _)| configuration.is_voter(*id)).count();
+            self.intact_members().filter(|(id, _)| configuration.is_voter(*id)).count();
         let is_known =
-            self.whole_members().any(|(_, it)| it.node.replica.first_unchosen() > first_lost);
-        let has_cause = !self.damaged.is_empty() || !self.spoiled_files.is_empty();
+            self.intact_members().any(|(_, it)| it.node.replica.first_unchosen() > first_lost);
+        let has_cause = !self.corrupted.is_empty() || !self.spoiled_files.is_empty();
         if !has_cause || is_known || voter_count >= configuration.quorum_size() {
             self.fail_with_stand("a node did not recover its lost slots");
         }
@@ -338,7 +339,7 @@ impl Simulation {
     /// Scrubs the members with corruption until all their files are intact.
     pub(super) fn expect_repairs(&mut self) {
         let end_us = self.time_us + CALM_US_MAX;
-        for node in self.damaged.clone() {
+        for node in self.corrupted.clone() {
             while !self.is_broken()
                 && self.checker.configuration().contains(node)
                 && !self.scrub(node)

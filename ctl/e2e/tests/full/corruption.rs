@@ -1,8 +1,8 @@
 //! Tests that a node never votes or serves requests using a file that is corrupt or belongs to
 //! another node.
 //!
-//! This file covers individual cases. `damage/table.rs` covers every combination of file and kind
-//! of corruption.
+//! This file covers individual cases. `corruption/table.rs` covers every combination of file and
+//! kind of corruption.
 
 mod btrfs;
 mod cell;

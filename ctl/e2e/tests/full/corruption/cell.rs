@@ -78,7 +78,7 @@ impl Cell {
         match self.state {
             State::Running => {
                 experiment.pause().await;
-                experiment.damage(self, foreign);
+                experiment.corrupt_file(self, foreign);
                 experiment.cluster.node(1).resume();
             }
             State::Stopped => {
@@ -87,7 +87,7 @@ impl Cell {
                     stop_node(&mut experiment.cluster, 1).await;
                 }
                 experiment.cluster.node(1).kill();
-                experiment.damage(self, foreign);
+                experiment.corrupt_file(self, foreign);
                 if let Err(refusal) = experiment.restart().await {
                     experiment.restart().await.expect_err("the second start must fail too");
                     experiment.rebuild().await;
@@ -203,7 +203,7 @@ impl Experiment {
         .await;
     }
 
-    fn damage(&self, Cell { state, kind, harm }: Cell, foreign: &Contents) {
+    fn corrupt_file(&self, Cell { state, kind, harm }: Cell, foreign: &Contents) {
         let path = file_of(&self.cluster, 1, kind);
         match harm {
             Harm::Changed => flip_bit(&path, middle_of(&path)),

@@ -195,14 +195,14 @@ fn show_row(title: &str, words: [String; HARMS.len()]) {
 /// Running every fifth cell covers each kind of corruption and each non-empty file.
 #[test]
 #[ignore = "needs root"]
-fn sample_of_damages_is_harmless_repaired_or_refused() {
+fn sampled_corruptions_have_the_expected_outcome() {
     check_cells(5);
 }
 
 mod long_runs {
     #[test]
     #[ignore = "long run"]
-    fn each_damage_to_each_file_is_harmless_repaired_or_refused() {
+    fn every_corruption_of_every_file_has_the_expected_outcome() {
         super::check_cells(1);
     }
 }
