@@ -227,11 +227,11 @@ impl<'a> Section<'a> {
             self.findings.add(Problem::error(&item.span, message));
             return None;
         }
-        let refuse = |why: String| {
+        let reject = |why: String| {
             let problem = Problem::error(&item.span, format!("{name} cannot be {text:?}"));
             self.findings.add(problem.hint(why));
         };
-        parse(text).map_err(refuse).ok()
+        parse(text).map_err(reject).ok()
     }
 
     fn wrong_type<T>(&self, name: &str, item: &Spanned, expected: &str) -> Option<T> {

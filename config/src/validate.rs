@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_network_is_refused_with_the_reason() {
+    fn an_invalid_network_is_rejected_with_the_reason() {
         for (text, reason) in [
             ("office", "not an IP address"),
             ("10.0.0/8", "not an IP address"),

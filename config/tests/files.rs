@@ -206,7 +206,7 @@ fn all_that_is_wrong_with_a_node_file_is_said_at_once() {
 }
 
 #[test]
-fn insecure_and_invalid_node_settings_are_refused() {
+fn insecure_and_invalid_node_settings_are_rejected() {
     let text = NODE
         .replace("127.0.0.1:6379", "0.0.0.0:6379")
         .replace("127.0.0.1:7380", "10.0.0.1:7380")

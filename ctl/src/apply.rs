@@ -274,7 +274,7 @@ impl<'a, C: Change> Driver<'a, C> {
             Error::merge(unasked.clone())?;
         }
         if let Some(member) = fleet.service() {
-            execute::refuse_hopeless_start(member, &facts[&member.host.id], &plan.hosts[0]).await?;
+            execute::ensure_can_start(member, &facts[&member.host.id], &plan.hosts[0]).await?;
         }
         Ok(Planned { group, plan, facts, unasked, is_postponed: false })
     }
@@ -291,8 +291,8 @@ impl<'a, C: Change> Driver<'a, C> {
         for (mut planned, consent) in answers {
             match consent {
                 Consent::Given => {}
-                Consent::Refused(refusal) => {
-                    applied.fail(planned.group, refusal)?;
+                Consent::Declined(error) => {
+                    applied.fail(planned.group, error)?;
                     // Keep a declined plan only if it can still reload the running process.
                     if !planned.plan.may_reload_despite_risks() {
                         continue;

@@ -8,13 +8,13 @@ pub mod login;
 mod selection;
 
 pub use connection::{
-    connect, connect_all, connect_selected, connect_to_change, except_on, of_selected, parallel,
-    refuse_skipped, skipped_json,
+    connect, connect_all, connect_selected, connect_to_change, ensure_none_skipped, except_on,
+    of_selected, parallel, skipped_json,
 };
 pub use inventory::{
     is_run_dir, load_inventory, load_inventory_quietly, show_insecure, ssh_address,
 };
-pub use selection::{refuse_selection, select, select_all, select_by_kind, select_or_nodes};
+pub use selection::{ensure_no_selection, select, select_all, select_by_kind, select_or_nodes};
 
 use crate::error::{Result, internal};
 

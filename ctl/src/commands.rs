@@ -149,7 +149,7 @@ impl Verb {
     #[rustfmt::skip]
     pub fn job(self, context: &Context) -> Job<'_> {
         use CtrlC::{AfterStep, AtOnce, ByItself};
-        use DryRun::{Accepted, Refused};
+        use DryRun::{Accepted, Unsupported};
         match self {
             Verb::SetUp(verb) => match verb {
                 SetUp::Init(args) =>      Job::new(Accepted, AtOnce, init::run(args, context)),
@@ -161,25 +161,25 @@ impl Verb {
             Verb::Watch(verb) => match verb {
                 Watch::Status(args) =>    Job::new(Accepted, ByItself, status::run(args, context)),
                 Watch::Logs(args) =>      Job::new(Accepted, ByItself, logs::run(args, context)),
-                Watch::Call(args) =>      Job::new(Refused, AtOnce, call::run(args, context)),
-                Watch::Bench(args) =>     Job::new(Refused, AfterStep, bench::run(args, context)),
-                Watch::Monitor(args) =>   Job::new(Refused, AtOnce, monitor::run(args, context)),
+                Watch::Call(args) =>      Job::new(Unsupported, AtOnce, call::run(args, context)),
+                Watch::Bench(args) =>     Job::new(Unsupported, AfterStep, bench::run(args, context)),
+                Watch::Monitor(args) =>   Job::new(Unsupported, AtOnce, monitor::run(args, context)),
             },
             Verb::Run(verb) => match verb {
-                Run::Here(args) =>        Job::new(Refused, ByItself, run::run(args, context)),
-                Run::Gateway(args) =>     Job::new(Refused, ByItself, gateway::run(args, context)),
+                Run::Here(args) =>        Job::new(Unsupported, ByItself, run::run(args, context)),
+                Run::Gateway(args) =>     Job::new(Unsupported, ByItself, gateway::run(args, context)),
                 Run::Start(args) =>       Job::new(Accepted, AfterStep, start::run(start::Action::Start, args, context)),
                 Run::Stop(args) =>        Job::new(Accepted, AfterStep, stop::run(args, context)),
                 Run::Restart(args) =>     Job::new(Accepted, AfterStep, start::restart(args, context)),
                 Run::Rollback(args) =>    Job::new(Accepted, AfterStep, start::run(start::Action::RollBack, args, context)),
-                Run::Exec(args) =>        Job::new(Refused, AtOnce, exec::run(args, context)),
+                Run::Exec(args) =>        Job::new(Unsupported, AtOnce, exec::run(args, context)),
                 Run::Destroy(args) =>     Job::new(Accepted, AfterStep, destroy::run(args, context)),
             },
             Verb::Change(verb) => match verb {
                 Change::Member(args) =>   Job::new(Accepted, AfterStep, member::run(args, context)),
             },
             Verb::Save(verb) => match verb {
-                Save::Backup(args) =>     Job::new(Refused, AtOnce, backup::run(args, context)),
+                Save::Backup(args) =>     Job::new(Unsupported, AtOnce, backup::run(args, context)),
                 Save::Restore(args) =>    Job::new(Accepted, AfterStep, restore::run(args, context)),
                 Save::Recover(args) =>    Job::new(Accepted, AfterStep, recover::run(args, context)),
                 Save::Skip(args) =>       Job::new(Accepted, AfterStep, skip::run(args, context)),
@@ -189,7 +189,7 @@ impl Verb {
             },
             Verb::Completions(args) =>    Job::new(Accepted, AtOnce, completions::run(args, context)),
             Verb::Man =>                  Job::new(Accepted, AtOnce, man::run(context)),
-            Verb::Loopback(action) =>     Job::new(Refused, ByItself, loopback::run(action, context)),
+            Verb::Loopback(action) =>     Job::new(Unsupported, ByItself, loopback::run(action, context)),
         }
     }
 }

@@ -30,7 +30,7 @@ pub enum DryRun {
     /// The command honors the option, or never changes anything.
     Accepted,
     /// The command would ignore the option and make changes, so it refuses to run.
-    Refused,
+    Unsupported,
 }
 
 /// How a command stops on Ctrl-C or when `--timeout` expires.
@@ -88,7 +88,7 @@ pub fn execute(name: &str, global: Global, job: impl FnOnce(&Context) -> Job<'_>
 async fn supervise(job: Job<'_>, name: &str, context: &Context) -> Result<ExitCode, Error> {
     let Context { global, ui, interrupt, .. } = context;
     let Job { dry_run, ctrl_c, mut work } = job;
-    if global.dry_run && dry_run == DryRun::Refused {
+    if global.dry_run && dry_run == DryRun::Unsupported {
         return Err(Error::usage(format!("`{name}` does not support --dry-run"))
             .hint("nothing was done; run the command without --dry-run"));
     }

@@ -45,7 +45,7 @@ pub enum LoginFailure {
     /// The host key differs from the recorded one.
     ChangedKey,
     /// The host accepts none of the operator's keys.
-    Refused,
+    Rejected,
     /// sshd accepted the connection, so the host is up, but the login timed out.
     Slow,
     /// ssh could not connect to the host.

@@ -25,10 +25,10 @@ use crate::reach::lock::{self, Holder};
 
 /// Fails if the plan starts a service that cannot work: its ports are taken or its alert
 /// configuration is invalid. These checks need more than the host's facts.
-pub async fn refuse_hopeless_start(member: &Member, facts: &Facts, plan: &HostPlan) -> Result<()> {
+pub async fn ensure_can_start(member: &Member, facts: &Facts, plan: &HostPlan) -> Result<()> {
     let starts = plan.steps.contains(&Step::Start);
     if starts && facts.process.is_none() {
-        preflight::refuse_taken_ports(member).await?;
+        preflight::ensure_ports_available(member).await?;
     }
     // A rollback restores the previous settings, so the inventory's settings do not apply.
     if (starts || plan.restarts()) && !plan.goes_back() {

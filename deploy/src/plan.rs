@@ -355,14 +355,18 @@ impl Plan {
     }
 
     /// Fails if the plan installs anything on a host that has a problem with its directories.
-    pub fn refuse_troubles(&self, inventory: &Inventory, facts: &AllFacts) -> Result<()> {
-        let refusal = |plan: &HostPlan| {
+    pub fn ensure_no_directory_problems(
+        &self,
+        inventory: &Inventory,
+        facts: &AllFacts,
+    ) -> Result<()> {
+        let rejection = |plan: &HostPlan| {
             let trouble = facts.get(&plan.id)?.troubles.first()?;
-            Some(diagnosis::of(plan.host(inventory)?, trouble).refusal())
+            Some(diagnosis::of(plan.host(inventory)?, trouble).into_error())
         };
         let installing_hosts =
             self.hosts.iter().filter(|host| host.steps.iter().any(Step::installs));
-        Error::merge(installing_hosts.filter_map(refusal).collect())
+        Error::merge(installing_hosts.filter_map(rejection).collect())
     }
 
     pub fn is_empty(&self) -> bool {

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 use crate::risks::risks_of_up;
-use crate::world::{UUID, World, configure, refused, text};
+use crate::world::{UUID, World, assert_plan_rejected, configure, text};
 use certificate::Chain;
 use deploy::artifacts::backup_file::BackupFile;
 use deploy::artifacts::certificates::{Authority, Pair, Trust, hide_private_keys, installed};
@@ -180,7 +180,11 @@ fn operator_without_the_key_of_the_ca_can_do_all_but_make_certificates() {
     site.world.inventory.security.scrape_from = vec!["10.0.9.0/24".to_owned()];
     assert_eq!(reloaded(&site.up("bob")), [1, 2, 3]);
     site.install(2, None);
-    refused(&site.world, &["n2", "ca.key does not exist"], "get the key from the operator");
+    assert_plan_rejected(
+        &site.world,
+        &["n2", "ca.key does not exist"],
+        "get the key from the operator",
+    );
 }
 
 #[test]
@@ -191,7 +195,7 @@ fn no_second_ca_is_created_while_a_host_has_a_certificate() {
     site.install(1, None);
     site.install(2, None);
     assert!(!needs_first_authority(&site.world.inventory, &site.world.facts));
-    refused(&site.world, &["ca.pem does not exist"], "git pull");
+    assert_plan_rejected(&site.world, &["ca.pem does not exist"], "git pull");
     site.install(3, None);
     assert!(needs_first_authority(&site.world.inventory, &site.world.facts));
 }
@@ -275,7 +279,7 @@ fn check_and_up_find_a_wrong_name_key_ca_or_date() {
         site.write_files(1, &pair);
         let (outcome, message) = site.finding_of_n1();
         assert!(outcome == Outcome::Fail && message.contains(words), "{message}");
-        refused(&site.world, &["n1", words], "");
+        assert_plan_rejected(&site.world, &["n1", words], "");
     }
     let site = Site::encrypted();
     fs::copy(Site::plain().path("ca.key"), site.path("ca.key")).unwrap();
@@ -304,7 +308,11 @@ fn certificate_has_both_addresses_and_exactly_the_names_of_the_inventory() {
 
     let mut site = Site::with_own_files();
     site.world.inventory.tls.as_mut().unwrap().names.push("db.example.com".to_owned());
-    refused(&site.world, &["not valid for db.example.com"], "IP:10.0.0.11,DNS:db.example.com");
+    assert_plan_rejected(
+        &site.world,
+        &["not valid for db.example.com"],
+        "IP:10.0.0.11,DNS:db.example.com",
+    );
 }
 
 #[test]

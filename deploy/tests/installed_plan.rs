@@ -2,7 +2,8 @@
 //! real host is used.
 
 use crate::world::{
-    World, configure, data_trouble, leave_on_trial, refused, select_release, steps_of, text,
+    World, assert_plan_rejected, configure, data_trouble, leave_on_trial, select_release, steps_of,
+    text,
 };
 use deploy::learn::facts::{Data, Facts, PreviousDeployment};
 use deploy::plan::{self, Plan, Step};
@@ -143,7 +144,7 @@ fn rollback_compares_releases_across_architectures() {
 }
 
 #[test]
-fn rollback_to_different_releases_is_refused() {
+fn rollback_to_different_releases_is_rejected() {
     // After a rollback, n1 has no previous release, and the other nodes' previous release is older.
     let mut world = changed(["aa", "ac", "ac"]);
     world.of(1).previous = None;
@@ -158,7 +159,7 @@ fn rollback_to_different_releases_is_refused() {
 }
 
 #[test]
-fn rollback_shows_its_steps_or_is_refused() {
+fn rollback_shows_its_steps_or_is_rejected() {
     let mut world = changed(["ba", "ba", "ba"]);
     world.of(3).process = None;
     insta::assert_snapshot!(text(&roll_back(&world).unwrap()), @r"
@@ -263,5 +264,5 @@ fn data_left_in_a_previous_directory_is_found() {
     // The path `/old` comes from the host and is untrusted, so the suggested command must not
     // contain it.
     let hint = "--as-node -- 'cp -a OLD/. /var/lib/paxos && sync && rm OLD/identity'`";
-    refused(&world, &["n2", "is still in /old"], hint);
+    assert_plan_rejected(&world, &["n2", "is still in /old"], hint);
 }

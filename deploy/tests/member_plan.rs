@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::world::{UUID, World, configure, identity, leave_on_trial, text};
-use api::status::{Ballot, Configuration, Member, MemberRole, NodeStatus, Refused, Role};
+use api::status::{Ballot, Configuration, Member, MemberRole, NodeStatus, RejectedPeer, Role};
 use deploy::learn::facts::{Data, Facts};
 use deploy::plan::cluster_settings::{self, ClusterSettings};
 use deploy::plan::{DesiredState, Plan, guard, member};
@@ -113,7 +113,7 @@ fn replace(world: &World, old: &str, new: &str) -> Result<Plan> {
 }
 
 #[track_caller]
-fn refuses(outcome: Result<Plan>, kind: Kind, words: &[&str]) {
+fn assert_rejected(outcome: Result<Plan>, kind: Kind, words: &[&str]) {
     let error = outcome.expect_err("the plan should be rejected");
     assert_eq!(error.kind, kind, "{error}");
     let said = format!("{error} {}", error.advice());
@@ -128,10 +128,14 @@ fn refuses(outcome: Result<Plan>, kind: Kind, words: &[&str]) {
 fn host_with_the_rest_of_a_restore_is_not_added() {
     let mut world = serving();
     world.of(4).backup = Some("backup-0123456789ab".to_owned());
-    refuses(add(&world, "n4"), Kind::Guard, &["interrupted `restore`", "backup-0123456789ab'`"]);
+    assert_rejected(
+        add(&world, "n4"),
+        Kind::Guard,
+        &["interrupted `restore`", "backup-0123456789ab'`"],
+    );
     // The host must not be able to inject another path into the suggested command.
     world.of(4).backup = Some("backup-/../identity".to_owned());
-    refuses(add(&world, "n4"), Kind::Guard, &["'rm /var/lib/paxos/FILE'"]);
+    assert_rejected(add(&world, "n4"), Kind::Guard, &["'rm /var/lib/paxos/FILE'"]);
 }
 
 #[test]
@@ -251,11 +255,11 @@ fn host_with_a_new_id_stops_its_previous_node_first() {
     + n4  replace n3 (id 3) as voter, in one step
     Plan: change the voters from n1, n2, n3 to n1, n2, n4. Afterward, the cluster can tolerate losing 1 of them. The quorum is kept at every step.
     ");
-    refuses(add(&world, "n4"), Kind::Guard, &["same peer address", "member replace n3 n4"]);
+    assert_rejected(add(&world, "n4"), Kind::Guard, &["same peer address", "member replace n3 n4"]);
     // If the machine still has n3's data, the replacement is rejected.
     world.of(4).data = Data::Identity(identity(3));
     let words = ["node id 3", "member remove n3", "a different data_dir"];
-    refuses(replace(&world, "n3", "n4"), Kind::Guard, &words);
+    assert_rejected(replace(&world, "n3", "n4"), Kind::Guard, &words);
 }
 
 /// `up` has nothing to do, but must report that n4 is in the inventory and not a member.
@@ -286,8 +290,8 @@ fn host_with_the_name_of_a_member_can_only_replace_it() {
         text.replace(n3, "").replace(n4, "[[host]]\nname = \"n3\"\nid = 4\n")
     });
     world.facts.remove(&3);
-    refuses(add(&world, "n3"), Kind::Guard, &["id 4", "n3 (id 3)", "member replace n3 n3"]);
-    refuses(replace(&world, "n1", "n3"), Kind::Guard, &["id 4", "n3 (id 3)", "same name"]);
+    assert_rejected(add(&world, "n3"), Kind::Guard, &["id 4", "n3 (id 3)", "member replace n3 n3"]);
+    assert_rejected(replace(&world, "n1", "n3"), Kind::Guard, &["id 4", "n3 (id 3)", "same name"]);
     let plan = text(&replace(&world, "n3", "n3").unwrap());
     assert!(plan.contains("replace n3 (id 3) as voter, in one step"), "{plan}");
 
@@ -296,7 +300,11 @@ fn host_with_the_name_of_a_member_can_only_replace_it() {
     let voter = MemberRole::Voter;
     start_n4_as(&mut world, "n3");
     members(&mut world, &[(1, voter), (2, voter), (3, voter), (4, MemberRole::Learner)]);
-    refuses(promote(&world, "n3"), Kind::Guard, &["id 4", "n3 (id 3)", "member replace n3 n3"]);
+    assert_rejected(
+        promote(&world, "n3"),
+        Kind::Guard,
+        &["id 4", "n3 (id 3)", "member replace n3 n3"],
+    );
 
     let mut world = serving();
     rewrite(&mut world, |text| {
@@ -306,7 +314,7 @@ fn host_with_the_name_of_a_member_can_only_replace_it() {
         text.replace(n3, "").replace(n4, beside_n3)
     });
     world.facts.remove(&3);
-    refuses(
+    assert_rejected(
         add(&world, "n4"),
         Kind::Guard,
         &["same client address", "10.0.0.13:6379", "n3 (id 3)"],
@@ -314,35 +322,47 @@ fn host_with_the_name_of_a_member_can_only_replace_it() {
 }
 
 #[test]
-fn harmful_change_is_refused_with_a_solution() {
+fn unsafe_change_is_rejected_with_a_hint() {
     let world = serving();
-    refuses(add(&world, "n5"), Kind::Usage, &["[[host]]", "name = \"n5\"", "id = 10"]);
-    refuses(remove(&world, "n5"), Kind::Usage, &["n3 (id 3)"]);
-    refuses(remove(&world, "n4"), Kind::Usage, &["was never a member"]);
-    refuses(replace(&world, "n1", "n2"), Kind::Usage, &["both already voters", "member remove n1"]);
+    assert_rejected(add(&world, "n5"), Kind::Usage, &["[[host]]", "name = \"n5\"", "id = 10"]);
+    assert_rejected(remove(&world, "n5"), Kind::Usage, &["n3 (id 3)"]);
+    assert_rejected(remove(&world, "n4"), Kind::Usage, &["was never a member"]);
+    assert_rejected(
+        replace(&world, "n1", "n2"),
+        Kind::Usage,
+        &["both already voters", "member remove n1"],
+    );
 
     let mut world = serving();
     world.of(4).data = Data::Unread { files: 7 };
-    refuses(add(&world, "n4"), Kind::Guard, &["7 files", "--as-node -- 'cd /var/lib/paxos &&"]);
+    assert_rejected(
+        add(&world, "n4"),
+        Kind::Guard,
+        &["7 files", "--as-node -- 'cd /var/lib/paxos &&"],
+    );
     world.of(4).data = Data::Identity(deploy::learn::facts::Identity {
         cluster_uuid: "ff".to_owned(),
         ..identity(4)
     });
-    refuses(add(&world, "n4"), Kind::Guard, &["cluster ff"]);
+    assert_rejected(add(&world, "n4"), Kind::Guard, &["cluster ff"]);
     world.of(4).data = Data::Identity(identity(4));
     world.of(4).is_removed = true;
-    refuses(add(&world, "n4"), Kind::Usage, &["cannot be reused", "id = 10"]);
+    assert_rejected(add(&world, "n4"), Kind::Usage, &["cannot be reused", "id = 10"]);
 
     // n3 has lost its disk. It can rejoin only with a new id.
     let mut world = serving();
     stop(&mut world, 3);
     world.of(3).data = Data::Blank;
     world.of(3).data_volume = deploy::protocol::Volume::Same;
-    refuses(add(&world, "n3"), Kind::Guard, &["holds no data", "member rebuild n3"]);
+    assert_rejected(add(&world, "n3"), Kind::Guard, &["holds no data", "member rebuild n3"]);
 
     // While n3 is down, removing another voter must be rejected. Without a leader, every change
     // must be rejected.
-    refuses(remove(&world, "n1"), Kind::Guard, &["n3 is down", "leaves 1 caught-up voter of 2"]);
+    assert_rejected(
+        remove(&world, "n1"),
+        Kind::Guard,
+        &["n3 is down", "leaves 1 caught-up voter of 2"],
+    );
     add(&world, "n4").unwrap();
     stop(&mut world, 2);
     for id in [1, 3] {
@@ -350,7 +370,7 @@ fn harmful_change_is_refused_with_a_solution() {
             status.leader = None;
         }
     }
-    refuses(
+    assert_rejected(
         add(&world, "n4"),
         Kind::Unavailable,
         &["no reachable node is the leader", "paxosctl start"],
@@ -364,12 +384,12 @@ fn node_on_trial_does_not_count_for_the_quorum() {
     let mut world = serving();
     leave_on_trial(world.of(3), false);
     let words = ["n3 may restart soon", "leaves 1 caught-up voter of 2"];
-    refuses(remove(&world, "n1"), Kind::Guard, &words);
+    assert_rejected(remove(&world, "n1"), Kind::Guard, &words);
     remove(&world, "n3").unwrap();
     replace(&world, "n1", "n4").unwrap();
     let voters = guard::voters_in_facts(&world.inventory, &world.facts);
-    let refusal = guard::may_stop(&voters, &BTreeSet::from([1])).unwrap_err();
-    assert!(refusal.contains("n3 may restart soon"), "{refusal}");
+    let rejection = guard::may_stop(&voters, &BTreeSet::from([1])).unwrap_err();
+    assert!(rejection.contains("n3 may restart soon"), "{rejection}");
     guard::may_stop(&voters, &BTreeSet::from([3])).unwrap();
 }
 
@@ -487,25 +507,26 @@ fn name_that_looks_like_an_id_selects_no_other_member() {
     let mut world = serving();
     world.of(LEADER).status.as_mut().unwrap().configuration.members[2].name = "c".to_owned();
     world.inventory.hosts[2].name = "c".to_owned();
-    refuses(remove(&world, "n3"), Kind::Usage, &["no member named n3"]);
+    assert_rejected(remove(&world, "n3"), Kind::Usage, &["no member named n3"]);
     assert_eq!(remove(&world, "3").unwrap().change.unwrap().leaves.unwrap().name, "c");
 }
 
 /// Makes n3 reject n1 because its data directory is stale. n1 still follows the leader.
-fn refuse_n1(world: &mut World) {
-    let refused = Refused { name: "n1".into(), why: String::new(), older_copy: Some("n1".into()) };
-    world.of(3).status.as_mut().unwrap().refused = vec![refused];
+fn reject_n1(world: &mut World) {
+    let rejected =
+        RejectedPeer { name: "n1".into(), why: String::new(), older_copy: Some("n1".into()) };
+    world.of(3).status.as_mut().unwrap().rejected = vec![rejected];
 }
 
 #[test]
 fn running_older_copy_counts_for_no_quorum_and_is_rebuilt() {
     let mut world = serving();
-    refuse_n1(&mut world);
+    reject_n1(&mut world);
     let voters = guard::voters_in_facts(&world.inventory, &world.facts);
-    let refusal = guard::may_stop(&voters, &[2].into()).unwrap_err();
+    let rejection = guard::may_stop(&voters, &[2].into()).unwrap_err();
     assert!(
-        refusal.starts_with("n1 was rejected because its data directory is stale"),
-        "{refusal}"
+        rejection.starts_with("n1 was rejected because its data directory is stale"),
+        "{rejection}"
     );
     assert_eq!(guard::may_stop(&voters, &[1].into()), Ok(()));
     let desired =
@@ -520,10 +541,10 @@ fn older_copy_is_not_confused_with_its_replacement_and_needs_a_member_as_witness
     };
     let mut world = serving();
     members(&mut world, &[1, 2, 3, 4].map(|id| (id, MemberRole::Voter)));
-    refuse_n1(&mut world);
+    reject_n1(&mut world);
     world.of(3).status.as_mut().unwrap().configuration.members[3].name = "n1".to_owned();
     assert_eq!(copies(&world), [1]);
     members(&mut world, &[1, 2].map(|id| (id, MemberRole::Voter)));
-    refuse_n1(&mut world);
+    reject_n1(&mut world);
     assert!(copies(&world).is_empty());
 }

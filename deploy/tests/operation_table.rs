@@ -431,7 +431,7 @@ fn postponed_gateway_only_gets_the_file_of_its_release() {
 }
 
 #[test]
-fn gateway_gets_new_members_despite_a_refused_release_which_is_not_recorded() {
+fn gateway_gets_new_members_despite_a_rejected_release_which_is_not_recorded() {
     let mut case = Case::new(Role::Gateway);
     case.provoke(RiskKind::UndoRollback);
     case.world.inventory.hosts.pop();

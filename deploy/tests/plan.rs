@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::world::{
-    UUID, World, data_trouble, identity, leave_on_trial, refused, select_release, text,
+    UUID, World, assert_plan_rejected, data_trouble, identity, leave_on_trial, select_release, text,
 };
 use deploy::digest;
 use deploy::learn::facts::{Data, Facts, Identity};
@@ -179,9 +179,13 @@ fn a_node_that_lost_its_disk_is_never_formatted_again() {
     let mut world = World::running();
     world.of(2).data = Data::Blank;
     world.of(2).process = None;
-    refused(&world, &["n2", "holds no data", "the cause is unknown"], "mount it");
+    assert_plan_rejected(&world, &["n2", "holds no data", "the cause is unknown"], "mount it");
     world.of(2).data_volume = deploy::protocol::Volume::Same;
-    refused(&world, &["n2", "holds no data", "already exists", "n1"], "member rebuild n2");
+    assert_plan_rejected(
+        &world,
+        &["n2", "holds no data", "already exists", "n1"],
+        "member rebuild n2",
+    );
 }
 
 #[test]
@@ -193,7 +197,7 @@ fn interrupted_wipe_must_be_finished_first() {
     }
     world.of(1).data = Data::Blank;
     world.of(1).files.clear();
-    refused(
+    assert_plan_rejected(
         &world,
         &["`paxosctl destroy` was interrupted"],
         "if you are certain that this is true",
@@ -219,27 +223,31 @@ fn destroy_names_old_data_and_leaves_none_in_a_previous_data_directory() {
 }
 
 #[test]
-fn foreign_and_unreadable_data_is_refused() {
+fn foreign_and_unreadable_data_is_rejected() {
     let mut world = World::running();
     world.of(2).data = Data::Unread { files: 7 };
-    refused(&world, &["n2", "7 files"], "Check that the disk for /var/lib/paxos is mounted");
+    assert_plan_rejected(
+        &world,
+        &["n2", "7 files"],
+        "Check that the disk for /var/lib/paxos is mounted",
+    );
     world.of(2).data = Data::NotNow { why: "it was interrupted".to_owned() };
-    refused(&world, &["n2", "interrupted"], "Run this command again");
+    assert_plan_rejected(&world, &["n2", "interrupted"], "Run this command again");
     let mut world = World::new();
     world.of(2).data = Data::Unread { files: 7 };
-    refused(&world, &["n2", "7 files"], "move it away");
+    assert_plan_rejected(&world, &["n2", "7 files"], "move it away");
 
     let mut world = World::running();
     world.of(2).data = Data::Broken { said: "identity: bad checksum at byte 12".to_owned() };
-    refused(&world, &["n2", "bad checksum at byte 12"], "nothing was changed");
+    assert_plan_rejected(&world, &["n2", "bad checksum at byte 12"], "nothing was changed");
 
     let mut world = World::running();
     world.of(3).data = Data::Identity(Identity { cluster_uuid: "ff".to_owned(), ..identity(3) });
-    refused(&world, &["n3", "cluster ff", UUID], "a different data_dir");
+    assert_plan_rejected(&world, &["n3", "cluster ff", UUID], "a different data_dir");
 
     let mut world = World::running();
     world.of(3).data = Data::Identity(identity(9));
-    refused(&world, &["n3", "node id 9"], "a different data_dir");
+    assert_plan_rejected(&world, &["n3", "node id 9"], "a different data_dir");
 }
 
 /// A host has lost its deploy directory, and only its data directory is left. `up` must reinstall
@@ -279,12 +287,12 @@ fn a_host_that_lost_its_deploy_dir_is_installed_again() {
     ] {
         let mut world = World { facts: world.facts.clone(), ..World::running() };
         world.of(2).data = Data::Identity(data);
-        refused(&world, &["n2", says], "a different data_dir");
+        assert_plan_rejected(&world, &["n2", says], "a different data_dir");
     }
     // All hosts have lost their deploy directories, so no host can confirm that the data belongs to
     // the inventory's cluster.
     [1, 3].into_iter().for_each(|id| lose(&mut world, id));
-    refused(
+    assert_plan_rejected(
         &world,
         &["n1", UUID, "or on any other host"],
         "-n n1 -- 'mkdir -p /opt/paxos && touch /opt/paxos/inventory.toml'",
@@ -308,8 +316,8 @@ fn pitfall_52_a_wipe_removes_only_what_is_known_to_be_ours() {
     for data in [Data::Unread { files: 3 }, Data::Identity(foreign)] {
         let mut facts = world.facts.clone();
         facts.get_mut(&2).unwrap().data = data;
-        let refused = down(&facts, true).unwrap_err();
-        assert_eq!((refused.kind, refused.host.as_deref()), (deploy::Kind::Guard, Some("n2")));
+        let rejected = down(&facts, true).unwrap_err();
+        assert_eq!((rejected.kind, rejected.host.as_deref()), (deploy::Kind::Guard, Some("n2")));
         // `stop` stops the nodes but removes no data, so it is allowed.
         down(&facts, false).unwrap();
     }
@@ -323,7 +331,7 @@ fn interrupted_up_with_wrong_addresses_can_be_wiped() {
     world.of(1).data = Data::Identity(identity(1));
     world.of(2).data = Data::Identity(identity(3));
     world.of(1).files.insert("node.toml".to_owned(), "e".repeat(64));
-    refused(&world, &["n2", "node id 3"], "`paxosctl destroy` to remove");
+    assert_plan_rejected(&world, &["n2", "node id 3"], "`paxosctl destroy` to remove");
     let down = |world: &World| {
         let hosts: Vec<&hosts::Host> = world.inventory.hosts.iter().collect();
         plan::stop(&world.inventory, &hosts, &world.facts, Quorum::MayBeLost, true)
@@ -355,14 +363,18 @@ fn a_node_that_is_down_needs_usable_directories() {
     world.of(2).troubles = data_trouble("/data", Cause::ReadOnly);
     world.plan().unwrap();
     world.of(2).process = None;
-    refused(&world, &["n2", "/data is mounted with the option `ro`"], "remount,rw FOLDER");
+    assert_plan_rejected(
+        &world,
+        &["n2", "/data is mounted with the option `ro`"],
+        "remount,rw FOLDER",
+    );
 }
 
 #[test]
 fn a_binary_for_another_machine_is_found_before_it_is_copied() {
     let mut world = World::new();
     world.of(2).arch = "aarch64".to_owned();
-    refused(&world, &["n2", "aarch64", "only for x86_64"], "make dist");
+    assert_plan_rejected(&world, &["n2", "aarch64", "only for x86_64"], "make dist");
 }
 
 #[test]

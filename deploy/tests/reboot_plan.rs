@@ -85,22 +85,34 @@ fn crashed_node_is_started_first_but_a_stopped_one_stays_stopped() {
 }
 
 #[test]
-fn own_machine_and_node_that_would_not_come_back_are_refused() {
-    let refused = |change: fn(&mut Facts), says: &str| {
+fn reboot_is_rejected_for_the_local_machine_or_a_node_that_would_not_restart() {
+    let assert_rejected = |change: fn(&mut Facts), says: &str| {
         let mut world = world();
         change(world.of(3));
         let said = reboot(&world, 3).unwrap_err().to_string();
         assert!(said.contains(says), "{said}");
     };
-    refused(|it| it.machine = machine("own", "pid:[7]"), "paxosctl is running on this machine");
-    refused(|it| it.machine = machine("own", OUTERMOST), "paxosctl is running on this machine");
-    refused(|it| it.machine = machine("boot of n1", "pid:[8]"), "n3 runs in a container");
-    refused(|it| it.supervisor.boot = Boot::None, "nothing would start");
-    refused(|it| it.supervisor.offered = Boot::None, "nothing would start");
-    refused(|it| it.supervisor.is_stopped = true, "nothing would start");
-    refused(|it| it.current = None, "cannot start the node");
-    refused(|it| it.refuses_settings = true, "access.toml");
-    refused(|it| it.data = Data::Blank, "is no longer in");
-    refused(|it| it.data = Data::Broken { said: "bad identity".to_owned() }, "bad identity");
-    refused(|it| it.troubles = data_trouble("/var", Cause::Closed), "no permission to enter /var");
+    assert_rejected(
+        |it| it.machine = machine("own", "pid:[7]"),
+        "paxosctl is running on this machine",
+    );
+    assert_rejected(
+        |it| it.machine = machine("own", OUTERMOST),
+        "paxosctl is running on this machine",
+    );
+    assert_rejected(|it| it.machine = machine("boot of n1", "pid:[8]"), "n3 runs in a container");
+    assert_rejected(|it| it.supervisor.boot = Boot::None, "nothing would start");
+    assert_rejected(|it| it.supervisor.offered = Boot::None, "nothing would start");
+    assert_rejected(|it| it.supervisor.is_stopped = true, "nothing would start");
+    assert_rejected(|it| it.current = None, "cannot start the node");
+    assert_rejected(|it| it.has_invalid_settings = true, "access.toml");
+    assert_rejected(|it| it.data = Data::Blank, "is no longer in");
+    assert_rejected(
+        |it| it.data = Data::Broken { said: "bad identity".to_owned() },
+        "bad identity",
+    );
+    assert_rejected(
+        |it| it.troubles = data_trouble("/var", Cause::Closed),
+        "no permission to enter /var",
+    );
 }

@@ -1,6 +1,6 @@
 //! Tests the plans of `restore` and `recover`. No real host is used.
 
-use crate::world::{UUID, World, identity, process, refused, text};
+use crate::world::{UUID, World, assert_plan_rejected, identity, process, text};
 use deploy::artifacts::backup_file::BackupFile;
 use deploy::artifacts::render;
 use deploy::digest;
@@ -24,7 +24,7 @@ fn restore_as(fresh_uuid: &str, world: &World, set_aside: bool) -> deploy::Resul
 }
 
 #[test]
-fn restore_refuses_running_nodes_and_data() {
+fn restore_rejects_running_nodes_and_data() {
     let mut world = World::running();
     let error = restore(&world, true).unwrap_err();
     assert!(error.to_string().contains("a node is running"), "{error}");
@@ -74,7 +74,11 @@ fn interrupted_restore_is_finished_by_the_next_one() {
         for (id, state) in (1..).zip(states.clone()) {
             world.of(id).backup = state;
         }
-        refused(&world, &["`paxosctl recover` was interrupted"], "run the interrupted");
+        assert_plan_rejected(
+            &world,
+            &["`paxosctl recover` was interrupted"],
+            "run the interrupted",
+        );
         let plan = restore(&world, false).unwrap();
         let copies =
             |host: &HostPlan| host.steps.iter().any(|step| matches!(step, Step::CopyBackup(_)));
@@ -246,7 +250,7 @@ fn recover_installs_the_binary_that_reads_a_disk() {
     for found in world.facts.values_mut() {
         found.data_volume = deploy::protocol::Volume::Same;
     }
-    refused(&world, &["holds no data"], "`paxosctl recover`");
+    assert_plan_rejected(&world, &["holds no data"], "`paxosctl recover`");
     insta::assert_snapshot!(read_disks(&world).unwrap().lines().join("\n"), @r"
     + n3  copy release aaaaaaaaaaaa (1.0 MiB)
     ~ n3  restart the node after a crash (it cannot be started at boot: see `paxosctl check`)
@@ -290,7 +294,7 @@ fn leftovers_on_blank_hosts_do_not_stop_recover() {
 /// `recover` must use every disk that may still be readable, and must reject disks from different
 /// clusters.
 #[test]
-fn recover_refuses_disks_that_do_not_belong_together() {
+fn recover_rejects_disks_that_do_not_belong_together() {
     let stopped = || {
         let mut world = World::running();
         world.facts.values_mut().for_each(|facts| facts.process = None);
@@ -298,7 +302,7 @@ fn recover_refuses_disks_that_do_not_belong_together() {
         world
     };
     assert_eq!(ids(&read_disks(&stopped()).unwrap()), [1, 2]);
-    let refuses = |change: &dyn Fn(&mut Facts), cause: &str| {
+    let assert_rejected = |change: &dyn Fn(&mut Facts), cause: &str| {
         let mut world = stopped();
         change(world.of(2));
         let error = read_disks(&world).unwrap_err();
@@ -306,20 +310,23 @@ fn recover_refuses_disks_that_do_not_belong_together() {
         assert!(error.to_string().contains(cause), "{error}");
     };
     let unfinished = Some("backup-unfinished".to_owned());
-    refuses(&|facts| facts.backup = unfinished.clone(), "was interrupted on this host");
-    refuses(&|facts| facts.data = Data::NotNow { why: "try later".to_owned() }, "try later");
+    assert_rejected(&|facts| facts.backup = unfinished.clone(), "was interrupted on this host");
+    assert_rejected(
+        &|facts| facts.data = Data::NotNow { why: "try later".to_owned() },
+        "try later",
+    );
     let other = Identity { cluster_uuid: "f".repeat(32), ..identity(2) };
-    refuses(&|facts| facts.data = Data::Identity(other.clone()), "belongs to cluster ffff");
-    refuses(&|facts| facts.data = Data::Identity(identity(7)), "belongs to node id 7");
+    assert_rejected(&|facts| facts.data = Data::Identity(other.clone()), "belongs to cluster ffff");
+    assert_rejected(&|facts| facts.data = Data::Identity(identity(7)), "belongs to node id 7");
     // n2's data is not lost, but is in a different directory from the one in the inventory.
     let moved = |facts: &mut Facts| {
         facts.data = Data::Blank;
         facts.data_left_in = Some("/mnt/old".to_owned());
     };
-    refuses(&moved, "its data is in /mnt/old");
+    assert_rejected(&moved, "its data is in /mnt/old");
     let process = World::running().of(2).process.clone();
     let runs = |facts: &mut Facts| (facts.data, facts.process) = (Data::Blank, process.clone());
-    refuses(&runs, "a node is running on this host");
+    assert_rejected(&runs, "a node is running on this host");
 }
 
 /// The inventory may omit some members of the old cluster, but the hosts still have copies of the

@@ -113,12 +113,12 @@ fn interrupted_skip_continues_and_no_other_command_starts_nodes_that_differ() {
         let plan = skip(&world, &[]).unwrap();
         assert_eq!(told(&plan, POSITION), left);
         assert!((1..=3).all(|id| steps_of(&plan, id).ends_with(&[Step::Start])));
-        plan.refuse_half_skipped(&world.facts).unwrap();
+        plan.ensure_no_partial_skip(&world.facts).unwrap();
 
         let hosts = Vec::from_iter(&world.inventory.hosts);
         let start = plan::start(&world.inventory, &hosts, &world.facts).unwrap();
         let are_alike = done.is_empty() || left.is_empty();
-        assert_eq!(start.refuse_half_skipped(&world.facts).is_ok(), are_alike, "{done:?}");
+        assert_eq!(start.ensure_no_partial_skip(&world.facts).is_ok(), are_alike, "{done:?}");
     }
 }
 

@@ -33,11 +33,11 @@ fn offer(world: &mut World, newest: u32) {
 
 fn up(world: &World) -> Result<Plan> {
     let plan = world.plan()?;
-    plan.refuse_unfit_releases(&world.facts).map(|()| plan)
+    plan.ensure_compatible_releases(&world.facts).map(|()| plan)
 }
 
 #[track_caller]
-fn refused(plan: Result<Plan>, words: &str) {
+fn assert_rejected(plan: Result<Plan>, words: &str) {
     let error = plan.unwrap_err();
     assert!(error.kind == Kind::Guard && format!("{error:?}").contains(words), "{error:?}");
 }
@@ -60,11 +60,11 @@ fn finish_plans_only_the_missing_steps() {
 fn finish_needs_the_confirmed_release_on_all_members() {
     let mut world = cluster(2);
     status(&mut world, 3).store_version_newest = 2;
-    refused(with(&world, plan::finish), "does not support store version 3");
+    assert_rejected(with(&world, plan::finish), "does not support store version 3");
     leave_on_trial(world.of(3), false);
-    refused(with(&world, plan::finish), "still unconfirmed");
+    assert_rejected(with(&world, plan::finish), "still unconfirmed");
     stop(&mut world, 1);
-    refused(with(&world, plan::finish), "is not responding");
+    assert_rejected(with(&world, plan::finish), "is not responding");
 }
 
 #[test]
@@ -78,9 +78,12 @@ fn release_must_apply_each_version_that_a_node_needs() {
         let mut world = cluster(in_effect);
         status(&mut world, 3).store_version_on_disk = on_disk;
         offer(&mut world, newest);
-        refused(up(&world), words);
-        refused(with(&world, |desired, facts| member::add(desired, facts, "n4")), words);
-        refused(with(&world, |desired, facts| member::replace(desired, facts, "n1", "n4")), words);
+        assert_rejected(up(&world), words);
+        assert_rejected(with(&world, |desired, facts| member::add(desired, facts, "n4")), words);
+        assert_rejected(
+            with(&world, |desired, facts| member::replace(desired, facts, "n1", "n4")),
+            words,
+        );
     }
 }
 
@@ -91,6 +94,6 @@ fn stopped_node_with_old_snapshots_cannot_be_updated_but_replaced() {
     assert_eq!(up(&world).unwrap().unfinished_store_version, Some(4));
     stop(&mut world, 1);
     world.of(1).stored_versions = Some(StoreVersions { oldest: 2, newest: 3 });
-    refused(up(&world), "still needs store version 2");
+    assert_rejected(up(&world), "still needs store version 2");
     with(&world, |desired, facts| member::replace(desired, facts, "n1", "n4")).unwrap();
 }

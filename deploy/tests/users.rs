@@ -17,7 +17,7 @@ enum Fault {
     NoQuorum,
     /// The node changes only its own copy of the users.
     Pretends,
-    RefusesChanges,
+    RejectsChanges,
     OfAnotherCluster,
     /// The next change is lost, as when the leader dies.
     LosesRequest,
@@ -63,7 +63,7 @@ impl Node for FakeNode {
         let (status, stderr) = match (self.fault.get(), words[0]) {
             (Fault::NoQuorum, _) => (1, "no leader"),
             (_, "list") => (0, ""),
-            (Fault::RefusesChanges, _) => (3, "bad rule"),
+            (Fault::RejectsChanges, _) => (3, "bad rule"),
             (fault @ (Fault::LosesRequest | Fault::LosesAnswer), _) => {
                 if fault == Fault::LosesAnswer {
                     apply(&mut list, &words);
@@ -138,7 +138,7 @@ fn names_at(node: &FakeNode) -> Vec<String> {
 #[tokio::test]
 async fn one_bad_host_cannot_block_a_removal() {
     for fault in
-        [Fault::Hangs, Fault::Unreachable, Fault::NoQuorum, Fault::Pretends, Fault::RefusesChanges]
+        [Fault::Hangs, Fault::Unreachable, Fault::NoQuorum, Fault::Pretends, Fault::RejectsChanges]
     {
         let nodes = cluster(&[fault, Fault::None, Fault::None]);
         change(&nodes, "app", Edit::Remove).await.unwrap();

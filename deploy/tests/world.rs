@@ -26,7 +26,7 @@ pub(crate) fn steps_of(plan: &Plan, id: u32) -> Vec<Step> {
     own.map(|scheduled| scheduled.step.clone()).collect()
 }
 
-pub(crate) fn refused(world: &World, says: &[&str], hint: &str) {
+pub(crate) fn assert_plan_rejected(world: &World, says: &[&str], hint: &str) {
     let error = world.plan().unwrap_err();
     let said = error.to_string();
     for word in says {

@@ -26,21 +26,21 @@ pub(crate) fn read(
         mail: table.table("mail", read_mail).flatten(),
         heartbeat: table.parsed("heartbeat", url),
     };
-    let refuse = |message: &str, hint: &str| {
+    let reject = |message: &str, hint: &str| {
         table.findings.add(Problem::error(&table.content.span, message).hint(hint));
     };
     if environment.is_none() && receivers.variables().next().is_some() {
-        refuse(
+        reject(
             "the alert receivers use variables, but no environment file defines them",
             r#"set `environment` to a file of NAME='value' lines: environment = "~/.config/paxos/alerts.env""#,
         );
     }
     match monitor {
         None => {
-            refuse("sending alerts requires a monitor", "add [monitoring.host] with its address")
+            reject("sending alerts requires a monitor", "add [monitoring.host] with its address")
         }
         Some(it) if it.alertmanager_config.is_some() && !receivers.integrations().is_empty() => {
-            refuse(
+            reject(
                 "both this table and `alertmanager_config` define alert receivers",
                 "remove `alertmanager_config`, or keep only `heartbeat` here",
             );

@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn inventory_that_cannot_be_edited_is_refused() {
+    fn inventory_that_cannot_be_edited_is_rejected() {
         assert_eq!(remove_host("a = [", "a"), Err(EditError::Unreadable));
         assert_eq!(remove_host("host = [{ name = 'a' }]", "a"), Err(EditError::Inline));
     }

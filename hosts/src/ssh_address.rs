@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn address_with_a_wrong_part_is_refused() {
+    fn malformed_address_is_rejected() {
         let check = |text: &str, word: &str| {
             let error = SshAddress::parse(text).unwrap_err();
             assert!(error.contains(word), "{text:?}: {error}");

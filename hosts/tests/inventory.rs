@@ -261,7 +261,7 @@ fn plain_peers_are_for_loopback_only() {
 }
 
 #[test]
-fn an_even_number_of_voters_is_doubtful_and_ten_are_refused() {
+fn even_voter_count_warns_and_ten_voters_are_rejected() {
     let host =
         |id: u32| format!("[[host]]\nname = \"n{id}\"\nid = {id}\naddress = \"10.0.0.{id}\"\n");
     let cluster = |count: u32| {
@@ -324,7 +324,7 @@ fn scrape_interval_that_is_too_long_for_some_alerts_is_doubtful() {
 }
 
 #[test]
-fn a_key_that_ssh_would_refuse_is_found_before() {
+fn unusable_ssh_key_is_reported_up_front() {
     let directory = tempfile::tempdir().unwrap();
     let key = directory.path().join("key");
     let text =

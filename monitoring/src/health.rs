@@ -79,7 +79,8 @@ pub struct ClusterStatus {
     pub leader: Option<Leader>,
     /// True if writes that add data are rejected, because disks are full or a node is at its memory
     /// limit.
-    pub refuses_writes: bool,
+    #[serde(rename = "refuses_writes")]
+    pub rejects_writes: bool,
     /// Number of leader changes since the cluster was created.
     pub leader_changes: u64,
     #[serde(with = "api::status::string")]
@@ -244,7 +245,7 @@ pub fn judge(samples: &[Sample], expect: &Expectations) -> ClusterStatus {
         headroom,
         voters,
         voters_missing: view.quorum.saturating_sub(view.voters_read()),
-        refuses_writes: leader.is_some() && worst == Severity::RefusesWrites,
+        rejects_writes: leader.is_some() && worst == Severity::RejectsWrites,
         leader,
         leader_changes: view.statuses.iter().map(|status| status.leader_changes).max().unwrap_or(0),
         chosen_slot: view.statuses.iter().map(|status| status.chosen_slot).max().unwrap_or(0),

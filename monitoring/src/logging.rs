@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_level_that_does_not_exist_is_refused_with_those_that_do() {
+    fn unknown_level_is_rejected_with_the_valid_levels() {
         let expect =
             "`loud` is not a log level; use off, error, warn, info, debug, trace, or TARGET=LEVEL";
         for text in ["loud", "info,node=loud"] {

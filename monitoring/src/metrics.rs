@@ -255,7 +255,7 @@ table! {
     // Peer connections
     PEER_CONNECTED = gauge("paxos_peer_connected",
         "1 while the node is connected to the peer.").by(&["peer"]);
-    PEER_REFUSED = gauge("paxos_peer_refused",
+    PEER_REJECTED = gauge("paxos_peer_refused",
         "1 while the node and the peer reject each other's connections, because one of them is a \
          duplicate process or runs on a copied disk.").by(&["peer"]);
     PEER_OLDER_COPY = gauge("paxos_peer_older_copy",
@@ -276,7 +276,7 @@ table! {
     CLIENT_REQUESTS = counter("paxos_client_requests_total",
         "Completed client commands, by kind of command (`op`) and by result (`code`).")
         .by(&["op", "code"]);
-    LIMIT_REFUSALS = counter("paxos_limit_refusals_total",
+    LIMIT_REJECTIONS = counter("paxos_limit_refusals_total",
         "Requests from this node's clients that were rejected because of a limit. See the table of \
          limits in the client guide.").by(&["limit"]);
     HELD_REQUESTS = counter("paxos_held_requests_total",

@@ -46,7 +46,7 @@ pub enum Failure {
     Unreachable(String),
     /// The connection to the HTTP port was refused, and ssh was not tried. The node is probably not
     /// running.
-    Refused(String),
+    ConnectionRefused(String),
     /// The ssh login to the host works, but the node is not running.
     Stopped(String),
     /// The host rejects the ssh login, and its HTTP port cannot be read from this machine.

@@ -91,7 +91,7 @@ fn failure(address: &str, error: &io::Error) -> Failure {
     // Omit the OS error number.
     let reason = text.split(" (os error").next().unwrap_or_default();
     let variant = match error.kind() {
-        io::ErrorKind::ConnectionRefused => Failure::Refused,
+        io::ErrorKind::ConnectionRefused => Failure::ConnectionRefused,
         io::ErrorKind::InvalidData => Failure::Unexpected,
         // The connection was lost, for example because the node has just stopped.
         _ => Failure::Silent,

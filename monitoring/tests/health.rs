@@ -3,7 +3,8 @@
 
 use api::last_copy::InstallBlocker;
 use api::status::{
-    Ballot, Configuration, LoopLoad, Member, MemberRole, NodeStatus, Peer, Refused, Role, StateHash,
+    Ballot, Configuration, LoopLoad, Member, MemberRole, NodeStatus, Peer, RejectedPeer, Role,
+    StateHash,
 };
 use monitoring::health::{ClusterStatus, Expectations, Health, State, judge};
 use monitoring::sample::{Failure, Reading, Sample, Target, Via};
@@ -98,7 +99,7 @@ fn kill(samples: &mut [Sample], id: u32) {
 fn unreadable(samples: &mut [Sample], id: u32) {
     let sample = samples.iter_mut().find(|sample| sample.target.id == id).unwrap();
     let text = format!("{}: connection refused", sample.target.http);
-    sample.outcome = Err(Failure::Refused(text));
+    sample.outcome = Err(Failure::ConnectionRefused(text));
 }
 
 /// Replaces a node's status with an error, as if it could not be read.
@@ -188,27 +189,27 @@ golden! {
     };
     /// The peers reject n3, because it is running twice. Both sides of each rejected connection
     /// report this, but the output must mention each pair only once.
-    a_copy_that_is_refused_is_named_once_for_each_member: 3, |s| {
-        let refused = |name: &str, why: &str| Refused {
+    rejected_duplicate_node_is_reported_once_per_member: 3, |s| {
+        let rejected = |name: &str, why: &str| RejectedPeer {
             name: name.to_owned(),
             why: why.to_owned(),
             older_copy: None,
         };
-        status(s, 1).refused = vec![refused("n3", "rejected: n3 is running twice")];
-        status(s, 2).refused = vec![refused("n3", "rejected: n3 is running twice")];
+        status(s, 1).rejected = vec![rejected("n3", "rejected: n3 is running twice")];
+        status(s, 2).rejected = vec![rejected("n3", "rejected: n3 is running twice")];
         let why = "the peer rejected this node: n3 is running twice";
-        status(s, 3).refused = vec![refused("n1", why)];
+        status(s, 3).rejected = vec![rejected("n1", why)];
     };
     an_older_copy_of_a_disk_is_named_once: 3, |s| {
         for (id, peer) in [(1, "n3"), (2, "n3"), (3, "n1")] {
             let older_copy = Some("n3".to_owned());
-            status(s, id).refused =
-                vec![Refused { name: peer.to_owned(), why: "rejected".to_owned(), older_copy }];
+            status(s, id).rejected =
+                vec![RejectedPeer { name: peer.to_owned(), why: "rejected".to_owned(), older_copy }];
         }
     };
     a_fenced_node_is_not_to_be_started: 3, |s| {
         let older_copy = Some("n3".to_owned());
-        status(s, 1).refused = vec![Refused { name: "n3".to_owned(), why: String::new(), older_copy }];
+        status(s, 1).rejected = vec![RejectedPeer { name: "n3".to_owned(), why: String::new(), older_copy }];
         s[2].outcome = Err(Failure::Stopped("no node is running on this host".to_owned()));
     };
     a_disk_that_is_nearly_full: 3, |s| status(s, 3).disk_free_bytes = 10;
@@ -263,7 +264,7 @@ golden! {
         kill(s, 3);
         failed(s, 3, Failure::Silent);
     };
-    a_host_that_refuses_the_login: 3, |s| {
+    host_rejects_the_ssh_login: 3, |s| {
         kill(s, 3);
         failed(s, 3, Failure::NoLogin);
     };
@@ -342,16 +343,16 @@ golden! {
             (status(s, id).disk_free_inodes, status(s, id).disk_total_inodes) = (free, 1_000);
         }
     };
-    one_node_without_memory_refuses_all_writes: 3, |s| {
+    one_node_without_memory_rejects_all_writes: 3, |s| {
         for (id, limit) in [(1, 2_200_000), (3, 1 << 20)] {
             (status(s, id).store_bytes, status(s, id).store_limit_bytes) = (2 << 20, limit);
         }
     };
-    refusal_of_a_large_write_degrades_and_names_the_lowest_limit: 3, |s| {
+    rejected_large_write_degrades_and_reports_the_lowest_limit: 3, |s| {
         for (id, limit) in [(1, 40_000_000), (2, 0), (3, 20_000_000)] {
             (status(s, id).store_bytes, status(s, id).store_limit_bytes) = (19_800_000, limit);
         }
-        status(s, 1).refused_write_ago_ms = Some(95_000);
+        status(s, 1).rejected_write_ago_ms = Some(95_000);
     };
     a_node_that_crashes_every_nine_seconds: 3, |s| {
         status(s, 3).restarts_ago_ms = (0..11).map(|crash| 8_000 + crash * 9_000).collect();

@@ -108,7 +108,7 @@ async fn dead_and_silent_nodes_delay_no_other_answer() {
     assert_eq!(outcome(9).unwrap().status.id, 9);
     let expect = format!("{silent}: no response within 8000 ms");
     assert_eq!(outcome(2).unwrap_err(), Failure::Silent(expect));
-    assert!(matches!(outcome(3), Err(Failure::Refused(_))), "{:?}", outcome(3));
+    assert!(matches!(outcome(3), Err(Failure::ConnectionRefused(_))), "{:?}", outcome(3));
     assert!(outcome(4).unwrap_err().to_string().ends_with("(id 9), not as id 4"));
     let Err(Failure::Forbidden(forbidden)) = outcome(5) else { panic!("{:?}", outcome(5)) };
     assert!(forbidden.ends_with("/status: 403: you may not read this endpoint"), "{forbidden}");

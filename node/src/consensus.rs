@@ -24,8 +24,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use config::Behaviour;
 use paxos::{
-    Ballot, BatchId, Change, ChangeRefusal, Configuration, Envelope, HandoverRefusal, JournalRead,
-    NodeId, Note, Now, Output, Position, Record, Replica,
+    Ballot, BatchId, Change, ChangeRejection, Configuration, Envelope, JournalRead, NodeId, Note,
+    Now, Output, Position, Record, Replica, TransferRejection,
 };
 use rand::{RngCore, SeedableRng, rngs::SmallRng};
 use rules::rule;
@@ -249,7 +249,7 @@ impl Consensus {
     }
 
     /// Proposes a configuration change. [`Consensus::take_outcomes`] returns its outcome.
-    pub fn change(&mut self, now: Now, change: &Change) -> Result<BatchId, ChangeRefusal> {
+    pub fn change(&mut self, now: Now, change: &Change) -> Result<BatchId, ChangeRejection> {
         self.replica.change(now, change, &mut self.output)
     }
 
@@ -265,7 +265,7 @@ impl Consensus {
     }
 
     /// Starts a leadership transfer. See `Replica::hand_over`.
-    pub fn hand_over(&mut self, now: Now, to: Option<NodeId>) -> Result<NodeId, HandoverRefusal> {
+    pub fn hand_over(&mut self, now: Now, to: Option<NodeId>) -> Result<NodeId, TransferRejection> {
         self.replica.hand_over(now, to, &mut self.output)
     }
 
@@ -333,7 +333,7 @@ impl Consensus {
             leader: self.replica.leader().or(self.to_data.consensus_status.leader),
             members: self.client_addresses(),
             redirect_to: member.map(|member| member.client_address.clone()),
-            disks_are_full: self.refuses_growth(),
+            disks_are_full: self.rejects_growth(),
             own_bytes_max: self.own_bytes_max(),
             others_bytes_max: self.data_limit.of_others,
             command_bytes_max: Some(self.command_bytes_max()),
@@ -411,7 +411,7 @@ impl Consensus {
         if let Some(clock_ms) = output.leader_clock_ms {
             self.log_time.quorum_clock = Now { mono_us: now.mono_us, wall_ms: clock_ms };
         }
-        self.end_rounds(now, output.reads, output.reads_refused);
+        self.end_rounds(now, output.reads, output.reads_rejected);
         self.outcomes.extend(output.lost.into_iter().map(|id| (id, ProposalOutcome::Lost)));
         self.outcomes.extend(output.unknown.into_iter().map(|id| (id, ProposalOutcome::Unknown)));
         effects.notes.extend(output.notes);

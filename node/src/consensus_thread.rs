@@ -11,7 +11,7 @@ mod leadership_transfer;
 mod loop_load;
 pub mod membership;
 mod metrics;
-mod refused_writes;
+mod rejected_writes;
 pub mod shutdown;
 mod slowness;
 mod status;

@@ -118,7 +118,7 @@ pub struct Counts {
     /// Number of requests held, per [`Hold`] reason. A request is counted again if its reason
     /// changes.
     pub held: [u64; Hold::ALL.len()],
-    pub held_refused: u64,
+    pub held_rejected: u64,
     pub failed_logins: u64,
     /// Unlike `rejected_connections` in `INFO`, this counter is never reset.
     pub clients_rejected: u64,
@@ -415,7 +415,7 @@ impl Data {
             Event::RoundConfirmed { round, clock_ms } => {
                 self.reads.confirm_round(round, clock_ms, self.consensus_status.service.leads())
             }
-            Event::RoundRefused(round) => {
+            Event::RoundRejected(round) => {
                 if self.reads.waits_for_round(round) {
                     self.restart_unconfirmed_reads();
                 }
@@ -475,7 +475,7 @@ impl Data {
             self.restart_reads();
         }
         self.blocking.end_overdue_turns(now.mono_us);
-        self.refuse_overdue(now);
+        self.reject_overdue(now);
         if self.consensus_status.service.serves() {
             self.reply_cache.tick(now.mono_us, &mut self.clients.table.memory);
         }

@@ -189,7 +189,7 @@ impl DataThread {
                 "little memory is left: aborting the scripts that are running on copies of the \
                  data"
             );
-            self.data.refuse_scripts_on_copies();
+            self.data.reject_scripts_on_copies();
         }
         if self.continue_stop(now) {
             mailboxes.has_closed_connections.store(true, Relaxed);
@@ -251,7 +251,7 @@ impl DataThread {
         raise(&e.counter_with(&table::READS, &["quorum"]), counts.reads_served);
         raise(&e.counter_with(&table::READS, &["lease"]), counts.reads_leased);
         raise(&e.counter_with(&table::READS, &["follower"]), counts.reads_followed);
-        raise(&e.counter_with(&table::PROPOSALS, &["refused"]), counts.held_refused);
+        raise(&e.counter_with(&table::PROPOSALS, &["refused"]), counts.held_rejected);
         for reason in Hold::ALL {
             raise(
                 &e.counter_with(&table::HELD_REQUESTS, &[reason.label()]),

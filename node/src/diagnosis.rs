@@ -61,7 +61,7 @@ fn check_data_dir(config: &NodeConfig, config_path: &Path) -> Result<()> {
         loaded => loaded?,
     };
     check_permissions(config)?;
-    retired::refuse_start(dir, &config.name)?;
+    retired::ensure_may_start(dir, &config.name)?;
     let journal = dir.join(JOURNAL_DIR);
     if journal.is_symlink() && !journal.exists() {
         let message =
@@ -154,7 +154,7 @@ fn reason_of_io_error(error: &io::Error) -> Option<Reason> {
 fn reason_of_cause(cause: &(dyn std::error::Error + 'static)) -> Option<Reason> {
     if let Some(error) = cause.downcast_ref::<journal::Error>() {
         return match error {
-            journal::Error::Version { .. } | journal::Error::Refused { .. } => {
+            journal::Error::Version { .. } | journal::Error::Rejected { .. } => {
                 Some(Reason::UnsupportedFormat)
             }
             journal::Error::Full { .. } => Some(Reason::DiskFull),

@@ -22,7 +22,7 @@ use paxos::{NodeId, Slot};
 use crate::log::batch::{Batch, BatchBuilder};
 use crate::log::entry::Head;
 use crate::log::time::LogClock;
-use store::{LoginId, Store, StoreStats, Users, UsersRefusal};
+use store::{LoginId, Store, StoreStats, Users, UsersError};
 
 /// A slot, and the node's state hash after applying it.
 pub type State = (Slot, u128);
@@ -56,7 +56,7 @@ pub enum Event {
         round: u64,
         clock_ms: u64,
     },
-    RoundRefused(u64),
+    RoundRejected(u64),
     /// The node abandons all its unexecuted batches. The outcome of the oldest `unknown` batches is
     /// unknown; the rest were definitely not executed.
     GaveUp {
@@ -184,7 +184,7 @@ pub struct Report {
 pub struct UsersAnswer(Box<dyn FnOnce(UsersOutcome<'_>) + Send>);
 
 /// The users after the request, and the number of connections to this node per password.
-pub type UsersOutcome<'a> = Result<(&'a Users, BTreeMap<LoginId, u32>), UsersRefusal>;
+pub type UsersOutcome<'a> = Result<(&'a Users, BTreeMap<LoginId, u32>), UsersError>;
 
 impl UsersAnswer {
     pub fn new(receive: impl FnOnce(UsersOutcome<'_>) + Send + 'static) -> UsersAnswer {

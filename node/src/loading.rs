@@ -84,7 +84,7 @@ pub fn load(origin: Origin, now: Now, watch: &mut dyn FnMut(usize)) -> Result<St
         Err(JournalError::NotCreated { .. }) if origin.process.start == 1 => {
             (Journal::create(Arc::clone(&origin.journal), origin.options, &[])?, Default::default())
         }
-        Err(error) => return Err(refusal(&origin.name, error)),
+        Err(error) => return Err(journal_error(&origin.name, error)),
     };
     if let Some(cut) = &found.cut {
         tracing::info!(
@@ -99,7 +99,7 @@ pub fn load(origin: Origin, now: Now, watch: &mut dyn FnMut(usize)) -> Result<St
     let Origin { settings, granted_us, behaviour, process, .. } = origin;
     let log = StoredLog::new(journal.reader(), origin.skipped);
     let on_disk =
-        outline.on_disk(&log, granted_us).map_err(|error| refusal(&origin.name, error))?;
+        outline.on_disk(&log, granted_us).map_err(|error| journal_error(&origin.name, error))?;
     let mut engine =
         start_engine(settings, behaviour, process, loaded, on_disk, outline.replay, now)?;
     apply_evicted(&mut engine, &log, now, watch)?;
@@ -152,25 +152,25 @@ pub(crate) fn start_engine(
     let mut output = Output::default();
     // A binary that does not support this store version must not apply the journal.
     let newest = settings.store_version_newest;
-    refuse_unsupported(UnsupportedStoreVersion::above(&loaded.configuration, newest))?;
+    ensure_supported(UnsupportedStoreVersion::above(&loaded.configuration, newest))?;
     if loaded.below > Slot::FIRST {
-        refuse_unsupported(UnsupportedStoreVersion::dropped(&loaded.configuration))?;
+        ensure_supported(UnsupportedStoreVersion::dropped(&loaded.configuration))?;
     }
     let configuration = loaded.configuration.clone();
     let replica = Replica::start(settings, configuration, on_disk, now, &mut output);
     let engine = Engine::checked_by(replay, replica, loaded, behaviour, process, output, now);
     check_applied(&engine)?;
-    refuse_unsupported(UnsupportedStoreVersion::above(engine.configuration(), newest))?;
+    ensure_supported(UnsupportedStoreVersion::above(engine.configuration(), newest))?;
     Ok(engine)
 }
 
 /// Returns an error if this release cannot apply the log, or diverges when replaying it.
 fn check_applied(engine: &Engine) -> Result<()> {
-    refuse_unsupported(engine.unsupported_store_version())?;
+    ensure_supported(engine.unsupported_store_version())?;
     engine.replay.failure().map_or(Ok(()), |differs| Err(differs.into()))
 }
 
-fn refuse_unsupported(beyond: Option<UnsupportedStoreVersion>) -> Result<()> {
+fn ensure_supported(beyond: Option<UnsupportedStoreVersion>) -> Result<()> {
     beyond.map_or(Ok(()), |beyond| Err(beyond.into()))
 }
 
@@ -196,7 +196,7 @@ fn apply_evicted(
     Ok(())
 }
 
-fn refusal(name: &str, error: JournalError) -> anyhow::Error {
+fn journal_error(name: &str, error: JournalError) -> anyhow::Error {
     match error {
         _ if error.is_corruption() || matches!(error, JournalError::NotCreated { .. }) => {
             let cause = format!(
@@ -206,7 +206,7 @@ fn refusal(name: &str, error: JournalError) -> anyhow::Error {
             anyhow!(error).context(corrupt(name, cause))
         }
         // A different release wrote this journal, so do not suggest rebuilding the node.
-        JournalError::Refused { .. } => anyhow!(error).context(format!(
+        JournalError::Rejected { .. } => anyhow!(error).context(format!(
             "the journal of {name} contains data that this release cannot read. Nothing was \
              changed. Start the release that wrote it"
         )),

@@ -13,7 +13,7 @@ use store::UsersRequest;
 
 /// How long after [`Order::CloseConnections`] the node starts rejecting requests that are still
 /// waiting.
-pub const REFUSES_AFTER_US: u64 = 900_000;
+pub const REJECT_AFTER_US: u64 = 900_000;
 
 pub struct Mailboxes {
     to_data: Mutex<ToData>,

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use api::admin::Request;
-use api::crash::{DataRefusal, Position};
+use api::crash::{DataRejection, Position};
 use api::start_error::{Reason, StartError};
 use clap::{Parser, Subcommand};
 use config::NodeConfig;
 use node::consensus::replay_check::ReplayDiffers;
-use node::consensus_thread::admin::{self, Refusal};
+use node::consensus_thread::admin::{self, Rejection};
 use node::disk::identity::{self, Identity, Unformatted};
 use node::disk::retired::RetiredError::{Outvoted, Removed};
 use node::disk::{DataDirError, MEMBERS_COPY, retired, skipped};
@@ -122,7 +122,7 @@ enum BackupVerb {
 
 /// Exit code if the node rejected the request and would also reject a retry. Other failures may be
 /// transient.
-const EXIT_REFUSED: u8 = 3;
+const EXIT_REJECTED: u8 = 3;
 /// Exit code if the data directory contains no node, or a removed member. A restart would not help.
 const EXIT_NO_NODE: u8 = 4;
 /// Exit code if the data on disk is corrupt, is a stale or cloned copy, or has diverged from other
@@ -158,8 +158,8 @@ fn exit_code(error: &anyhow::Error) -> u8 {
         return EXIT_DATA;
     }
     for cause in error.chain() {
-        if matches!(cause.downcast_ref(), Some(Refusal::Final(_))) {
-            return EXIT_REFUSED;
+        if matches!(cause.downcast_ref(), Some(Rejection::Final(_))) {
+            return EXIT_REJECTED;
         }
         if cause.is::<config::Problems>() {
             return EXIT_SETTINGS;
@@ -249,7 +249,8 @@ fn run(cli: Cli) -> Result<ExitCode> {
         }
         Some(Verb::Crashes) => {
             let mut report = skipping::report(&config)?;
-            report.refusal = diagnosis::diagnose(&config, &path).and_then(refusal_for_release_0_3);
+            report.rejection =
+                diagnosis::diagnose(&config, &path).and_then(rejection_for_release_0_3);
             say(&serde_json::to_string(&report)?);
         }
         Some(Verb::StoredVersions) => {
@@ -262,13 +263,13 @@ fn run(cli: Cli) -> Result<ExitCode> {
 }
 
 /// Converts an error about the node's data into the form that `paxosctl` 0.3 expects.
-fn refusal_for_release_0_3(error: StartError) -> Option<DataRefusal> {
+fn rejection_for_release_0_3(error: StartError) -> Option<DataRejection> {
     let is_corruption = match error.reason {
         Reason::Corrupt | Reason::Fenced => true,
         Reason::Diverged | Reason::ReplayMismatch => false,
         _ => return None,
     };
-    Some(DataRefusal { reason: error.message, is_corruption })
+    Some(DataRejection { reason: error.message, is_corruption })
 }
 
 /// Reads the files that are otherwise read only at startup, so that `paxosctl` detects corruption
@@ -308,7 +309,7 @@ fn run_backup(verb: BackupVerb, config: &NodeConfig, path: &Path) -> Result<()> 
         BackupVerb::Log { slot } => return survivor::send_log(config, Slot(slot), &mut out),
         BackupVerb::Survey { even_if_outvoted } => {
             if !even_if_outvoted {
-                retired::refuse(&config.data_dir, &config.name)?;
+                retired::ensure_not_removed_or_diverged(&config.data_dir, &config.name)?;
             }
             serde_json::to_string(&survivor::survey(config, path)?)?
         }

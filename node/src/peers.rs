@@ -138,7 +138,7 @@ pub struct Links {
 /// Reserves the peer port. Until [`Links::start`] is called, the kernel refuses connections to it
 /// and the peers retry.
 pub fn reserve_port(address: SocketAddr, security: PeerSecurity) -> Result<TcpSocket> {
-    members::refuse_plain_beyond_loopback(security, "this node's peer port", &address.to_string())?;
+    members::require_tls_unless_loopback(security, "this node's peer port", &address.to_string())?;
     crate::os::sockets::reserve(address).with_context(|| cannot_listen(address))
 }
 
@@ -264,12 +264,12 @@ impl Links {
 
     /// If this node or peer `id` rejects the other's disk, returns the reason and, if known, which
     /// disk is stale.
-    pub fn refused(&self, id: NodeId) -> Option<(String, Option<OlderCopy>)> {
+    pub fn disk_rejection(&self, id: NodeId) -> Option<(String, Option<OlderCopy>)> {
         let peer = self.shared.peer(id)?;
         // A fenced peer exits, so the latest connection error no longer shows the cause.
         match peer.older_copy.borrow().clone().filter(|_| !self.is_connected(id)) {
-            Some(refusal) => Some((refusal.text, Some(OlderCopy::OfPeer))),
-            None => peer.counters.refused(),
+            Some(rejection) => Some((rejection.text, Some(OlderCopy::OfPeer))),
+            None => peer.counters.disk_rejection(),
         }
     }
 

@@ -106,7 +106,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     let log_bytes_max = memory::share_out(&mut config.behaviour, memory::available_bytes());
     memory::start_purging()?;
-    let outvoted = retired::refuse_start(&config.data_dir, &config.name)?;
+    let outvoted = retired::ensure_may_start(&config.data_dir, &config.name)?;
     let identity = identity::load(&config)?;
     let owner = identity.owner();
     let initial = initial_members(&config, config_path, owner)?;
@@ -379,7 +379,7 @@ fn load(
             &initial,
         )?;
     } else {
-        backup::refuse(&config.data_dir)?;
+        backup::ensure_absent(&config.data_dir)?;
     }
     let skipped = skipped::read(&config.data_dir, ClusterUuid(owner.cluster))?;
     crash::start(&config.data_dir, is_first_start, &skipped)?;

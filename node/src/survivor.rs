@@ -226,7 +226,7 @@ struct StoppedJournal {
 
 /// Opens the journal of a stopped node. Returns an error if the node is running or was removed.
 fn open_journal(config: &NodeConfig) -> Result<StoppedJournal> {
-    retired::refuse_removed(&config.data_dir)?;
+    retired::ensure_not_removed(&config.data_dir)?;
     let identity = identity::load(config)?;
     let disk = RealDisk::open(config.data_dir.join(JOURNAL_DIR))?.owned_by(identity.owner());
     Ok(StoppedJournal { disk, skipped: skipped::read(&config.data_dir, identity.cluster)? })

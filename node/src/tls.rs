@@ -154,13 +154,13 @@ struct MemberVerifier {
 impl MemberVerifier {
     fn check(&self, spki: &[u8]) -> Result<(), Error> {
         let members = self.members.read().expect("lock is not poisoned");
-        let refused = match raw_key(spki) {
+        let rejected = match raw_key(spki) {
             None => "the peer's key is not a raw Ed25519 key".to_owned(),
             Some(key) if members.contains(&key) => return Ok(()),
             Some(key) => format!("key {} does not belong to any current member", hex::encode(key)),
         };
-        let refused: Box<dyn std::error::Error + Send + Sync> = refused.into();
-        Err(Error::InvalidCertificate(CertificateError::Other(OtherError(refused.into()))))
+        let rejected: Box<dyn std::error::Error + Send + Sync> = rejected.into();
+        Err(Error::InvalidCertificate(CertificateError::Other(OtherError(rejected.into()))))
     }
 }
 

@@ -29,7 +29,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use paxos::{Ballot, Message, Pace, Slot, Value};
 use smallvec::{SmallVec, smallvec};
 
-pub use self::hello::{Hello, Lane, Led, Pulse, Refusal, RefusalCode};
+pub use self::hello::{Hello, Lane, Led, Pulse, Rejection, RejectionCode};
 pub use self::record::{
     JournalRecord, PeerDisk, PeerDisks, RECORD_VERSION, decode_records, encode_records,
 };
@@ -127,7 +127,7 @@ pub enum Frame {
     /// The reply that accepts a `Hello`. It has the same fields.
     Welcome(Hello),
     /// The reply that rejects a `Hello`.
-    Refused(Refusal),
+    Rejected(Rejection),
 }
 
 /// Frame kinds from this number upward are handshake frames.

@@ -67,14 +67,16 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     SnapshotContainsOrder: order::order_survives_a_restart_from_a_snapshot,
     BatchesAreSentAgain: forwarding::lost_batch_is_sent_again_after_a_timeout_or_a_new_connection,
     LeaderTakesOnlyNextBatch: forwarding::repeated_and_reordered_batches_get_into_the_log_once,
-    FullLeaderRefusesCommands:
-        full::full_leader_refuses_only_the_growing_commands_of_a_forwarded_batch,
-    WritesWaitForSuccessorWithSpace: full::no_write_is_refused_while_a_full_leader_hands_over,
-    FollowerIgnoresDiskOfLeavingLeader: full::no_write_is_refused_while_a_full_leader_hands_over,
+    FullLeaderRejectsCommands:
+        full::leader_with_full_disk_rejects_only_forwarded_commands_that_add_data,
+    WritesWaitForSuccessorWithSpace:
+        full::no_write_is_rejected_while_a_leader_with_full_disk_transfers_leadership,
+    FollowerIgnoresDiskOfLeavingLeader:
+        full::no_write_is_rejected_while_a_leader_with_full_disk_transfers_leadership,
     GivenUpBatchIsEmptied: forwarding::end_of_the_waiting_time_closes_clients_and_drops_writes,
     UnheardNodeDoesNotServe:
-        forwarding::write_is_refused_if_it_arrives_when_the_leader_no_longer_hears_its_node,
-    RefusedBatchIsNotSent: held::batch_that_crosses_the_end_of_the_waiting_time_is_not_executed,
+        forwarding::write_is_rejected_once_its_node_can_no_longer_reach_the_leader,
+    RejectedBatchIsNotSent: held::batch_that_crosses_the_end_of_the_waiting_time_is_not_executed,
     LeaderWaitsForStores: held::leader_waits_for_lagging_stores,
     LeaseIsCheckedAfterArrival: held::lease_in_the_mailbox_ends_by_the_clock,
     WallTimeFollowsClocks: time::expireat_follows_a_correction_of_all_clocks,
@@ -89,7 +91,7 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     CachedRepliesUseFreeDataMemory: moves::no_large_job_is_lost_if_workers_pop_a_full_store_at_once,
     LinkWithoutMemoryIsSettled:
         chunks::link_without_memory_for_popped_jobs_ends_so_that_they_are_settled,
-    LoneScriptIsPostponable: dry_runs::each_limit_refuses_a_postponed_write_without_a_log_entry,
+    LoneScriptIsPostponable: dry_runs::each_limit_rejects_a_postponed_write_without_a_log_entry,
     RequestWaitsBehindPostponable:
         dry_runs::requests_of_a_direct_client_wait_behind_its_postponed_script,
     DryRunNeedsVisibleClient:
@@ -98,14 +100,14 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
         dry_runs::script_of_a_client_that_has_left_never_overwrites_a_newer_write,
     VoidNumberEndsDryRun: dry_runs::dry_run_ends_with_its_link_or_its_number,
     ScriptsLeaveOneThread: dry_runs::long_read_does_not_wait_for_endless_scripts,
-    SecondPostponementIsRefused: dry_runs::write_that_turns_endless_after_its_dry_run_gets_busy,
+    SecondPostponementIsRejected: dry_runs::write_that_turns_endless_after_its_dry_run_gets_busy,
     PostponedWriteKeepsItsSeed: long_requests::long_branch_of_a_script_keeps_its_chance,
     LinkWritesOnlyInChunks: chunks::write_outside_a_chunk_ends_the_link_behind_the_earlier_replies,
     ChunkCarriesAnsweredReplies: chunks::transaction_has_all_its_replies_at_every_node,
     ChunkEndsBeforeBlockingCommand:
         chunks::chunk_ends_before_a_command_that_needs_the_ordinary_path,
     TransactionWithSelectEndsChunk: chunks::transaction_has_all_its_replies_at_every_node,
-    RefusedTransactionTriesAlone:
+    RejectedTransactionRetriesAlone:
         blocks::full_leader_executes_a_deleting_transaction_with_a_producer_behind_it,
     OnlySleepersTimeOut: delivery::pop_in_a_batch_gets_its_element_after_its_timeout,
     PopWithoutElementSleepsAgain: delivery::pop_that_finds_nothing_in_the_log_sleeps_again,
@@ -132,9 +134,9 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     RemovedLoginIsClosed: users::removed_user_can_do_nothing_at_a_lagging_node,
     ForbiddenSettingClosesLink: settings::loss_of_a_right_has_the_same_result_with_a_move,
     SnapshotReplacesUsers: users::removed_user_can_do_nothing_at_a_node_that_installs_a_snapshot,
-    RefusalWaitsForCurrentUsers: users::new_user_and_wider_rules_work_at_once_at_a_lagging_node,
-    LinkNamesItsCluster: links::link_of_another_cluster_or_version_is_refused,
-    LinkEndsInsteadOfRefusal: links::isolated_node_ends_its_links_without_an_error,
+    RejectionWaitsForCurrentUsers: users::new_user_and_wider_rules_work_at_once_at_a_lagging_node,
+    LinkNamesItsCluster: links::upstream_for_another_cluster_or_version_is_rejected,
+    UpstreamClosesInsteadOfRejecting: links::isolated_node_ends_its_links_without_an_error,
     DismissedClientDoesNotMove: links::client_that_is_closed_on_purpose_is_told_not_to_move,
     OutvotedNodeStops: exactly_once::node_with_a_different_state_is_outvoted,
     DividedNodesStop: exactly_once::two_nodes_with_different_states_stop_without_a_majority,
@@ -142,7 +144,7 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     LastSlotIsConfirmed: exactly_once::idle_cluster_confirms_its_last_slot_and_then_sends_no_hashes,
     OnlyConfirmedHashIsRecorded: replay::unconfirmed_state_does_not_lock_out_the_good_release,
     HashFollowsChosenRecord: replay::last_accepted_slot_is_checked_without_peers,
-    ReplayIsChecked: replay::replay_with_another_result_is_refused_and_changes_nothing,
+    ReplayIsChecked: replay::replay_with_a_different_result_is_rejected_and_changes_nothing,
     UncheckedStateIsNotUsed: replay::node_that_needs_peers_for_its_replay_uses_no_unchecked_state,
     UncheckedStateIsNotUsed: exactly_once::node_serves_no_client_before_its_last_recorded_hash,
     UnconfirmedSnapshotIsSetAside: replay::wrong_snapshots_of_an_outvoted_release_are_not_loaded,
@@ -159,7 +161,7 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     FirstMembersHaveChecksum: owners::no_flipped_bit_changes_the_first_members,
     SkippedRequestsHaveChecksum: owners::no_flipped_bit_changes_the_skipped_requests,
     SnapshotBelongsToItsCluster:
-        owners::snapshot_of_another_cluster_is_refused_at_receipt_scrub_and_load,
+        owners::snapshot_from_another_cluster_is_rejected_on_receipt_scrub_and_load,
     RecordsBelongToTheirNode: owners::foreign_segment_from_the_previous_release_is_rejected,
     StartIsCountedTwice: owners::no_flipped_bit_undoes_a_start,
     FenceSurvivesRestart: owners::fenced_directory_never_starts_but_can_be_recovered,
@@ -211,11 +213,12 @@ const STORE_CAUGHT_BY: &[caught::Case<StoreRule>] = caught_by!(StoreRule {
         long_requests::write_behind_a_postponed_one_gets_fewer_steps_in_their_entry,
     TriedWriteHasLimit: dry_runs::write_that_turns_endless_after_its_dry_run_gets_busy,
     TransactionGetsStepsAgain: dry_runs::transaction_of_many_short_scripts_needs_no_dry_run,
-    AnyLimitRefusesDryRun: dry_runs::each_limit_refuses_a_postponed_write_without_a_log_entry,
+    AnyLimitRejectsDryRun: dry_runs::each_limit_rejects_a_postponed_write_without_a_log_entry,
     PostponedChunkKeepsItsNumber: long_requests::postponed_write_is_executed_once_and_in_order,
     LoginKeepsItsShareOfSessions:
         sessions::waiting_worker_keeps_its_session_while_another_user_takes_all,
-    LoginGetsItsShareOfSessions: sessions::user_with_all_sessions_is_refused_and_others_still_write,
+    LoginGetsItsShareOfSessions:
+        sessions::user_with_all_sessions_is_rejected_and_others_still_write,
     LimitAbortsEntireRequest: exactly_once::read_beyond_a_limit_stops_its_transaction_at_all_nodes,
     LoginNeedsRightsToSettings: settings::login_without_a_right_has_the_same_result_with_a_move,
     RightsAreCheckedAtExecution: users::removed_user_can_do_nothing_at_a_lagging_node,

@@ -82,7 +82,7 @@ fn kill_all<const N: usize>(processes: [Process; N]) {
 /// copy from their journals.
 #[test]
 #[ignore = "slow"]
-fn older_copy_is_refused_after_all_nodes_were_killed() {
+fn stale_disk_is_rejected_after_all_nodes_were_killed() {
     let site = Site::format();
     let running = [1, 2, 3].map(|id| site.start(id, &[]));
     write(&site, "before", 20);
@@ -149,7 +149,7 @@ mod alone_on_machine {
     /// leader with its own vote and n3's.
     #[test]
     #[ignore = "needs an idle machine"]
-    fn copy_of_a_running_node_is_refused() {
+    fn copy_of_a_running_node_is_rejected() {
         let site = Site::format();
         let [one, three] = [0, 2].map(|place| site.configs[place].listen.peer);
         let nowhere = SocketAddr::new(one.ip(), 1);

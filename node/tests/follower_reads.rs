@@ -118,7 +118,7 @@ fn read_of_a_due_key_continues_when_the_key_is_renewed() {
 }
 
 #[test]
-fn follower_read_without_a_leader_is_held_and_then_refused() {
+fn follower_read_without_a_leader_is_held_and_then_rejected() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let (at_leader, reader) = (cluster.client(leader), cluster.client(follower));
     cluster.ask(leader, at_leader, "SET k v");
@@ -130,8 +130,8 @@ fn follower_read_without_a_leader_is_held_and_then_refused() {
         cluster.wait(Behaviour::default().hold_ms - 100);
         assert_eq!(cluster.replies(follower, reader), "");
         cluster.wait(200);
-        let refused = "-CLUSTERDOWN This node reaches no leader, the command was not executed: use another node";
-        assert_eq!(cluster.replies(follower, reader), format!("{refused} {refused}"));
+        let rejected = "-CLUSTERDOWN This node reaches no leader, the command was not executed: use another node";
+        assert_eq!(cluster.replies(follower, reader), format!("{rejected} {rejected}"));
     }
     // A read is served if the node reconnects to its leader before the timeout.
     cluster.ask(leader, at_leader, "SET k w");

@@ -48,7 +48,7 @@ fn install(cluster: &mut Cluster, place: usize, loaded: RestoredState) {
 
 /// A node without a store must not tell clients that existing keys do not exist.
 #[test]
-fn node_without_a_store_refuses_requests() {
+fn node_without_a_store_rejects_requests() {
     let (mut cluster, place, loaded) = without_a_store();
     let reader = cluster.client(place);
     let replies = cluster.ask(place, reader, "GET k; EXISTS k; DBSIZE; KEYS *; DEL k");

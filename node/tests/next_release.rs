@@ -45,11 +45,11 @@ fn store_version_is_raised_when_all_members_support_it() {
     until("the current version on all nodes", || {
         (1..=3).all(|id| in_effect(&site, id) == Some(CURRENT))
     });
-    let refusal = format!(
+    let rejection = format!(
         "-ERR 'setnext' needs store version {NEXT}, but the cluster has version {CURRENT}: update \
          all nodes, then run `paxosctl up --finish`"
     );
-    assert!(site.ask_all("SETNEXT k\r\n", &refusal));
+    assert!(site.ask_all("SETNEXT k\r\n", &rejection));
 
     drop(old);
     let upgraded = site.start(3, &newer);

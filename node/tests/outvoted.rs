@@ -55,7 +55,7 @@ fn outvoted_node_stops_and_does_not_start_again() {
     }
     // The log itself is wrong, so even a different release fails before it contacts the peers.
     blame_another_release(&site.configs[2]);
-    expect_refused_replay(&site, 3);
+    expect_rejected_replay(&site, 3);
 }
 
 fn blame_another_release(config: &NodeConfig) {
@@ -63,7 +63,7 @@ fn blame_another_release(config: &NodeConfig) {
     std::fs::write(&file, format!("other-{}", std::fs::read_to_string(&file).unwrap())).unwrap();
 }
 
-fn expect_refused_replay(site: &Site, id: u32) {
+fn expect_rejected_replay(site: &Site, id: u32) {
     let (code, said) = site.start(id, &[]).ended();
     assert_eq!(code, Some(EXIT_DATA), "{said}");
     assert!(!said.contains("node started"), "{said}");
@@ -130,7 +130,7 @@ mod alone_on_machine {
             let path = config.data_dir.with_file_name("node.toml");
             assert!(node::survivor::survey(config, &path).unwrap().confirmed_slot > 1);
             skip_first_write(config, NodeId(1));
-            expect_refused_replay(&site, config.id);
+            expect_rejected_replay(&site, config.id);
         }
     }
 }

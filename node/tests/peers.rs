@@ -2,10 +2,10 @@
 //! real loopback sockets. Each test has its own addresses in 127.0.0.0/8, so the tests can run in
 //! parallel.
 
+mod denials;
 mod exchange;
 pub(crate) mod fencing;
 mod loss;
-mod refusals;
 mod restarts;
 mod twins;
 mod unauthenticated;
@@ -25,7 +25,7 @@ use node::log::time::LogTimeSample;
 use node::peers::{
     LinkEvent, LinkEvents, LinkLimits, LinkSettings, Links, Remembered, Sent, reserve_port,
 };
-use node::wire::{self, Frame, Hello, Lane, Refusal, RefusalCode, Versions, WIRE_VERSION};
+use node::wire::{self, Frame, Hello, Lane, Rejection, RejectionCode, Versions, WIRE_VERSION};
 use paxos::{Ballot, BatchId, Configuration, Heartbeat, Member, Message, NodeId, Slot, Value};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};

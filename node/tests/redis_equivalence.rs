@@ -385,7 +385,7 @@ fn command_sequences_get_the_replies_of_redis() {
 /// A pathological pattern must not stall the event loop, even in commands that do not use the
 /// store.
 #[test]
-fn harmful_patterns_for_names_are_refused() {
+fn pathological_name_patterns_are_rejected() {
     let mut ours = Ours::new();
     let mut reply = |line: String| String::from_utf8(ours.run(&words(&line))).unwrap();
     for command in ["CONFIG GET", "COMMAND LIST FILTERBY PATTERN"] {
@@ -427,14 +427,14 @@ fn missing_features_are_named_in_errors_and_are_not_listed() {
 
 /// `paxosctl import` uses the `unsupported` flag to find out which commands do not work here.
 #[test]
-fn refused_commands_have_the_flag_unsupported() {
+fn rejected_commands_have_the_unsupported_flag() {
     let is_local = |spec: &&Spec| matches!(spec.handler, Handler::Answer(_));
     for spec in specs().filter(is_local).filter(|spec| spec.name != "quit") {
         let mut command = words(&spec.name.replace('|', " "));
         command.resize(spec.arity.unsigned_abs() as usize, b"1".to_vec());
         let reply = String::from_utf8(Ours::new().run(&command)).unwrap();
-        let is_refused = reply.contains("is not supported") || reply.contains("`paxosctl ");
-        assert_eq!(spec.flags.contains("unsupported"), is_refused, "{}: {reply}", spec.name);
+        let is_rejected = reply.contains("is not supported") || reply.contains("`paxosctl ");
+        assert_eq!(spec.flags.contains("unsupported"), is_rejected, "{}: {reply}", spec.name);
     }
 }
 

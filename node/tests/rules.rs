@@ -307,7 +307,7 @@ pub(crate) fn older_copy_is_recognized_after_a_restart() {
     before.met(&hello(5));
     let journal = for_journal([((NodeId(2), 7), &before)].into_iter()).news;
     journal.iter().for_each(|disk| after.recall(disk));
-    let refusal = after.check(&hello(4), "here").expect_err("the disk is stale");
-    assert!(refusal.to_string().contains("has counted 4 starts"), "{refusal}");
+    let rejection = after.check(&hello(4), "here").expect_err("the disk is stale");
+    assert!(rejection.to_string().contains("has counted 4 starts"), "{rejection}");
     after.check(&hello(6), "here").expect("the next start is accepted");
 }

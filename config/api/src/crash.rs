@@ -34,12 +34,13 @@ pub struct CrashReport {
     pub skipped: Vec<Position>,
     /// Used only for nodes that do not support `paxos-node diagnose`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub refusal: Option<DataRefusal>,
+    #[serde(rename = "refusal")]
+    pub rejection: Option<DataRejection>,
 }
 
 /// The last process refused to load its data, and a restart would fail the same way.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DataRefusal {
+pub struct DataRejection {
     /// The process's error message, including the remedy.
     pub reason: String,
     /// False if the files are intact, in which case another release may be able to use them.

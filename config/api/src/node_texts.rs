@@ -3,7 +3,7 @@
 //! No other code may classify a node's error by its message. Delete this module when support for
 //! release 0.3 nodes is dropped.
 
-use crate::crash::DataRefusal;
+use crate::crash::DataRejection;
 use crate::start_error::{Reason, StartError};
 
 /// A distinctive phrase from each message, and the reason it indicates. The first match wins.
@@ -28,12 +28,12 @@ pub fn reason_in(output: &str) -> Reason {
 }
 
 /// Converts the error that `paxos-node crashes` reports.
-pub fn from_refusal(refusal: &DataRefusal) -> StartError {
-    let reason = match reason_in(&refusal.reason) {
-        Reason::Other if refusal.is_corruption => Reason::Corrupt,
+pub fn from_rejection(rejection: &DataRejection) -> StartError {
+    let reason = match reason_in(&rejection.reason) {
+        Reason::Other if rejection.is_corruption => Reason::Corrupt,
         reason => reason,
     };
-    StartError::new(reason, &refusal.reason)
+    StartError::new(reason, &rejection.reason)
 }
 
 #[cfg(test)]

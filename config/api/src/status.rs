@@ -144,7 +144,8 @@ pub struct NodeStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub alone: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub refused: Vec<Refused>,
+    #[serde(rename = "refused")]
+    pub rejected: Vec<RejectedPeer>,
     #[serde(with = "string")]
     pub journal_bytes: u64,
     #[serde(with = "string")]
@@ -165,7 +166,8 @@ pub struct NodeStatus {
     /// Time since the memory limit last rejected a write from one of this node's clients. Reset to
     /// `None` once there is room again.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub refused_write_ago_ms: Option<u64>,
+    #[serde(rename = "refused_write_ago_ms")]
+    pub rejected_write_ago_ms: Option<u64>,
     /// The number of users in this node's store. `None` while the node is not serving clients.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub users: Option<u32>,
@@ -327,7 +329,7 @@ pub enum MemberRole {
 /// caused by a copied disk, a cloned running machine or a reformatted disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Refused {
+pub struct RejectedPeer {
     #[serde(deserialize_with = "read_name")]
     pub name: String,
     pub why: String,
@@ -593,7 +595,7 @@ pub fn older_copies<'a>(statuses: impl Iterator<Item = &'a NodeStatus>) -> BTree
     let is_member = |id: u32| newest.is_some_and(|newest| newest.member(id).is_some());
     let mut copies = BTreeSet::new();
     for witness in statuses.iter().filter(|status| is_member(status.id)) {
-        for name in witness.refused.iter().filter_map(|refused| refused.older_copy.as_ref()) {
+        for name in witness.rejected.iter().filter_map(|rejected| rejected.older_copy.as_ref()) {
             // During a rebuild, the new node has the same name and a higher id.
             let named = witness.configuration.members.iter().filter(|member| member.name == *name);
             copies.extend(named.map(|member| member.id).min().filter(|id| is_member(*id)));

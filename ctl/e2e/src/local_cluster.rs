@@ -186,7 +186,7 @@ pub async fn call(client: &mut Client, words: &[&[u8]]) -> Reply {
     loop {
         let why = match client.call(words).await {
             CommandResult::Done(reply) => return reply,
-            CommandResult::Refused(word) => word,
+            CommandResult::Rejected(word) => word,
             CommandResult::Unknown(word) => word.to_owned(),
         };
         let name = words[0].escape_ascii();

@@ -73,7 +73,7 @@ pub(super) enum Consent {
     Given,
     /// Because of this risk, starting the service is left to a later command. This is not an error.
     Postponed(RiskKind),
-    Refused(Error),
+    Declined(Error),
 }
 
 /// Returns each plan with the user's decision on its risks. Plans with the same risks share one
@@ -101,10 +101,10 @@ pub(super) fn ask_about_risks<'a>(
             .filter(|it| !accepted.contains(it))
             .cloned()
             .partition(is_postponable);
-        let consent = if let Err(refusal) = ask_once(unavoidable) {
+        let consent = if let Err(error) = ask_once(unavoidable) {
             // Scripts rely on the `GUARD` exit code when a service's risks are declined.
-            let kind = if is_service { Kind::Guard } else { refusal.kind };
-            Consent::Refused(Error { kind, ..refusal })
+            let kind = if is_service { Kind::Guard } else { error.kind };
+            Consent::Declined(Error { kind, ..error })
         } else if let Some(&Risk { kind, .. }) = postponable.first()
             && ask_once(postponable).is_err()
         {

@@ -56,7 +56,11 @@ pub fn of_selected(selected: &[&Host], errors: impl IntoIterator<Item = Error>) 
 }
 
 /// Fails if any of `host_errors` concerns a selected host, unless `may_skip` is true.
-pub fn refuse_skipped(selected: &[&Host], host_errors: &[Error], may_skip: bool) -> Result<()> {
+pub fn ensure_none_skipped(
+    selected: &[&Host],
+    host_errors: &[Error],
+    may_skip: bool,
+) -> Result<()> {
     if may_skip {
         return Ok(());
     }

@@ -111,14 +111,14 @@ pub fn explain(lost: &Lost) -> String {
 
 /// Converts the node's error reply `reply` into an error. Such a reply means that the command was
 /// not executed.
-pub fn refused(command: &str, reply: &str) -> Error {
+pub fn command_rejected(command: &str, reply: &str) -> Error {
     let doing = format!("cannot execute {}", command.to_uppercase());
     let error_code = reply.split(' ').next().unwrap_or_default();
     match error_code {
         "TRYAGAIN" => Error::new(Kind::Unavailable, doing)
             .because(reply)
             .hint("the command was not executed; check the cluster with `paxosctl status`"),
-        "NOAUTH" | "WRONGPASS" => login_refused(&doing, reply),
+        "NOAUTH" | "WRONGPASS" => authentication_failed(&doing, reply),
         "NOPERM" => Error::new(Kind::Remote, doing).because(reply).hint(
             "`paxosctl user list` shows each user's permissions; select another user with `--user`",
         ),
@@ -126,7 +126,7 @@ pub fn refused(command: &str, reply: &str) -> Error {
     }
 }
 
-pub fn login_refused(doing: &str, cause: &str) -> Error {
+pub fn authentication_failed(doing: &str, cause: &str) -> Error {
     Error::new(Kind::Remote, doing).because(cause).hint(
         "authenticate with `--user NAME`, and set the environment variable PAXOS_PASSWORD to the \
          password",

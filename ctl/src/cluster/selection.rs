@@ -42,7 +42,7 @@ pub fn select_or_nodes<'a>(context: &Context, inventory: &'a Inventory) -> Resul
 }
 
 /// Fails with the message `why` if the user selected hosts with `-n` or `-l`.
-pub fn refuse_selection(context: &Context, why: &str) -> Result<()> {
+pub fn ensure_no_selection(context: &Context, why: &str) -> Result<()> {
     match context.has_selection() {
         false => Ok(()),
         true => Err(Error::usage(why).hint("run the command again without -n and -l")),

@@ -33,7 +33,7 @@ pub struct Args {
 }
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
-    cluster::refuse_selection(context, "`backup` cannot be limited to selected nodes")?;
+    cluster::ensure_no_selection(context, "`backup` cannot be limited to selected nodes")?;
     let file_or_dir = args.file.unwrap_or_else(|| PathBuf::from("."));
     let inventory = cluster::load_inventory(context)?;
     let is_stdout = file_or_dir == Path::new("-");

@@ -10,7 +10,7 @@ use redis_client::{Connection, Lost, REDIRECTS_MAX, Target, find_redirect, is_cu
 use crate::cli::Source;
 use crate::cluster;
 use crate::cluster::discovery;
-use crate::cluster::login::{Login, explain, refused};
+use crate::cluster::login::{Login, command_rejected, explain};
 use crate::error::{Error, Kind, Result};
 use crate::job::Context;
 
@@ -41,7 +41,7 @@ const TLS_HINT: &str = "`paxosctl up --dry-run` shows whether the nodes have the
      specifies";
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
-    refuse_password(&args.command)?;
+    reject_password(&args.command)?;
     let reply = Cluster::load(&args.login, context).await?.execute(&args.command).await?;
     if !context.print_json(serde_json::json!({ "reply": json(&reply) })) {
         context.ui.value(&text(&reply));
@@ -120,7 +120,9 @@ impl Cluster {
                         }
                     }
                 }
-                (Reply::Error(error_text), _) => return Err(refused(&command[0], error_text)),
+                (Reply::Error(error_text), _) => {
+                    return Err(command_rejected(&command[0], error_text));
+                }
                 _ => return Ok(reply),
             }
         }
@@ -148,7 +150,7 @@ async fn unless_blocked(error: Error, target: &Target) -> Error {
 
 /// Returns an error if the command authenticates, because its password would be a command-line
 /// argument.
-fn refuse_password(command: &[String]) -> Result<()> {
+fn reject_password(command: &[String]) -> Result<()> {
     let is_keyword = |word: &String, name: &str| word.eq_ignore_ascii_case(name);
     let is_hello_with_auth =
         is_keyword(&command[0], "HELLO") && command.iter().any(|word| is_keyword(word, "AUTH"));

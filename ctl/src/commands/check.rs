@@ -90,7 +90,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     if facts.len() == inventory.hosts.len() && findings.iter().all(|it| it.result != Outcome::Fail)
     {
         let desired = DesiredState { inventory: &inventory, releases: &releases, fresh_uuid: "" };
-        findings.extend(refusal_of_up(context, &desired, &facts));
+        findings.extend(check_up_plan(context, &desired, &facts));
     }
     findings.extend(fleet.unasked.iter().map(|error| not_reached(error, Outcome::Fail)));
     let mut host_count = fleet.members.len();
@@ -131,7 +131,7 @@ fn not_reached(error: &Error, result: Outcome) -> Finding {
 /// Builds the plan for `up`, so that `check` never passes a setup that `up` would reject. Returns a
 /// failure if `up` would reject it, a warning if the cluster appears to be lost, and `None`
 /// otherwise.
-fn refusal_of_up(
+fn check_up_plan(
     context: &Context,
     desired: &DesiredState<'_>,
     facts: &AllFacts,

@@ -3,7 +3,7 @@ mod bundle;
 mod lock;
 
 use super::CtrlC::AtOnce;
-use super::DryRun::{Accepted, Refused};
+use super::DryRun::{Accepted, Unsupported};
 use super::Job;
 use crate::job::Context;
 
@@ -19,9 +19,9 @@ pub enum What {
 impl What {
     pub fn job(self, context: &Context) -> Job<'_> {
         match self {
-            What::Bundle(args) => Job::new(Refused, AtOnce, bundle::run(args, context)),
+            What::Bundle(args) => Job::new(Unsupported, AtOnce, bundle::run(args, context)),
             What::Audit(args) => Job::new(Accepted, AtOnce, audit::run(args, context)),
-            What::Lock(action) => Job::new(Refused, AtOnce, lock::run(action, context)),
+            What::Lock(action) => Job::new(Unsupported, AtOnce, lock::run(action, context)),
         }
     }
 }

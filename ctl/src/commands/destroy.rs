@@ -45,7 +45,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         args.gateway.as_ref().map(|typed| gateway_at(&inventory, typed)).transpose()?;
     let mut selected = cluster::select_all(context, &inventory)?;
     if let Some(gateway) = &unlisted_gateway {
-        cluster::refuse_selection(
+        cluster::ensure_no_selection(
             context,
             "--gateway cannot be combined with other host selections",
         )?;

@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn option_instead_of_a_host_is_refused() {
+    fn option_instead_of_a_host_is_rejected() {
         let text = written(&["-oProxyCommand=touch x"]);
         let problems = hosts::parse(&text, "x", Path::new("/"));
         assert!(problems.unwrap_err().to_string().contains("must not start with `-`"));

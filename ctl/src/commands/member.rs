@@ -116,7 +116,7 @@ struct NewMember {
 }
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
-    cluster::refuse_selection(
+    cluster::ensure_no_selection(
         context,
         "`member` takes the node as an argument, not from -n or -l",
     )?;

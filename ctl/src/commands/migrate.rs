@@ -123,8 +123,9 @@ async fn execute(
         follows: options.follow,
     };
     let explain = |error| {
-        let error =
-            terminal.take_refusal().unwrap_or_else(|| errors::explain(error, &plan, *cluster_side));
+        let error = terminal
+            .take_prompt_error()
+            .unwrap_or_else(|| errors::explain(error, &plan, *cluster_side));
         terminal.with_state(error)
     };
     if context.global.dry_run {
@@ -144,7 +145,7 @@ async fn open_cluster(
     database: Option<u32>,
     context: &Context,
 ) -> Result<(gateway::Running, Endpoint)> {
-    cluster::refuse_selection(
+    cluster::ensure_no_selection(
         context,
         "a migration works on the whole cluster, not on selected nodes",
     )?;

@@ -231,7 +231,7 @@ async fn write_files(
     context: &Context,
 ) -> Result<()> {
     let owner = owner(inventory, statuses.iter());
-    owner.refuse_foreign_list(dir)?;
+    owner.reject_foreign_list(dir)?;
 
     // Write the marker first, because it determines which addresses go into the files.
     mark_private(dir, matches!(args.action, Action::Render { private: true }))?;

@@ -10,7 +10,7 @@ use deploy::execute::run::Run;
 use deploy::learn::facts::{AllFacts, Facts, survey, survey_all};
 use deploy::local_file;
 use deploy::manage::backup::Copied;
-use deploy::manage::lost_members::{self, LostMember, PreviousCluster, refuse_living};
+use deploy::manage::lost_members::{self, LostMember, PreviousCluster, ensure_not_running};
 use deploy::manage::survivors;
 use deploy::plan::{self, DesiredState, Plan, Risk};
 use deploy::progress::Progress;
@@ -65,7 +65,7 @@ const STILL_RUNS: &str = "add its host back to the inventory; `paxosctl status` 
 /// an interrupted run if it finds that run's backup.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = cluster::load_inventory(context)?;
-    cluster::refuse_selection(
+    cluster::ensure_no_selection(
         context,
         "`recover` works on the whole cluster, not on selected nodes",
     )?;
@@ -106,7 +106,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         let args = restore::Args { file, set_aside: true, drill: false, start: args.start };
         return Box::pin(restore::run(args, context)).await;
     }
-    deploy::learn::crashes::refuse_before_skip(DOING, &inventory, &facts)?;
+    deploy::learn::crashes::ensure_no_skip_needed(DOING, &inventory, &facts)?;
     let path = args.out.unwrap_or(default_path);
     let file = path.display();
     // Never overwrite this file. It may be the only copy of the data that an earlier `recover`
@@ -130,7 +130,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     };
     // Check that the lost members are not running. The disks may reveal more lost members, so
     // `stop_and_read` repeats this check.
-    recover.refuse_living(&fleet, &lost_members::without_data(&facts)).await?;
+    recover.ensure_stopped(&fleet, &lost_members::without_data(&facts)).await?;
     let holders: Vec<&str> = plan.hosts.iter().map(|host| host.name.as_str()).collect();
     let holder_names = holders.join(", ");
     if let Some(other) = args.from.iter().find(|name| !holders.contains(&name.as_str())) {
@@ -233,8 +233,8 @@ struct Recover<'a> {
 impl Recover<'_> {
     /// Returns an error if a `lost` member is running. Otherwise returns the names of those whose
     /// state is unknown.
-    async fn refuse_living(&self, fleet: &Fleet, lost: &[LostMember]) -> Result<Vec<String>> {
-        refuse_living(fleet, lost, &self.previous, self.stopped, DOING, STILL_RUNS).await
+    async fn ensure_stopped(&self, fleet: &Fleet, lost: &[LostMember]) -> Result<Vec<String>> {
+        ensure_not_running(fleet, lost, &self.previous, self.stopped, DOING, STILL_RUNS).await
     }
 
     /// Stops the nodes and writes the data from their disks to the new file `path`. Returns a
@@ -285,7 +285,7 @@ impl Recover<'_> {
         facts: &AllFacts,
     ) -> Result<(Vec<(Member, Survey)>, Report)> {
         let mut report = Report::default();
-        let (mut chosen_ids, mut refusing_ids, mut trusted_ids) =
+        let (mut chosen_ids, mut unstartable_ids, mut trusted_ids) =
             (Vec::new(), Vec::new(), Vec::new());
         for host in &done.hosts {
             if !self.from.is_empty() && !self.from.contains(&host.name) {
@@ -298,8 +298,8 @@ impl Recover<'_> {
                 facts[&host.id].start_error_reason(),
                 Some(Reason::Corrupt | Reason::Fenced)
             ) {
-                refusing_ids.push(host.id);
-                report.refusing.push(host.name.clone());
+                unstartable_ids.push(host.id);
+                report.unstartable.push(host.name.clone());
             } else if has_other_state(&facts[&host.id]) && !self.from.is_empty() {
                 trusted_ids.push(host.id);
             }
@@ -328,8 +328,8 @@ impl Recover<'_> {
             surveys.push((member, survey));
         }
         let disks = Vec::from_iter(surveys.iter().map(|(member, disk)| (member.host.id, disk)));
-        report.lost = survivors::lost(&disks, &refusing_ids)?;
-        report.unknown = self.refuse_living(fleet, &report.lost).await?;
+        report.lost = survivors::lost(&disks, &unstartable_ids)?;
+        report.unknown = self.ensure_stopped(fleet, &report.lost).await?;
         Ok((surveys, report))
     }
 }

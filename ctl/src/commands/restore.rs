@@ -9,7 +9,7 @@ use deploy::artifacts::backup_file::BackupFile;
 use deploy::execute::run::Run;
 use deploy::learn::facts::{AllFacts, survey_all};
 use deploy::manage::lost_members::{
-    self, LostMember, PreviousCluster, refuse_living, refuse_living_source,
+    self, LostMember, PreviousCluster, ensure_backup_source_not_running, ensure_not_running,
 };
 use deploy::plan::{DesiredState, Group, Operation, Plan, Request, Risk};
 use deploy::reach::fleet::Fleet;
@@ -72,7 +72,7 @@ const STILL_RUNS: &str = "hosts in this inventory belong to a running cluster. S
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = cluster::load_inventory(context)?;
     cluster::show_insecure(context, &inventory);
-    cluster::refuse_selection(
+    cluster::ensure_no_selection(
         context,
         "`restore` works on the whole cluster, not on selected nodes",
     )?;
@@ -116,7 +116,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         still_runs: STILL_RUNS,
         accepted_risks: &[],
     };
-    let maybe_running = restore.refuse_living(&fleet).await?;
+    let maybe_running = restore.ensure_stopped(&fleet).await?;
     if !maybe_running.is_empty() {
         context.ui.warn(format!(
             "cannot determine whether {0} of the old cluster are still running: there was no clear \
@@ -209,13 +209,16 @@ impl Restore<'_> {
 
     /// Returns an error if a member of the old cluster is running. Otherwise returns the names of
     /// those whose state is unknown.
-    async fn refuse_living(&self, fleet: &Fleet) -> Result<Vec<String>> {
+    async fn ensure_stopped(&self, fleet: &Fleet) -> Result<Vec<String>> {
         let doing = "cannot start a new cluster from a backup";
         let (lost, stopped) = (&self.lost, &self.start.stopped);
-        let unknown = refuse_living(fleet, lost, &self.previous, stopped, doing, self.still_runs);
+        let unknown =
+            ensure_not_running(fleet, lost, &self.previous, stopped, doing, self.still_runs);
         let mut unknown = BTreeSet::from_iter(unknown.await?);
         if let Source::Stopped(Some(backup)) = &self.source {
-            unknown.extend(refuse_living_source(fleet, backup, &self.previous, stopped).await?);
+            unknown.extend(
+                ensure_backup_source_not_running(fleet, backup, &self.previous, stopped).await?,
+            );
         }
         Ok(Vec::from_iter(unknown))
     }
@@ -250,7 +253,7 @@ impl Change for Restore<'_> {
     async fn execute(&self, mut run: Run<'_>) -> Result<()> {
         // The user may have answered the prompt hours after the first check. Lost hosts may have
         // booted since then, and their nodes may be serving clients again.
-        self.refuse_living(run.fleet).await?;
+        self.ensure_stopped(run.fleet).await?;
         run.resume = self.as_typed().into();
         run.execute().await
     }

@@ -420,7 +420,7 @@ impl<'a> Observer<'a> {
         };
         let Args { servers, clients, config, .. } = args;
         let speed = (counts.writes_ok as f64 / seconds) as u64;
-        let [writes, speed, reads, refused, unknown] =
+        let [writes, speed, reads, rejected, unknown] =
             [counts.writes_ok, speed, counts.reads_ok, counts.failed, counts.unknown].map(grouped);
         let (leader, changes) = (self.leader.as_deref().unwrap_or("none"), self.leader_changes);
         let mut view = View::default();
@@ -434,7 +434,7 @@ impl<'a> Observer<'a> {
         view.text(
             "writes  ",
             format!(
-                "{writes} acknowledged ({speed}/s), reads {reads}; rejected {refused}, unknown \
+                "{writes} acknowledged ({speed}/s), reads {reads}; rejected {rejected}, unknown \
                  outcome {unknown}{error_counts}"
             ),
         );

@@ -36,7 +36,10 @@ pub struct Args {
 
 /// Removes the request that crashes the nodes from their logs, after confirmation.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
-    cluster::refuse_selection(context, "`skip` works on the whole cluster, not on selected nodes")?;
+    cluster::ensure_no_selection(
+        context,
+        "`skip` works on the whole cluster, not on selected nodes",
+    )?;
     let inventory = cluster::load_inventory(context)?;
     let fleet = cluster::connect_to_change(context, &inventory).await;
     let command = match args.unchecked.as_slice() {

@@ -115,7 +115,7 @@ pub async fn run(action: Action, options: Options, context: &Context) -> Result<
 
 impl Change for Installed<'_> {
     fn draft(&self, request: &Request<'_>, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
-        cluster::refuse_skipped(&request.selected, errors, self.options.skip_unreachable)?;
+        cluster::ensure_none_skipped(&request.selected, errors, self.options.skip_unreachable)?;
         request.draft(Group::Nodes, facts)
     }
 

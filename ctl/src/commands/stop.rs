@@ -40,7 +40,7 @@ struct Stop<'a> {
 /// Stops the selected hosts, or all hosts with `--all`, and prints the command that restarts them.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     if args.all {
-        cluster::refuse_selection(context, "--all cannot be limited to selected nodes")?;
+        cluster::ensure_no_selection(context, "--all cannot be limited to selected nodes")?;
     } else if !context.has_selection() {
         return Err(Error::usage("no node is selected, so nothing was stopped").hint(
             "`paxosctl stop -n NODE` stops one node, and `paxosctl stop --all` the whole cluster",

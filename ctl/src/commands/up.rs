@@ -115,7 +115,7 @@ async fn with_selected_hosts(
 /// Runs `up --out` or `up --plan`. Returns whether the nodes differed from the inventory.
 async fn with_saved_plan(args: &Args, context: &Context, inventory: &Inventory) -> Result<bool> {
     cluster::show_insecure(context, inventory);
-    cluster::refuse_selection(context, "a saved plan cannot be limited to selected nodes")?;
+    cluster::ensure_no_selection(context, "a saved plan cannot be limited to selected nodes")?;
     if !inventory.services.is_empty() {
         context.ui.warn(
             "a saved plan covers only the nodes; run `paxosctl up` afterwards to update the \
@@ -210,7 +210,11 @@ impl Change for Up<'_> {
     /// Plans the steps for the nodes. `errors` come from the hosts that could not be read.
     fn draft(&self, request: &Request<'_>, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
         let Request { desired, selected, is_dry_run, .. } = request;
-        cluster::refuse_skipped(selected, errors, self.options.skip_unreachable || *is_dry_run)?;
+        cluster::ensure_none_skipped(
+            selected,
+            errors,
+            self.options.skip_unreachable || *is_dry_run,
+        )?;
         let draft = |desired: DesiredState<'_>| {
             Request { desired, ..request.clone() }.draft(Group::Nodes, facts)
         };

@@ -126,7 +126,7 @@ pub async fn check_for_restore(
     releases: &BTreeMap<String, Release>,
     path: &Path,
 ) -> Result<Option<CheckedBackup>> {
-    refuse_rdb(path)?;
+    reject_rdb(path)?;
     let Some(found) = check(releases, path).await? else { return Ok(None) };
     let (needed, newest) = (found.facts.store_version, found.store_version_newest);
     if needed > newest {
@@ -141,7 +141,7 @@ pub async fn check_for_restore(
 
 /// Returns an error with a hint if the file starts with the magic bytes of a Redis or Valkey RDB
 /// dump.
-fn refuse_rdb(path: &Path) -> Result<()> {
+fn reject_rdb(path: &Path) -> Result<()> {
     let mut magic = [0; 6];
     // Ignore errors: the backup check reports an unreadable file.
     let _ = std::fs::File::open(path).and_then(|mut file| file.read_exact(&mut magic));

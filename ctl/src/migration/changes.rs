@@ -68,7 +68,7 @@ impl Feed {
         let statistics = side.info("commandstats").await?;
         let (server, uses_events) = match track(side).await {
             Ok(server) => (server, false),
-            Err(Error::Refused(_, said)) => match subscribe(side).await? {
+            Err(Error::ErrorReply(_, said)) => match subscribe(side).await? {
                 Some(server) => (server, true),
                 None => return Err(Error::CannotFollow(said)),
             },

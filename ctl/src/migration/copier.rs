@@ -292,8 +292,8 @@ impl<'a> Copier<'a> {
                 pipeline.at(&key.name).push(&[b"UNLINK", &key.name]);
             }
             for reply in target.call(&pipeline).await? {
-                let count =
-                    replies::integer(reply).map_err(|said| Error::Refused(Side::Target, said))?;
+                let count = replies::integer(reply)
+                    .map_err(|said| Error::ErrorReply(Side::Target, said))?;
                 deleted_count += usize::from(count > 0);
             }
         }

@@ -20,7 +20,7 @@ pub enum Error {
     /// settings.
     Rejected(Side, Lost),
     /// An error reply that does not concern a single key, such as `OOM …`.
-    Refused(Side, String),
+    ErrorReply(Side, String),
     /// This server cannot take part in the migration. The message explains why and what to do.
     Unfit(Side, String),
     /// The source cannot report its changes. Contains its error reply.

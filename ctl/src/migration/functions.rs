@@ -37,7 +37,7 @@ pub(crate) struct Found {
     /// The names of the libraries whose code differs between the masters.
     ambiguous: BTreeSet<String>,
     /// The error from a master that would not list its libraries.
-    refusal: Option<String>,
+    list_error: Option<String>,
 }
 
 impl Found {
@@ -45,7 +45,7 @@ impl Found {
         let mut found = Found::default();
         for master in 0..server.facts.masters.len() {
             let libraries = read(server, master).await?.unwrap_or_else(|said| {
-                found.refusal = Some(said);
+                found.list_error = Some(said);
                 Libraries::new()
             });
             for (name, code) in libraries {
@@ -59,7 +59,7 @@ impl Found {
 
     /// Returns the source's libraries that can be copied, and adds the others to `unsupported`.
     pub(crate) fn into_supported(mut self, unsupported: &mut Unsupported) -> Libraries {
-        if let Some(said) = self.refusal {
+        if let Some(said) = self.list_error {
             unsupported.add(&format!("the source replied: {said}"), "the functions");
         }
         for name in self.ambiguous {
@@ -78,7 +78,7 @@ pub(crate) struct Surplus {
     is_to_delete: bool,
     /// The error from a target that would not list its libraries, if the plan is to delete the
     /// extra ones.
-    refusal: Option<String>,
+    list_error: Option<String>,
 }
 
 impl Surplus {
@@ -92,8 +92,8 @@ impl Surplus {
         Ok(Surplus {
             names: names.collect(),
             // If the source would not list its libraries, it may have these too.
-            is_to_delete: plan.deletes_functions() && source.refusal.is_none(),
-            refusal: target.refusal.filter(|_| plan.deletes_functions()),
+            is_to_delete: plan.deletes_functions() && source.list_error.is_none(),
+            list_error: target.list_error.filter(|_| plan.deletes_functions()),
         })
     }
 
@@ -103,7 +103,7 @@ impl Surplus {
 
     /// Returns the warning to show if these libraries are kept.
     pub(crate) fn warning(&self) -> Option<String> {
-        if let Some(said) = &self.refusal {
+        if let Some(said) = &self.list_error {
             return Some(format!("the target keeps its functions, because it replied: {said}"));
         }
         let names = self.names.join(", ");
@@ -153,10 +153,10 @@ impl Functions {
         for (name, code) in found.into_supported(unsupported) {
             match target.tell_all(&[b"FUNCTION", b"LOAD", b"REPLACE", &code]).await {
                 Ok(()) => _ = self.copied.insert(name, code),
-                Err(Error::Refused(..)) if present.get(&name) == Some(&code) => {
+                Err(Error::ErrorReply(..)) if present.get(&name) == Some(&code) => {
                     self.copied.insert(name, code);
                 }
-                Err(Error::Refused(_, said)) => {
+                Err(Error::ErrorReply(_, said)) => {
                     unsupported
                         .add(&format!("the target replied: {said}"), format!("the library {name}"));
                 }
@@ -172,7 +172,7 @@ impl Functions {
         }
         for master in 0..target.facts.masters.len() {
             let found = read(target, master).await?;
-            let found = found.map_err(|said| Error::Refused(Side::Target, said))?;
+            let found = found.map_err(|said| Error::ErrorReply(Side::Target, said))?;
             if let Some((name, _)) =
                 self.copied.iter().find(|(name, code)| found.get(*name) != Some(code))
             {

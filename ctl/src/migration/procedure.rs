@@ -136,8 +136,8 @@ impl Move<'_> {
         self.copier.drain().await?;
         self.summary.skipped = self.copier.ledger.unsupported();
         self.check().await?;
-        self.refuse_unsupported()?;
-        self.refuse_failure(false)?;
+        self.ensure_all_supported()?;
+        self.ensure_no_failed_keys(false)?;
         self.finish().await
     }
 
@@ -306,7 +306,7 @@ impl Move<'_> {
     async fn follow_round(&mut self) -> Result<Duration> {
         let began = Instant::now();
         self.collect_changes().await?;
-        self.refuse_failure(true)?;
+        self.ensure_no_failed_keys(true)?;
         self.copier.round(None).await?;
         Ok(began.elapsed())
     }
@@ -441,7 +441,7 @@ impl Move<'_> {
                 break;
             }
         }
-        self.refuse_failure(false)?;
+        self.ensure_no_failed_keys(false)?;
         self.delete_left_out().await?;
         self.summary.pause = began.elapsed();
         Ok(())
@@ -467,17 +467,17 @@ impl Move<'_> {
         if self.plan.copies_functions() {
             self.functions.copy(self.copier.sides(), &mut self.summary.skipped).await?;
         }
-        self.refuse_unsupported()
+        self.ensure_all_supported()
     }
 
-    fn refuse_unsupported(&mut self) -> Result<()> {
+    fn ensure_all_supported(&mut self) -> Result<()> {
         if self.plan.skips_unsupported || self.summary.skipped.count() == 0 {
             return Ok(());
         }
         Err(Error::Unsupported(std::mem::take(&mut self.summary.skipped)))
     }
 
-    fn refuse_failure(&self, applications_running: bool) -> Result<()> {
+    fn ensure_no_failed_keys(&self, applications_running: bool) -> Result<()> {
         match self.copier.ledger.failure(applications_running) {
             Some((key, reason)) => {
                 Err(Error::Differs { key: key.to_string(), reason: reason.clone() })

@@ -179,7 +179,7 @@ impl<'a> Server<'a> {
         let connection = opened.map_err(lost)?.with_patience(REPLY_WITHIN);
         let mut connection =
             connection.with_buffer(WINDOW_BYTES).with_replies_up_to(REPLY_BYTES_MAX);
-        let refused = |said| Error::Refused(self.side, said);
+        let rejected = |said| Error::ErrorReply(self.side, said);
         if !login.is_empty() {
             let mut words: Vec<&[u8]> = vec![b"AUTH"];
             words.extend(login.iter().map(Vec::as_slice));
@@ -187,12 +187,12 @@ impl<'a> Server<'a> {
             // A server without a password replies to `AUTH` with `ERR`. Ignore this error, as
             // redis-cli does.
             if reply.error_word() != Some("ERR") {
-                replies::no_error(reply).map_err(refused)?;
+                replies::no_error(reply).map_err(rejected)?;
             }
         }
         if self.selected != 0 {
             let reply = connection.call(&[b"SELECT", &word(self.selected)]).await.map_err(lost)?;
-            replies::no_error(reply).map_err(refused)?;
+            replies::no_error(reply).map_err(rejected)?;
         }
         Ok(connection)
     }
@@ -242,7 +242,7 @@ impl<'a> Server<'a> {
         words: &[&[u8]],
         parse: fn(Reply) -> Parsed<T>,
     ) -> Result<T> {
-        parse(self.ask(master, words).await?).map_err(|said| Error::Refused(self.side, said))
+        parse(self.ask(master, words).await?).map_err(|said| Error::ErrorReply(self.side, said))
     }
 
     /// Like [`Server::ask`], for a command whose first argument is a key.
@@ -296,7 +296,7 @@ impl<'a> Server<'a> {
             return Ok(());
         }
         self.tell_all(&[b"SELECT", &word(db)]).await.map_err(|error| match error {
-            Error::Refused(side, said) => {
+            Error::ErrorReply(side, said) => {
                 let advice = "a URL ending in /N migrates only database N";
                 Error::Unfit(side, format!("it has no database {db} ({said}); {advice}"))
             }
@@ -333,7 +333,7 @@ impl<'a> Server<'a> {
         let is_fatal =
             |it: &&Reply| it.error_word().is_some_and(|it| !ERRORS_OF_KEYS.contains(&it));
         match replies.iter().find(is_fatal) {
-            Some(Reply::Error(said)) => Err(Error::Refused(self.side, said.clone())),
+            Some(Reply::Error(said)) => Err(Error::ErrorReply(self.side, said.clone())),
             _ => Ok(replies),
         }
     }

@@ -250,14 +250,14 @@ impl Findings {
     fn check_eviction(&mut self, source: &Info, target: &Info) {
         let evicts =
             |it: &Info| it.sum("maxmemory") > 0 && !it.has("maxmemory_policy", "noeviction");
-        let refuses = "but the target rejects writes instead when it is full";
+        let rejects = "but the target rejects writes instead when it is full";
         let (level, text) = match source.sum("evicted_keys") {
             _ if evicts(target) => {
                 (Level::Warning, "the target evicts keys when it is full".to_owned())
             }
             _ if !evicts(source) => (Level::Ok, "neither side evicts keys".to_owned()),
-            0 => (Level::Warning, format!("the source may evict keys, {refuses}")),
-            count => (Level::Problem, format!("the source has evicted {count} keys, {refuses}")),
+            0 => (Level::Warning, format!("the source may evict keys, {rejects}")),
+            count => (Level::Problem, format!("the source has evicted {count} keys, {rejects}")),
         };
         self.add(level, "eviction", text);
     }

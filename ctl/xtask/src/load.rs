@@ -8,7 +8,7 @@ use redis_client::Target;
 use serde_json::json;
 
 use ctl::cli::duration;
-use ctl::cluster::login::{Login, refused};
+use ctl::cluster::login::{Login, command_rejected};
 use ctl::error::{Error, Kind, Result};
 use ctl::job::Context;
 use ctl::verification::load::{repeat, start};
@@ -55,8 +55,8 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
             .hint("`paxosctl status` shows the state of the cluster")
     };
     Err(match word.as_str() {
-        "AUTH" => refused("AUTH", "WRONGPASS the user or the password is wrong"),
-        "NOAUTH" | "NOPERM" => refused("GET", &word),
+        "AUTH" => command_rejected("AUTH", "WRONGPASS the user or the password is wrong"),
+        "NOAUTH" | "NOPERM" => command_rejected("GET", &word),
         "CONNECT" => unavailable("cannot connect to any node"),
         _ => unavailable("every request failed"),
     })

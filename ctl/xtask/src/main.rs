@@ -16,7 +16,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use ctl::cli::{self, Global};
 use ctl::job::CtrlC::{AfterStep, AtOnce, ByItself};
-use ctl::job::DryRun::Refused;
+use ctl::job::DryRun::Unsupported;
 use ctl::job::{self, Context, Job};
 
 /// The `paxosctl` options that some tools use. All others are hidden from the help.
@@ -64,16 +64,16 @@ impl Tool {
     fn job(self, context: &Context) -> Job<'_> {
         match self {
             // Ctrl-C also reaches the child processes, and they exit.
-            Tool::Suite(suite) => Job::new(Refused, ByItself, async { suite.run() }),
-            Tool::Dist(args) => Job::new(Refused, ByItself, async { dist::build(args) }),
-            Tool::Lines { dir } => Job::new(Refused, ByItself, async {
+            Tool::Suite(suite) => Job::new(Unsupported, ByItself, async { suite.run() }),
+            Tool::Dist(args) => Job::new(Unsupported, ByItself, async { dist::build(args) }),
+            Tool::Lines { dir } => Job::new(Unsupported, ByItself, async {
                 workspace::run(workspace::script("lines").arg(dir))
             }),
-            Tool::Lab(action) => Job::new(Refused, AfterStep, lab::run(action, context)),
-            Tool::Bench(args) => Job::new(Refused, AtOnce, bench::run(args, context)),
-            Tool::Greedy(args) => Job::new(Refused, AtOnce, greedy::run(args, context)),
-            Tool::Compose(args) => Job::new(Refused, AtOnce, compose::run(args, context)),
-            Tool::Load(args) => Job::new(Refused, ByItself, load::run(args, context)),
+            Tool::Lab(action) => Job::new(Unsupported, AfterStep, lab::run(action, context)),
+            Tool::Bench(args) => Job::new(Unsupported, AtOnce, bench::run(args, context)),
+            Tool::Greedy(args) => Job::new(Unsupported, AtOnce, greedy::run(args, context)),
+            Tool::Compose(args) => Job::new(Unsupported, AtOnce, compose::run(args, context)),
+            Tool::Load(args) => Job::new(Unsupported, ByItself, load::run(args, context)),
         }
     }
 }

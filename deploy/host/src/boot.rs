@@ -18,7 +18,7 @@ const SYSTEM_UNIT: &str = include_str!("paxos-node.service");
 const USER_UNIT: &str = include_str!("paxos-node.user.service");
 const NOFILE_DEFAULT: u64 = 1_000_000;
 /// What `crontab` (Debian, cronie, fcron, BusyBox) prints when an account is not allowed to use it.
-const CRONTAB_REFUSALS: [&str; 3] = ["not allowed", "must be suid", "Permission denied"];
+const CRONTAB_DENIALS: [&str; 3] = ["not allowed", "must be suid", "Permission denied"];
 
 /// Returns the best available way to start the agent at boot.
 pub(crate) fn offered(site: &Site, allows_systemd: bool, forbids_cron: bool) -> Boot {
@@ -47,8 +47,8 @@ pub(crate) fn may_have_crontab(site: &Site) -> bool {
         return lists_admit_node(read_list("/etc/cron.allow"), read_list("/etc/cron.deny"));
     };
     // `crontab -l` uses the same exit code for a missing crontab and for denied access.
-    let is_refusal = |said: String| CRONTAB_REFUSALS.iter().any(|words| said.contains(words));
-    !node.tool(&["crontab", "-l"], "").is_err_and(|failure| is_refusal(failure.to_string()))
+    let is_denied = |said: String| CRONTAB_DENIALS.iter().any(|words| said.contains(words));
+    !node.tool(&["crontab", "-l"], "").is_err_and(|failure| is_denied(failure.to_string()))
 }
 
 /// Returns whether cron allows the node's account, given the contents of `cron.allow` and

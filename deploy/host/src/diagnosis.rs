@@ -22,7 +22,7 @@ pub(crate) fn troubles(site: &Site) -> Vec<Trouble> {
 }
 
 /// Fails if it is unsafe or impossible to create files in `directory`.
-pub(crate) fn refuse(site: &Site, directory: Directory) -> Result<()> {
+pub(crate) fn ensure_usable(site: &Site, directory: Directory) -> Result<()> {
     let trouble = mount_trouble(site, directory).or_else(|| owner_trouble(site, directory));
     trouble.map_or(Ok(()), |trouble| Err(Failure::Trouble(trouble)))
 }

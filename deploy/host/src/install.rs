@@ -26,9 +26,9 @@ const NODE_ANSWERS_WITHIN: Duration = Duration::from_secs(15);
 /// Creates one of the node's directories if it does not exist. In a shared directory such as /tmp,
 /// another account could create it first, so ownership is checked both before and after.
 fn create(site: &Site, directory: Directory) -> Result<()> {
-    diagnosis::refuse(site, directory)?;
+    diagnosis::ensure_usable(site, directory)?;
     Dir::at(site.path_of(directory)).create("", 0o755)?;
-    diagnosis::refuse(site, directory)
+    diagnosis::ensure_usable(site, directory)
 }
 
 pub(crate) fn create_deploy_dir(site: &mut Site) -> Result<()> {
@@ -114,7 +114,7 @@ pub(crate) fn bootstrap(site: &Site, Bootstrap { account: name, keys }: &Bootstr
 /// root.
 fn may_give(site: &Site, directory: Directory, name: &str, uid: Option<u32>) -> Result<()> {
     let path = site.path_of(directory);
-    let refuse_foreign = |place: &Path| {
+    let reject_foreign = |place: &Path| {
         fail(format!(
             "{} belongs to an account other than {name}: correct ssh.user in the inventory, or \
              choose another directory",
@@ -126,7 +126,7 @@ fn may_give(site: &Site, directory: Directory, name: &str, uid: Option<u32>) -> 
         Some((place, _)) if place.symlink_metadata().ok().map(|it| it.uid()) == uid => {
             return Ok(());
         }
-        Some((place, _)) => return refuse_foreign(&place),
+        Some((place, _)) => return reject_foreign(&place),
         None => {}
     }
     // Any command run with a root login leaves these two files on every host in its inventory.
@@ -139,7 +139,7 @@ fn may_give(site: &Site, directory: Directory, name: &str, uid: Option<u32>) -> 
     };
     match Dir::at(path).list("")?.iter().all(is_unused) {
         true => Ok(()),
-        false => refuse_foreign(&real_path(path)),
+        false => reject_foreign(&real_path(path)),
     }
 }
 
@@ -162,7 +162,7 @@ fn add_ssh_keys(account: &Account, keys: &[String]) -> Result<()> {
 /// Creates the node's account before its binary first runs. Fails if the deploy directory is
 /// unsafe.
 fn prepare(site: &mut Site) -> Result<()> {
-    diagnosis::refuse(site, Directory::Deploy)?;
+    diagnosis::ensure_usable(site, Directory::Deploy)?;
     if site.node.is_none() {
         let logs_in = false;
         site.node = Some(Account::create(site.account_name, logs_in)?);

@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn listener_is_found_at_its_address_and_a_closed_port_refuses() {
+    fn open_port_accepts_and_closed_port_refuses_connections() {
         let listener = TcpListener::bind("127.0.0.2:0").unwrap();
         let open = listener.local_addr().unwrap();
         assert!(listeners().iter().any(|(address, _)| *address == open));

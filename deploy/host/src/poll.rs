@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn next_try_is_refused_only_after_the_deadline() {
+    async fn next_try_returns_false_only_after_the_deadline() {
         let open = Poll::within(Duration::MAX, Duration::ZERO);
         assert!(open.next_try().await && open.next_try_blocking());
         let over = Poll::within(Duration::ZERO, Duration::MAX);

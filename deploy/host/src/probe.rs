@@ -37,7 +37,7 @@ pub(crate) fn run(site: &Site, RunProbe { listen, ports, syncs }: &RunProbe) -> 
         nofile: getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX),
         nofile_of_node: node_pid.and_then(nofile_of),
         kills_user_processes: kills_user_processes(),
-        is_refused_by_cron: boot::has_cron() && !boot::may_have_crontab(site),
+        is_denied_by_cron: boot::has_cron() && !boot::may_have_crontab(site),
         is_data_copy_on_write: storage::is_copy_on_write(&site.data.path),
         deploy_disk: diagnosis::disk(&site.deploy.path),
         ..Probe::default()

@@ -245,7 +245,7 @@ fn test_lock(site: &Site) -> Result<()> {
             diagnosis::try_to_write(site, Directory::Deploy, |_| Ok(()))
         }
         Err(error) => {
-            diagnosis::refuse(site, Directory::Deploy)?;
+            diagnosis::ensure_usable(site, Directory::Deploy)?;
             if !is_missing(&error) {
                 return Err(error).cannot(site.deploy.doing("write", layout::LOCK));
             }

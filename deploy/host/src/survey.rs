@@ -109,7 +109,7 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
         // This subcommand loads the settings first, just like a normal start.
         match data::crashes(site) {
             Ok(Output { status: 0, stdout, .. }) => survey.crashes = Some(stdout),
-            Ok(Output { status: BAD_SETTINGS, .. }) => survey.refuses_settings = true,
+            Ok(Output { status: BAD_SETTINGS, .. }) => survey.rejects_settings = true,
             _ => {}
         }
         if survey.status.is_none() {

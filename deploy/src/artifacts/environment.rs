@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn value_means_the_same_as_in_a_shell_or_is_refused() {
+    fn value_is_parsed_as_a_shell_would_or_rejected() {
         for (line, value) in [
             ("A=s3:http://b/c=+", "s3:http://b/c=+"),
             ("export A='$b c'", "$b c"),

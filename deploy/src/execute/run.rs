@@ -72,10 +72,10 @@ impl<'a> Run<'a> {
             return Ok(());
         }
         let (voters, now) = self.voters().await;
-        guard::may_stop(&voters, stopped).map_err(|refusal| {
-            now.explain(self.refused(
+        guard::may_stop(&voters, stopped).map_err(|rejection| {
+            now.explain(self.quorum_error(
                 "cannot stop nodes without losing the quorum",
-                refusal,
+                rejection,
                 stopped,
             ))
         })
@@ -89,9 +89,9 @@ impl<'a> Run<'a> {
         leaving: &BTreeSet<u32>,
     ) -> Result<()> {
         let (voters, now) = self.voters().await;
-        guard::may_change(&voters, joining, leaving).map_err(|refusal| {
+        guard::may_change(&voters, joining, leaving).map_err(|rejection| {
             let doing = "cannot change the voters without losing the quorum";
-            now.explain(self.refused(doing, refusal, leaving))
+            now.explain(self.quorum_error(doing, rejection, leaving))
         })
     }
 
@@ -112,7 +112,7 @@ impl<'a> Run<'a> {
     }
 
     /// Builds the error for when the quorum guard rejects stopping or removing `nodes`.
-    fn refused(&self, doing: &str, refusal: String, nodes: &BTreeSet<u32>) -> Error {
+    fn quorum_error(&self, doing: &str, rejection: String, nodes: &BTreeSet<u32>) -> Error {
         let is_up = self.plan.goal == Goal::Inventory && self.plan.change.is_none();
         let wait = "run the command again once the other nodes have caught up; `paxosctl status` \
                     shows their state";
@@ -128,7 +128,7 @@ impl<'a> Run<'a> {
         } else {
             wait.to_owned()
         };
-        let error = Error::new(Kind::Guard, doing).because(refusal).hint(hint);
+        let error = Error::new(Kind::Guard, doing).because(rejection).hint(hint);
         match nodes.first().and_then(|id| self.inventory.host_by_id(*id)) {
             Some(host) if nodes.len() == 1 => error.on(&*host.name),
             _ => error,

@@ -342,8 +342,8 @@ mod tests {
             (vec![follows(None), Stopped], Kind::Unavailable),
             (vec![Stopped, Stopped, Stopped], Kind::Unavailable),
         ] {
-            let refused = |id| Error::new(Kind::Ssh, "Permission denied").on(format!("n{id}"));
-            let unasked: Vec<Error> = (reports.len() + 1..=3).map(refused).collect();
+            let rejected = |id| Error::new(Kind::Ssh, "Permission denied").on(format!("n{id}"));
+            let unasked: Vec<Error> = (reports.len() + 1..=3).map(rejected).collect();
             let reports: BTreeMap<u32, NodeReport> = (1..).zip(reports).collect();
             let concluded = no_leader(reports.values().filter_map(NodeReport::status), "back up");
             let error = explain(concluded, &reports, &unasked);

@@ -79,25 +79,25 @@ pub(crate) fn stage(id: u32, position: Position, facts: &AllFacts) -> Stage {
 
 /// Returns an error if any node has applied the request, or may have. The operator vouches for the
 /// nodes in `unchecked`, but cannot override evidence that a node applied it.
-pub(crate) fn refuse_applied(
+pub(crate) fn ensure_not_applied(
     hosts: &[&Host],
     position: Position,
     unchecked: &[String],
     facts: &AllFacts,
 ) -> Result<()> {
-    let refusal = |host: &&Host| match stage(host.id, position, facts) {
+    let rejection = |host: &&Host| match stage(host.id, position, facts) {
         Stage::Applied => Some(
             Error::new(Kind::Guard, DOING).because(applied_by(host, position)).hint(OTHER_WAYS),
         ),
         Stage::Unknown(why) if !unchecked.contains(&host.name) => Some(unknown(&host.name, why)),
         _ => None,
     };
-    Error::merge(hosts.iter().filter_map(refusal).collect())
+    Error::merge(hosts.iter().filter_map(rejection).collect())
 }
 
 /// Returns an error if any journal contains a state hash that includes the request. Unlike the
 /// record of applied slots, this evidence survives a power failure.
-pub(crate) fn refuse_confirmed(disks: &[Survey], position: Position) -> Result<()> {
+pub(crate) fn ensure_not_confirmed(disks: &[Survey], position: Position) -> Result<()> {
     let slot = position.slot;
     if disks.iter().all(|disk| disk.confirmed_slot < slot) {
         return Ok(());
@@ -159,7 +159,7 @@ pub fn advice(inventory: &Inventory, facts: &AllFacts) -> Option<Advice> {
 }
 
 /// Returns an error if `paxosctl skip` must run before the data can be loaded.
-pub fn refuse_before_skip(doing: &str, inventory: &Inventory, facts: &AllFacts) -> Result<()> {
+pub fn ensure_no_skip_needed(doing: &str, inventory: &Inventory, facts: &AllFacts) -> Result<()> {
     match advice(inventory, facts) {
         Some(Advice { text, is_skip: true }) => Err(Error::new(Kind::Guard, doing).hint(text)),
         _ => Ok(()),

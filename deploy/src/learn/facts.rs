@@ -78,7 +78,8 @@ pub struct Facts {
     pub data_left_in: Option<String>,
     pub process: Option<Process>,
     /// True if the node binary cannot load its settings, so it would fail to start.
-    pub refuses_settings: bool,
+    #[serde(rename = "refuses_settings")]
+    pub has_invalid_settings: bool,
     #[serde(rename = "service")]
     pub supervisor: SupervisorState,
     pub data: Data,
@@ -199,7 +200,7 @@ impl Facts {
             Some("agent")
         } else if self.has_changed_settings() {
             Some("settings file")
-        } else if self.refuses_settings {
+        } else if self.has_invalid_settings {
             Some(if self.files.contains_key(SETTINGS) {
                 "file access.toml"
             } else {
@@ -320,7 +321,7 @@ fn validate(survey: Survey) -> Result<Facts, String> {
         user: harmless_word(survey.user),
         init: harmless_word(survey.init),
         offered_watcher: harmless_word(survey.offered_watcher),
-        refuses_settings: survey.refuses_settings,
+        has_invalid_settings: survey.rejects_settings,
         releases: survey.releases,
         current: survey.current,
         files: survey.digests,
@@ -389,7 +390,7 @@ fn start_error_without_diagnosis(facts: &Facts) -> Option<StartError> {
     if let Data::Broken { said } = &facts.data {
         return Some(StartError::new(node_texts::reason_in(said), said));
     }
-    facts.crashes.as_ref()?.refusal.as_ref().map(node_texts::from_refusal)
+    facts.crashes.as_ref()?.rejection.as_ref().map(node_texts::from_rejection)
 }
 
 #[cfg(test)]

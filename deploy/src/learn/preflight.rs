@@ -19,7 +19,7 @@ use crate::reach::fleet::{Fleet, Member};
 
 pub use reach::are_blocked;
 pub(crate) use reach::{blocked_peer_ports, connect_from_here};
-pub use service::{check_service, refuse_taken_ports};
+pub use service::{check_service, ensure_ports_available};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {

@@ -19,33 +19,33 @@ use crate::reach::ssh::excerpt;
 /// still report its error.
 pub(crate) const ANSWER_WITHIN: Duration = Duration::from_secs(15);
 /// How long a rejected request is retried.
-const REFUSED_FOR: Duration = Duration::from_secs(10);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum time to wait for a leader. An election usually takes less than a second.
 const LEADERLESS_FOR: Duration = Duration::from_secs(20);
 /// Exit code of `paxos-node admin` if the node rejected the request and a retry would not help.
-const EXIT_REFUSED: i32 = 3;
+const EXIT_REJECTED: i32 = 3;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct Rejection {
     pub said: String,
     /// True if the node would reject a retry as well.
     pub is_final: bool,
 }
 
-impl Refusal {
+impl Rejection {
     /// Parses the output of `paxos-node admin`. Returns `None` if the request succeeded.
-    pub(crate) fn of(output: &Output) -> Option<Refusal> {
+    pub(crate) fn of(output: &Output) -> Option<Rejection> {
         if output.status == 0 {
             return None;
         }
         let said = excerpt(&output.stderr, 8).replace('\n', " ");
         let said = said.strip_prefix("error: ").unwrap_or(&said).to_owned();
-        Some(Refusal { said, is_final: output.status == EXIT_REFUSED })
+        Some(Rejection { said, is_final: output.status == EXIT_REJECTED })
     }
 }
 
-/// Sends a command to a node's admin socket. Returns `Ok(Err(refusal))` if the node rejects it.
-pub async fn request(member: &Member, request: &Request) -> Result<Result<Value, Refusal>> {
+/// Sends a command to a node's admin socket. Returns `Ok(Err(rejection))` if the node rejects it.
+pub async fn request(member: &Member, request: &Request) -> Result<Result<Value, Rejection>> {
     let words = request.operands();
     let doing = format!("send `{}` to the node", words[..words.len().min(2)].join(" "));
     // The request may contain names and addresses from another host. They must not be interpreted
@@ -59,8 +59,8 @@ pub async fn request(member: &Member, request: &Request) -> Result<Result<Value,
     }
     let request = AskNode { arguments: request.arguments(), seconds: ANSWER_WITHIN.as_secs() };
     let output = member.ask(&doing, request).await?;
-    if let Some(refusal) = Refusal::of(&output) {
-        return Ok(Err(refusal));
+    if let Some(rejection) = Rejection::of(&output) {
+        return Ok(Err(rejection));
     }
     // `Member::parse` would truncate the member list, which is a single long string.
     let answer = serde_json::from_str(&output.stdout).map(Ok);
@@ -91,7 +91,7 @@ pub async fn change(
     change: MemberChange,
 ) -> Result<NodeStatus> {
     let change = Request::ChangeMembers(change);
-    let mut refusal: Option<(Instant, Refusal)> = None;
+    let mut rejection: Option<(Instant, Rejection)> = None;
     let mut first_accepted: Option<Instant> = None;
     loop {
         let (leader, status) = await_leader(fleet, doing).await?;
@@ -100,13 +100,13 @@ pub async fn change(
         }
         // This check comes after `is_done`, because an earlier request may have succeeded even
         // though its response was lost. In that case the leader rejects the retry.
-        if let Some((since, refusal)) = &refusal
-            && (refusal.is_final || since.elapsed() > REFUSED_FOR)
+        if let Some((since, rejection)) = &rejection
+            && (rejection.is_final || since.elapsed() > RETRY_TIMEOUT)
         {
             return Err(leader
                 .session
                 .error(Kind::Guard, doing)
-                .because(format!("the leader rejected this change: {}", refusal.said))
+                .because(format!("the leader rejected this change: {}", rejection.said))
                 .hint("`paxosctl status -o wide` shows the current state"));
         }
         if first_accepted.is_some_and(|at| at.elapsed() > shown_within) {
@@ -118,15 +118,15 @@ pub async fn change(
                 )
                 .hint("`paxosctl status -o wide` shows the current state"));
         }
-        let Err(new_refusal) = request(&leader, &change).await? else {
+        let Err(new_rejection) = request(&leader, &change).await? else {
             first_accepted.get_or_insert_with(Instant::now);
-            refusal = None;
+            rejection = None;
             continue;
         };
         // Retry, because the cause of the rejection may be transient, such as a concurrent change
         // or a new leader.
-        let since = refusal.map_or_else(Instant::now, |(since, _)| since);
-        refusal = Some((since, new_refusal));
+        let since = rejection.map_or_else(Instant::now, |(since, _)| since);
+        rejection = Some((since, new_rejection));
         tokio::time::sleep(cluster_state::BETWEEN_READINGS).await;
     }
 }
@@ -136,7 +136,7 @@ pub async fn members(leader: &Member) -> Result<Members> {
     let doing = "read the membership from the leader";
     let error = || leader.session.error(Kind::Remote, doing);
     let answer = request(leader, &Request::ExportMembers).await?;
-    let answer = answer.map_err(|refusal| error().because(refusal.said))?;
+    let answer = answer.map_err(|rejection| error().because(rejection.said))?;
     let text = answer["members_toml"].as_str().unwrap_or_default();
     // Sanitize the error, because it quotes parts of the response and the host may be compromised.
     let members = Members::parse_later(text, "members.toml");
@@ -161,7 +161,7 @@ pub async fn transfer_leadership(
     away_from: Option<u32>,
 ) -> Result<Transfer> {
     let doing = "transfer leadership";
-    let poll = cluster_state::poll(REFUSED_FOR);
+    let poll = cluster_state::poll(RETRY_TIMEOUT);
     let mut first_leader: Option<String> = None;
     loop {
         let (leader, status) = await_leader(fleet, doing).await?;
@@ -176,7 +176,7 @@ pub async fn transfer_leadership(
             return Ok(Transfer { from, to: leader_name, took_ms: None });
         }
         let transfer = Request::Transfer { to: to.map(|to| to.to_string()) };
-        let refusal = match request(&leader, &transfer).await? {
+        let rejection = match request(&leader, &transfer).await? {
             Ok(answer) => {
                 let new_leader = answer["leader"].as_u64().and_then(|id| id.try_into().ok());
                 if to.is_none_or(|to| new_leader == Some(to)) {
@@ -184,15 +184,15 @@ pub async fn transfer_leadership(
                     let took_ms = answer["took_us"].as_u64().map(|us| us.div_ceil(1_000));
                     return Ok(Transfer { from, to: to.unwrap_or_default(), took_ms });
                 }
-                Refusal {
+                Rejection {
                     said: "the requested node did not become the leader".into(),
                     is_final: false,
                 }
             }
-            Err(refusal) => refusal,
+            Err(rejection) => rejection,
         };
-        if refusal.is_final || !poll.next_try().await {
-            let error = leader.session.error(Kind::Guard, doing).because(refusal.said);
+        if rejection.is_final || !poll.next_try().await {
+            let error = leader.session.error(Kind::Guard, doing).because(rejection.said);
             return Err(
                 error.hint("the leader is unchanged; `paxosctl status -o wide` shows the members")
             );

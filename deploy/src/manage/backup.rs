@@ -135,7 +135,7 @@ async fn acknowledged_below(leader: &Member, doing: &str) -> Result<u64> {
     loop {
         // Query the admin socket, because the status endpoint may be out of date.
         let answer = admin::request(leader, &Request::Status).await?;
-        let answer = answer.map_err(|refusal| error(Kind::Remote).because(refusal.said))?;
+        let answer = answer.map_err(|rejection| error(Kind::Remote).because(rejection.said))?;
         let status: NodeStatus = leader.parse(doing, &answer.to_string())?;
         if status.leader == Some(status.id) && status.is_ready_to_serve {
             return Ok(status.first_unchosen);
@@ -172,12 +172,12 @@ async fn snapshot(source: &Member, below: u64, progress: &Progress) -> Result<u6
                 progress.tick(name, format!("write a snapshot {percent} %"));
                 (percent, "the node has not finished the snapshot; its disk may be full".to_owned())
             }
-            Err(refusal) if refusal.is_final => {
+            Err(rejection) if rejection.is_final => {
                 return Err(error()
-                    .because(refusal.said)
+                    .because(rejection.said)
                     .hint("`paxosctl logs` shows the node's log file"));
             }
-            Err(refusal) => (0, refusal.said),
+            Err(rejection) => (0, rejection.said),
         };
         if last_percent != Some(percent) && began.elapsed() < WRITTEN_WITHIN {
             progressed_at = Instant::now();

@@ -166,7 +166,7 @@ fn previous_hosts(facts: &AllFacts, which: impl Fn(&Host) -> bool) -> Vec<LostMe
 ///
 /// Fails if a member is running. Also fails if an unidentified process is listening at a member's
 /// address, unless the operator listed that member in `stopped`.
-pub async fn refuse_living(
+pub async fn ensure_not_running(
     fleet: &Fleet,
     lost: &[LostMember],
     previous: &PreviousCluster,
@@ -218,9 +218,9 @@ pub async fn refuse_living(
     })
 }
 
-/// Like [`refuse_living`], but for the members listed in a backup. This covers blank hosts, which
-/// have no record of other members.
-pub async fn refuse_living_source(
+/// Like [`ensure_not_running`], but for the members listed in a backup. This covers blank hosts,
+/// which have no record of other members.
+pub async fn ensure_backup_source_not_running(
     fleet: &Fleet,
     backup: &CheckedBackup,
     previous: &PreviousCluster,
@@ -235,7 +235,7 @@ pub async fn refuse_living_source(
     let doing = "cannot restore a backup of a cluster that still appears to be running";
     let hint = "to replace the cluster that the backup came from, stop it first";
     let drill = "to start a copy alongside the original cluster, add `--drill`";
-    match refuse_living(fleet, &lost, &previous, stopped, doing, hint).await {
+    match ensure_not_running(fleet, &lost, &previous, stopped, doing, hint).await {
         Err(error) if error.kind == Kind::Guard => Err(error.and_hint(drill)),
         outcome => outcome,
     }
@@ -345,8 +345,8 @@ mod tests {
             crate::reach::fleet::connect(&[], 1, |_| unreachable!("there is no host")).await;
         let members: Vec<_> =
             (1..=150).map(|n| lost("n1", &format!("127.0.1.{n}:1"), "")).collect();
-        let refused = refuse_living(&fleet, &members, &previous(), &[], "cannot", "").await;
-        assert!(refused.unwrap_err().causes[0].to_string().contains("150 addresses"));
+        let rejected = ensure_not_running(&fleet, &members, &previous(), &[], "cannot", "").await;
+        assert!(rejected.unwrap_err().causes[0].to_string().contains("150 addresses"));
     }
 
     #[test]

@@ -40,14 +40,15 @@ pub async fn survey(fleet: &Fleet, ids: &[u32], trusted: &[u32]) -> Vec<(Member,
 ///
 /// A voter with a corrupt disk does not count toward this majority, because its node may refuse to
 /// start, which would leave the cluster unable to either start or recover. Neither do the nodes in
-/// `refusing`, which have already refused to start on their data. They must be listed explicitly,
-/// because a fenced node's files are intact.
-pub fn lost(disks: &[(u32, &Survey)], refusing: &[u32]) -> Result<Vec<LostMember>> {
+/// `failed_to_start`, which have already refused to start on their data. They must be listed
+/// explicitly, because a fenced node's files are intact.
+pub fn lost(disks: &[(u32, &Survey)], failed_to_start: &[u32]) -> Result<Vec<LostMember>> {
     let newest = disks.iter().max_by_key(|(_, survey)| survey.configuration);
     let (_, newest) = newest.expect("at least one disk was read");
     let disk_of = |id: u32| disks.iter().find(|(other, _)| *other == id).map(|(_, survey)| *survey);
     let is_intact = |member: &&SurveyedMember| {
-        !refusing.contains(&member.id) && disk_of(member.id).is_some_and(|d| d.corruption.is_none())
+        !failed_to_start.contains(&member.id)
+            && disk_of(member.id).is_some_and(|d| d.corruption.is_none())
     };
     let voters: Vec<&SurveyedMember> = newest.members.iter().filter(|m| m.votes).collect();
     let intact_voters: Vec<&str> =
@@ -170,18 +171,18 @@ mod tests {
     #[test]
     fn request_under_a_recorded_hash_cannot_be_skipped() {
         let disks = [Survey { confirmed_slot: 0, ..disk(None) }, disk(None)];
-        let refuses = |at: &str| {
-            crate::learn::crashes::refuse_confirmed(&disks, at.parse().unwrap()).is_err()
+        let is_rejected = |at: &str| {
+            crate::learn::crashes::ensure_not_confirmed(&disks, at.parse().unwrap()).is_err()
         };
-        assert!(refuses("8.1.1.0.0") && !refuses("9.1.1.0.0"));
+        assert!(is_rejected("8.1.1.0.0") && !is_rejected("9.1.1.0.0"));
     }
 
     #[test]
     fn corrupt_disks_do_not_count_toward_a_majority() {
         let (intact, corrupt) = (disk(None), disk(Some("bad checksum")));
-        let refused = lost(&[(2, &intact), (3, &intact)], &[]).unwrap_err();
+        let rejected = lost(&[(2, &intact), (3, &intact)], &[]).unwrap_err();
         assert!(
-            refused
+            rejected
                 .advice()
                 .to_string()
                 .starts_with("start these voters with `paxosctl start -n n2,n3`")

@@ -20,7 +20,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use paxos_host::protocol::Output;
 
 use crate::error::{Error, Kind, Result};
-use crate::manage::admin::Refusal;
+use crate::manage::admin::Rejection;
 pub use api::users::Edit;
 pub use change::Change;
 pub use connections::Connections;
@@ -63,7 +63,7 @@ enum Verdict {
     Done,
     /// Another operator changed the same user.
     Conflict,
-    Refused(String),
+    Rejected(String),
 }
 
 impl<N: Node> Nodes<N> {
@@ -86,7 +86,7 @@ impl<N: Node> Nodes<N> {
         };
         match self.agree(&doing, attempt).await {
             Ok(Verdict::Done) => Ok(()),
-            Ok(Verdict::Refused(said)) => Err(Error::usage(doing).because(said)),
+            Ok(Verdict::Rejected(said)) => Err(Error::usage(doing).because(said)),
             Ok(Verdict::Conflict) => Err(Error::new(Kind::Outdated, doing)
                 .because("another operator changed this user concurrently")
                 .hint("`paxosctl user list` shows the users")),
@@ -179,8 +179,8 @@ async fn attempt(node: &impl Node, change: &Change) -> Result<Verdict> {
     };
     match (judge(change, &after), answer) {
         (Some(verdict), _) => Ok(verdict),
-        (None, Err(Refusal { said, is_final: true })) => Ok(Verdict::Refused(said)),
-        (None, Err(Refusal { said, .. })) => Err(Error::new(Kind::Unavailable, said)),
+        (None, Err(Rejection { said, is_final: true })) => Ok(Verdict::Rejected(said)),
+        (None, Err(Rejection { said, .. })) => Err(Error::new(Kind::Unavailable, said)),
         (None, Ok(_)) => {
             Err(Error::new(Kind::Unavailable, "the node's user list does not reflect the change"))
         }
@@ -203,14 +203,14 @@ async fn list(node: &impl Node) -> Result<UserList> {
 
 async fn users_at(node: &impl Node) -> Result<UsersAtNode> {
     let answer = request(node, Request::ListUsers).await?;
-    answer.map_err(|refusal| Error::new(Kind::Unavailable, refusal.said))
+    answer.map_err(|rejection| Error::new(Kind::Unavailable, rejection.said))
 }
 
-/// Sends a user management request. Returns `Ok(Err(refusal))` if the node rejects it.
-async fn request(node: &impl Node, request: Request) -> Result<Result<UsersAtNode, Refusal>> {
+/// Sends a user management request. Returns `Ok(Err(rejection))` if the node rejects it.
+async fn request(node: &impl Node, request: Request) -> Result<Result<UsersAtNode, Rejection>> {
     let output = node.run(request.arguments()).await?;
-    if let Some(refusal) = Refusal::of(&output) {
-        return Ok(Err(refusal));
+    if let Some(rejection) = Rejection::of(&output) {
+        return Ok(Err(rejection));
     }
     serde_json::from_str(&output.stdout).map(Ok).map_err(|cause| {
         // Sanitize serde's error, because it quotes text from the host.

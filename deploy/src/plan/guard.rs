@@ -179,7 +179,7 @@ mod tests {
     use NodeState::{Behind, CannotAccept, CaughtUp, Down, Silent, Unasked};
 
     #[test]
-    fn pitfall_97_a_selection_beyond_the_quorum_is_refused() {
+    fn pitfall_97_stopping_nodes_that_the_quorum_needs_is_rejected() {
         check(&[CaughtUp, CaughtUp, CaughtUp], &[1], Ok(()));
         check(
             &[CaughtUp, CaughtUp, CaughtUp],
@@ -220,11 +220,12 @@ mod tests {
         // n2 is down in a cluster of three voters. The guard allows removing n2, but rejects
         // removing n1, which would leave only one of two voters healthy.
         assert_eq!(after(&[CaughtUp, Down, CaughtUp], 0, &[2]), Ok(()));
-        let refused = "n2 is down; removing n1 leaves 1 caught-up voter of 2, but a quorum needs 2";
-        assert_eq!(after(&[CaughtUp, Down, CaughtUp], 0, &[1]), Err(refused.to_owned()));
+        let rejected =
+            "n2 is down; removing n1 leaves 1 caught-up voter of 2, but a quorum needs 2";
+        assert_eq!(after(&[CaughtUp, Down, CaughtUp], 0, &[1]), Err(rejected.to_owned()));
         assert_eq!(after(&[CaughtUp, Down, CaughtUp, CaughtUp], 0, &[1]), Ok(()));
-        let refused = "removing n1 leaves 0 caught-up voters of 0, but a quorum needs 1";
-        assert_eq!(after(&[CaughtUp], 0, &[1]), Err(refused.to_owned()));
+        let rejected = "removing n1 leaves 0 caught-up voters of 0, but a quorum needs 1";
+        assert_eq!(after(&[CaughtUp], 0, &[1]), Err(rejected.to_owned()));
         // Adding a voter is always allowed while there is a quorum.
         for states in [&[CaughtUp, CaughtUp, Down][..], &[CaughtUp], &[CaughtUp, CaughtUp]] {
             assert_eq!(after(states, 1, &[]), Ok(()));

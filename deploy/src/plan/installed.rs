@@ -109,7 +109,7 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
             facts[&host.id].previous.as_ref().map(|previous| previous.deployment.clone());
         operators::record_rollback(host, facts);
     }
-    plan.refuse_unfit_releases(facts)?;
+    plan.ensure_compatible_releases(facts)?;
     let not_rolled_back =
         hosts.iter().filter(|host| previous(host).is_some() && target(host).is_none());
     let not_rolled_back =

@@ -71,7 +71,7 @@ pub fn promote(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Resu
             .error(Kind::Usage, name, format!("{name} is not a member of the cluster"))
             .hint(format!("`paxosctl member add {name}` adds it")));
     }
-    planner.refuse_learner(host, Verb::MemberPromote.with(name))?;
+    planner.ensure_voter_in_inventory(host, Verb::MemberPromote.with(name))?;
     planner.admit(host)
 }
 
@@ -100,7 +100,7 @@ pub fn replace(desired: &DesiredState<'_>, facts: &AllFacts, old: &str, new: &st
 /// Plans for the host `new` to join the cluster and replace the member `old` as a voter.
 fn replacement(planner: &MembershipPlanner<'_>, old: &str, new: &str) -> Result<Plan> {
     let host = planner.host(new)?;
-    planner.refuse_learner(host, Verb::MemberReplace.with(old).with(new))?;
+    planner.ensure_voter_in_inventory(host, Verb::MemberReplace.with(old).with(new))?;
     let departing = planner.departing(old, Some(host.id))?;
     if departing.is_member && !departing.is_voter {
         let cause = format!("{old} is a learner, and only voters can be replaced");
@@ -109,7 +109,7 @@ fn replacement(planner: &MembershipPlanner<'_>, old: &str, new: &str) -> Result<
              `paxosctl member remove {old}`"
         )));
     }
-    planner.refuse_taken(host, Some(departing.id))?;
+    planner.ensure_unique_name_and_addresses(host, Some(departing.id))?;
     let mut new_host = planner.plan_join(host)?;
     let new_is_voter = planner.live.is_voter(host.id);
     if departing.is_voter && new_is_voter {
@@ -161,7 +161,7 @@ impl<'a> MembershipPlanner<'a> {
     }
 
     /// Fails if the inventory lists the host as a learner, because `command` would make it a voter.
-    fn refuse_learner(&self, host: &Host, command: Command) -> Result<()> {
+    fn ensure_voter_in_inventory(&self, host: &Host, command: Command) -> Result<()> {
         if host.votes() {
             return Ok(());
         }
@@ -177,7 +177,7 @@ impl<'a> MembershipPlanner<'a> {
 
     /// Fails if another member has the same name or address as this host. Ignores the member with
     /// id `leaves`, which the host replaces.
-    fn refuse_taken(&self, host: &Host, leaves: Option<u32>) -> Result<()> {
+    fn ensure_unique_name_and_addresses(&self, host: &Host, leaves: Option<u32>) -> Result<()> {
         let (name, id) = (&host.name, host.id);
         let (peer, client) = (host.peer_endpoint(), host.client_endpoint());
         let http = host.http_endpoint();
@@ -268,12 +268,12 @@ impl<'a> MembershipPlanner<'a> {
     fn check_quorum(&self, departing: &DepartingMember, joining: usize) -> Result<()> {
         let voters = guard::voters_in_facts(self.desired.inventory, self.facts);
         guard::may_change(&voters, joining, &BTreeSet::from([departing.id]))
-            .map_err(|refusal| self.error(Kind::Guard, &departing.name, refusal))
+            .map_err(|rejection| self.error(Kind::Guard, &departing.name, rejection))
     }
 
     /// Plans adding the host as a member, and promoting it if the inventory lists it as a voter.
     fn admit(&self, host: &Host) -> Result<Plan> {
-        self.refuse_taken(host, None)?;
+        self.ensure_unique_name_and_addresses(host, None)?;
         let mut plan = self.plan_join(host)?;
         if host.votes() && !self.live.is_voter(host.id) {
             plan.steps.push(Step::Promote);
@@ -291,8 +291,8 @@ impl<'a> MembershipPlanner<'a> {
         let is_member = self.live.member(host.id).is_some();
         separate_machines(self.desired.inventory, self.facts)?;
         usable_dirs(&[host], self.facts)?;
-        self.refuse_spent_id(host)?;
-        self.refuse_data(host, facts, is_member)?;
+        self.ensure_id_not_reused(host)?;
+        self.ensure_usable_data(host, facts, is_member)?;
         let previous_pid = self.previous_process(host, facts)?;
         let mut new_node = facts.clone();
         if previous_pid.is_some() {
@@ -308,7 +308,7 @@ impl<'a> MembershipPlanner<'a> {
             };
             plan.steps.retain(|step| *step == Step::CopyInventory || is_first_backup_setup(step));
         } else {
-            super::store_version::refuse_unfit_release(&plan, self.facts)?;
+            super::store_version::ensure_compatible_release(&plan, self.facts)?;
             operators::record_update(&mut plan, self.facts);
             if !is_member && !plan.steps.contains(&Step::WriteCurrentMembers) {
                 plan.steps.push(Step::WriteCurrentMembers);
@@ -331,7 +331,7 @@ impl<'a> MembershipPlanner<'a> {
             Some(status) => status.id == host.id,
             // The node is not responding, so infer its id from its files. It has this host's id if
             // its `node.toml` matches the inventory, or if the data directory has an identity,
-            // whose id `refuse_data` has already checked.
+            // whose id `ensure_usable_data` has already checked.
             None => {
                 let uuid = &self.leader.cluster_uuid;
                 let wanted = render::node_toml(self.desired.inventory, host, uuid)?;
@@ -352,7 +352,7 @@ impl<'a> MembershipPlanner<'a> {
     }
 
     /// Fails if the host has the id of a removed member.
-    fn refuse_spent_id(&self, host: &Host) -> Result<()> {
+    fn ensure_id_not_reused(&self, host: &Host) -> Result<()> {
         let id = host.id;
         if !self.live.removed.contains(&id) && membership_of(id, self.facts) != Membership::Removed
         {
@@ -366,7 +366,7 @@ impl<'a> MembershipPlanner<'a> {
 
     /// Fails if the data directory holds data that this node must not use, or if a member has lost
     /// its data.
-    fn refuse_data(&self, host: &Host, facts: &Facts, is_member: bool) -> Result<()> {
+    fn ensure_usable_data(&self, host: &Host, facts: &Facts, is_member: bool) -> Result<()> {
         let (name, id, data_dir) = (&host.name, host.id, host.data_dir.display());
         let uuid = &self.leader.cluster_uuid;
         let backup = facts.backup.as_ref().filter(|_| !is_member);

@@ -193,7 +193,7 @@ impl<'a> Request<'a> {
             self.guard_cluster(&plan, facts)?;
             plan.foresee_quorum(inventory, facts);
         }
-        plan.refuse_troubles(inventory, facts)?;
+        plan.ensure_no_directory_problems(inventory, facts)?;
         let applies_inventory = match group {
             Group::Nodes => matches!(self.operation, Operation::Up { .. } | Operation::Reload),
             Group::Service(_) => self.operation.sends_members(),
@@ -228,22 +228,22 @@ impl<'a> Request<'a> {
     fn guard_cluster(&self, plan: &Plan, facts: &AllFacts) -> Result<()> {
         match self.operation {
             Operation::Up { saved_pins } => {
-                plan.refuse_unfit_releases(facts)?;
+                plan.ensure_compatible_releases(facts)?;
                 if let Some(pins) = saved_pins {
-                    refuse_outdated(plan, pins)?;
+                    ensure_not_outdated(plan, pins)?;
                 }
             }
-            Operation::Stop { quorum: Quorum::Keep } => self.refuse_loss_of_quorum(plan, facts)?,
+            Operation::Stop { quorum: Quorum::Keep } => self.ensure_quorum_is_kept(plan, facts)?,
             _ => {}
         }
-        plan.refuse_half_skipped(facts)
+        plan.ensure_no_partial_skip(facts)
     }
 
-    fn refuse_loss_of_quorum(&self, plan: &Plan, facts: &AllFacts) -> Result<()> {
+    fn ensure_quorum_is_kept(&self, plan: &Plan, facts: &AllFacts) -> Result<()> {
         let inventory = self.desired.inventory;
         let stopped = BTreeSet::from_iter(plan.stopped_hosts(inventory).iter().map(|host| host.id));
-        guard::may_stop(&guard::voters_in_facts(inventory, facts), &stopped).map_err(|refusal| {
-            Error::new(Kind::Guard, "cannot stop the selected nodes").because(refusal).hint(
+        guard::may_stop(&guard::voters_in_facts(inventory, facts), &stopped).map_err(|rejection| {
+            Error::new(Kind::Guard, "cannot stop the selected nodes").because(rejection).hint(
                 "wait until the other nodes have caught up (`paxosctl status` shows this), or stop \
                  fewer nodes. `--accept-quorum-loss` stops the nodes anyway",
             )
@@ -252,7 +252,7 @@ impl<'a> Request<'a> {
 }
 
 /// Fails if the inputs of `plan` no longer match `saved_pins`, the digests from a saved plan.
-fn refuse_outdated(plan: &Plan, saved_pins: &BTreeMap<String, String>) -> Result<()> {
+fn ensure_not_outdated(plan: &Plan, saved_pins: &BTreeMap<String, String>) -> Result<()> {
     let changes = plan.changes_since(saved_pins).join(", ");
     if changes.is_empty() {
         return Ok(());

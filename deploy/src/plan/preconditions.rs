@@ -38,7 +38,7 @@ pub(super) fn usable_dirs(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
         if let Some(trouble) =
             found.troubles.iter().find(|trouble| diagnosis::prevents_start(trouble))
         {
-            return Err(diagnosis::of(host, trouble).refusal());
+            return Err(diagnosis::of(host, trouble).into_error());
         }
     }
     Ok(())
@@ -123,7 +123,7 @@ pub(super) fn readable_data(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
         // If the directory has the wrong owner, report that as the cause.
         let found = facts.get(&host.id).filter(|found| matches!(found.data, Data::NotNow { .. }));
         if let Some(trouble) = found.and_then(|found| found.troubles.last()) {
-            return Err(diagnosis::of(host, trouble).refusal());
+            return Err(diagnosis::of(host, trouble).into_error());
         }
         let (name, data_dir) = (&host.name, host.data_dir.display());
         let (cause, hint) = match facts.get(&host.id).map(|facts| &facts.data) {
@@ -406,7 +406,7 @@ pub(super) fn free_id(inventory: &Inventory, facts: &AllFacts) -> u32 {
 /// not support the inventory's settings.
 pub(super) fn needs_setup(inventory: &Inventory, host: &Host, facts: &Facts) -> Result<bool> {
     let supervisor = &facts.supervisor;
-    let refused = |cause: &str, hint: Message| {
+    let unsupported = |cause: &str, hint: Message| {
         Err(Error::usage("this host does not support a setting in the inventory")
             .on(&*host.name)
             .because(cause)
@@ -416,21 +416,21 @@ pub(super) fn needs_setup(inventory: &Inventory, host: &Host, facts: &Facts) -> 
     if host.supervisor == hosts::Supervisor::Systemd && !has_systemd {
         let account = &facts.user;
         return match facts.init.as_str() {
-            "systemd" => refused(
+            "systemd" => unsupported(
                 &format!(
                     "supervisor = \"systemd\", but {account} is not allowed to start services on \
                      this host"
                 ),
                 diagnosis::allow_services(host),
             ),
-            init => refused(
+            init => unsupported(
                 &format!("supervisor = \"systemd\", but this host runs {init} instead of systemd"),
                 "set supervisor = \"auto\" in the inventory".into(),
             ),
         };
     }
     if host.limits.memory_max.is_some() && !supervisor.limits_memory {
-        return refused(
+        return unsupported(
             "memory_max requires a systemd that can limit the node's memory, and this host does \
              not have one",
             "remove memory_max from the inventory. To limit the data instead, set store_bytes_max in \

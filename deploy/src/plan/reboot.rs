@@ -20,7 +20,7 @@ pub fn reboot(
 ) -> Result<Plan> {
     let mut plan = installed::plan(inventory, hosts, facts, Goal::Restarted, |host, found| {
         if goes_down_with(own, &found.machine) {
-            return Err(refusal(host, "paxosctl is running on this machine")
+            return Err(cannot_reboot(host, "paxosctl is running on this machine")
                 .hint("run the command on another machine, or select the other hosts with `-n`"));
         }
         let reboot = Step::Reboot { machine: machine_of(host, inventory, hosts, facts)? };
@@ -61,11 +61,14 @@ fn machine_of(
         let found = facts.get(&other.id).filter(|found| goes_down_with(&found.machine, machine));
         let Some(found) = found else { continue };
         if !goes_down_with(machine, &found.machine) {
-            return Err(refusal(host, &format!("{} runs in a container on this host", other.name))
-                .hint("stop both nodes with `paxosctl stop`, and reboot this host manually"));
+            return Err(cannot_reboot(
+                host,
+                &format!("{} runs in a container on this host", other.name),
+            )
+            .hint("stop both nodes with `paxosctl stop`, and reboot this host manually"));
         }
         if selected.iter().all(|it| it.id != other.id) {
-            return Err(refusal(host, &format!("{} is on the same machine", other.name))
+            return Err(cannot_reboot(host, &format!("{} is on the same machine", other.name))
                 .hint(format!("select both: `-n {},{}`", host.name, other.name)));
         }
         lowest = lowest.min(other.id);
@@ -76,11 +79,11 @@ fn machine_of(
 /// Fails unless the host would start its node automatically after a reboot.
 fn starts_at_boot(host: &Host, found: &Facts) -> Result<()> {
     if let Some(trouble) = found.troubles.iter().find(|it| diagnosis::prevents_start(it)) {
-        return Err(diagnosis::of(host, trouble).refusal());
+        return Err(diagnosis::of(host, trouble).into_error());
     }
     check_installed(host, found)?;
     let (name, supervisor) = (&host.name, &found.supervisor);
-    let error = refusal(host, "nothing would start the node after the reboot");
+    let error = cannot_reboot(host, "nothing would start the node after the reboot");
     if supervisor.offered == Boot::None {
         return Err(error.hint(message!(Verb::Check.on(name), " shows what the host needs")));
     }
@@ -91,6 +94,6 @@ fn starts_at_boot(host: &Host, found: &Facts) -> Result<()> {
     Ok(())
 }
 
-fn refusal(host: &Host, cause: &str) -> Error {
+fn cannot_reboot(host: &Host, cause: &str) -> Error {
     Error::new(Kind::Guard, "cannot reboot the host").on(&*host.name).because(cause)
 }

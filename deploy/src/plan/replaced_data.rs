@@ -65,7 +65,7 @@ pub(super) fn risk(host: &Host, facts: &Facts, source: Source) -> Option<Risk> {
 
 /// Fails if a node's account cannot access its own files. No option overrides this, because the
 /// same account has to read those files or move them aside.
-pub(super) fn refuse_inaccessible(doing: &str, hosts: &[&Host], facts: &AllFacts) -> Result<()> {
+pub(super) fn ensure_accessible(doing: &str, hosts: &[&Host], facts: &AllFacts) -> Result<()> {
     let mut errors = Vec::new();
     for host in hosts {
         if let Some(found) = facts.get(&host.id)

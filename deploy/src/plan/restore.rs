@@ -51,7 +51,7 @@ pub fn restore(
         return Ok(plan);
     }
     let hosts = Vec::from_iter(&desired.inventory.hosts);
-    replaced_data::refuse_inaccessible("cannot start a new cluster from a backup", &hosts, facts)?;
+    replaced_data::ensure_accessible("cannot start a new cluster from a backup", &hosts, facts)?;
     let mut prepared = facts.clone();
     let (mut set_aside_ids, mut notes) = (Vec::new(), Vec::new());
     for host in &desired.inventory.hosts {
@@ -119,7 +119,8 @@ pub fn read_disks(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> 
     }
     // Plan the later restore with a dummy backup, just to surface its errors early.
     let file = BackupFile { digest: "0".repeat(64), ..BackupFile::default() };
-    restore(desired, &stopped, &file, true)?.refuse_troubles(desired.inventory, facts)?;
+    restore(desired, &stopped, &file, true)?
+        .ensure_no_directory_problems(desired.inventory, facts)?;
     let mut plan = stop(desired.inventory, &holders, facts, Quorum::MayBeLost, false)?;
     for (host, planned) in holders.into_iter().zip(&mut plan.hosts) {
         let found = &stopped[&host.id];
@@ -186,16 +187,17 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
             .because("the cluster has a leader, so a majority of the voters still has its data")
             .hint("`paxosctl member replace` replaces a node that has lost its disk"));
     }
-    replaced_data::refuse_inaccessible(DOING, &Vec::from_iter(&inventory.hosts), facts)?;
+    replaced_data::ensure_accessible(DOING, &Vec::from_iter(&inventory.hosts), facts)?;
     let mut holders = Vec::new();
     let mut uuid: Option<&str> = None;
     for host in &inventory.hosts {
         let Some(found) = facts.get(&host.id).filter(|found| !found.is_removed) else { continue };
-        let refused = |cause: &str| Error::new(Kind::Guard, DOING).on(&*host.name).because(cause);
+        let cannot_recover =
+            |cause: &str| Error::new(Kind::Guard, DOING).on(&*host.name).because(cause);
         if found.process.is_some() && (is_prepared(found) || found.data == Data::Blank) {
             let cause = "a node is running on this host, but its data directory holds no data from the \
                  cluster";
-            return Err(refused(cause).hint(format!(
+            return Err(cannot_recover(cause).hint(format!(
                 "nothing was changed. If the node is still loading a backup, wait until `paxosctl status` \
                  shows a leader. Otherwise stop it with `paxosctl stop -n {} --accept-quorum-loss`, then \
                  run `paxosctl recover` again",
@@ -204,7 +206,7 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
         }
         if has_to_be_finished(found, facts) {
             let cause = "an earlier `recover` or `restore` was interrupted on this host";
-            return Err(refused(cause).hint(
+            return Err(cannot_recover(cause).hint(
                 "nothing was changed. To finish the earlier command, run `paxosctl restore \
                  --set-aside FILE`. FILE is the backup that the earlier `restore` used, or that the \
                  earlier `recover` wrote. `paxosctl debug audit` shows who ran that command. If other disks \
@@ -217,7 +219,7 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
         }
         if let Some(directory) = &found.data_left_in {
             let cause = format!("its data is in {directory}, not in {}", host.data_dir.display());
-            return Err(refused(&cause).hint(
+            return Err(cannot_recover(&cause).hint(
                 "nothing was changed. Restore this host's previous data_dir in the inventory, then \
                  run `paxosctl recover` again",
             ));
@@ -239,7 +241,7 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
                          cluster {first}",
                         identity.cluster_uuid
                     );
-                    return Err(refused(&cause).hint(
+                    return Err(cannot_recover(&cause).hint(
                         "nothing was changed. Remove the hosts that hold the older cluster's data \
                          from the inventory, then run `paxosctl recover` again",
                     ));
@@ -249,7 +251,7 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
                     let cause = format!(
                         "the data belongs to node id {held}, but the inventory says id {stated}"
                     );
-                    return Err(refused(&cause).hint(format!(
+                    return Err(cannot_recover(&cause).hint(format!(
                         "nothing was changed. Set `id = {held}` for this host in the inventory, \
                          then run `paxosctl recover` again"
                     )));
@@ -261,11 +263,11 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
             Data::NotNow { why } => (why.clone(), IF_LOST.to_owned()),
             Data::Broken { said } => (said.clone(), IF_LOST.to_owned()),
         };
-        let mut error = refused(&unreadable);
+        let mut error = cannot_recover(&unreadable);
         if let Some(failure) = StartFailure::of(host, found)
             && failure.data() == DataState::MayBeIntact
         {
-            error = refused(&failure.cause(host)).hint(failure.repair(host, found));
+            error = cannot_recover(&failure.cause(host)).hint(failure.repair(host, found));
         }
         return Err(error.and_hint(format!(
             "nothing was changed. This disk may hold the latest writes: run the command again once \

@@ -84,13 +84,13 @@ impl Plan {
     /// fail in the meantime.
     pub fn foresee_quorum(&mut self, inventory: &Inventory, facts: &AllFacts) {
         let mut voters = guard::voters_in_facts(inventory, facts);
-        let mut first_refusal = None;
+        let mut first_rejection = None;
         for Scheduled { step, hosts } in self.schedule() {
             let ids: BTreeSet<u32> =
                 hosts.iter().filter(|host| !host.stays_out).map(|host| host.id).collect();
             match step {
                 Step::Restart { .. } | Step::Reboot { .. } => {
-                    first_refusal = first_refusal.or(guard::may_stop(&voters, &ids).err())
+                    first_rejection = first_rejection.or(guard::may_stop(&voters, &ids).err())
                 }
                 Step::Start | Step::Confirm => {}
                 _ => continue,
@@ -100,6 +100,6 @@ impl Plan {
                 voter.state = NodeState::CaughtUp;
             }
         }
-        self.quorum_risk = first_refusal;
+        self.quorum_risk = first_rejection;
     }
 }

@@ -26,7 +26,7 @@ pub(super) fn plan(request: &Request<'_>, host: &Host, all: &AllFacts) -> Result
     let goal = match request.operation {
         Operation::Up { .. } => {
             if let Some(trouble) = facts.troubles.first() {
-                return Err(diagnosis::of(host, trouble).refusal());
+                return Err(diagnosis::of(host, trouble).into_error());
             }
             check_data_dir(host, facts)?;
             host_plan = retirement::plan_up(&request.desired, host, facts)?;

@@ -19,7 +19,7 @@ pub fn skip(inventory: &Inventory, facts: &AllFacts, unchecked: &[String]) -> Re
     };
     let is_member = |host: &&Host| membership_of(host.id, facts) == Membership::Member;
     let mut members: Vec<&Host> = inventory.hosts.iter().filter(is_member).collect();
-    crashes::refuse_applied(&members, position, unchecked, facts)?;
+    crashes::ensure_not_applied(&members, position, unchecked, facts)?;
     let unreadable =
         members.extract_if(.., |host| facts.get(&host.id).is_none_or(|it| it.crashes.is_none()));
     let unreadable: Vec<&Host> = unreadable.collect();
@@ -66,7 +66,7 @@ pub fn skip(inventory: &Inventory, facts: &AllFacts, unchecked: &[String]) -> Re
 impl Plan {
     /// Fails if the plan starts nodes after an interrupted `skip`, because some of them could
     /// execute a request that the others skip.
-    pub fn refuse_half_skipped(&self, facts: &AllFacts) -> Result<()> {
+    pub fn ensure_no_partial_skip(&self, facts: &AllFacts) -> Result<()> {
         let steps = || self.hosts.iter().flat_map(|host| &host.steps);
         let skips_or_replaces_data =
             steps().any(|it| matches!(it, Step::SkipRequest { .. } | Step::SetAside));

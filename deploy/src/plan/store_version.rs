@@ -83,14 +83,14 @@ pub(super) fn unfinished(desired: &DesiredState<'_>, facts: &AllFacts) -> Option
 
 impl Plan {
     /// Fails if the plan selects a release that cannot apply the cluster's log.
-    pub fn refuse_unfit_releases(&self, facts: &AllFacts) -> Result<()> {
-        self.hosts.iter().try_for_each(|host| refuse_unfit_release(host, facts))
+    pub fn ensure_compatible_releases(&self, facts: &AllFacts) -> Result<()> {
+        self.hosts.iter().try_for_each(|host| ensure_compatible_release(host, facts))
     }
 }
 
 /// Fails if the plan selects a release that does not support a store version that this node may
 /// have to apply.
-pub(super) fn refuse_unfit_release(host: &HostPlan, facts: &AllFacts) -> Result<()> {
+pub(super) fn ensure_compatible_release(host: &HostPlan, facts: &AllFacts) -> Result<()> {
     let (Some(_), Some(deployment)) = (host.activation(), &host.deployment) else { return Ok(()) };
     let supported = match host.goes_back() {
         true => facts[&host.id].previous_store_versions,

@@ -272,7 +272,7 @@ fn reasons_to_restart(facts: &Facts, process: &Process, deployment: &Deployment)
 }
 
 fn lacks_access_settings(facts: &Facts, access: &str) -> bool {
-    facts.refuses_settings
+    facts.has_invalid_settings
         || facts.files.get(layout::ACCESS) != Some(&digest::of_bytes(access.as_bytes()))
 }
 

@@ -148,7 +148,7 @@ pub(crate) fn allow_services(host: &Host) -> Message {
 }
 
 impl Diagnosis {
-    pub(crate) fn refusal(self) -> Error {
+    pub(crate) fn into_error(self) -> Error {
         Error::new(Kind::Remote, format!("cannot use {}", self.directory))
             .on(self.name)
             .because(self.cause)

@@ -123,18 +123,18 @@ impl Lab {
         let (name, dir) = (&settings.name, directory(&settings.dir, &settings.name)?);
         let previous = files::read_marker(&dir)?;
         if let Some(Lab { hosts, systemd, .. }) = previous {
-            let refused = |message: String| {
+            let fail = |message: String| {
                 let hint = format!("remove the lab with `cargo xtask lab down --name {name}`");
                 Err(LabError::new(message).hint(hint))
             };
             if hosts > settings.hosts {
-                return refused(format!(
+                return fail(format!(
                     "lab {name} already has {hosts} hosts and cannot shrink to {}",
                     settings.hosts
                 ));
             }
             if settings.systemd && !systemd {
-                return refused(format!("the hosts of lab {name} were created without systemd"));
+                return fail(format!("the hosts of lab {name} were created without systemd"));
             }
         }
         let systemd = previous.as_ref().map_or(settings.systemd, |previous| previous.systemd);

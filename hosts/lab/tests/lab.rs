@@ -139,7 +139,7 @@ fn hosts_of_a_lab_are_machines_of_their_own() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_host_key_that_changed_is_refused_pitfall_93() {
+fn changed_host_key_is_rejected_pitfall_93() {
     let Some(Throwaway { lab, .. }) = &Throwaway::up("key", 1) else { return };
     assert!(ssh(lab, "n1", "true").status.success());
     let key = lab.dir().join("hosts/n1/etc/ssh_host_ed25519_key");
@@ -305,8 +305,8 @@ fn packets_for_a_lab_never_follow_the_default_route() {
     run(
         "ip link delete pxl1; ip -all netns delete; ip route flush type unreachable; rm /run/*.key",
     );
-    let refusal = hosts::load(lab.inventory()).unwrap_err().to_string();
-    assert!(refusal.contains("cargo xtask lab up"), "{refusal}");
+    let error = hosts::load(lab.inventory()).unwrap_err().to_string();
+    assert!(error.contains("cargo xtask lab up"), "{error}");
     assert!(String::from_utf8_lossy(&ssh(lab, "n1", "true").stderr).contains("pxl1"));
     Lab::up(&settings("packets", dir, 1)).unwrap();
     hosts::load(lab.inventory()).unwrap();
@@ -379,7 +379,7 @@ fn pitfall_90_an_up_that_was_killed_at_any_moment_can_be_undone_and_repeated() {
 
 #[test]
 #[ignore = "needs root"]
-fn invalid_lab_is_refused_before_anything_is_created() {
+fn invalid_lab_is_rejected_before_anything_is_created() {
     if let Err(missing) = requirements() {
         eprintln!("skipped: {missing}");
         return;

@@ -14,7 +14,7 @@ use crate::sample::Sample;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Severity {
     /// Clients get `OOM` for writes that add data.
-    RefusesWrites,
+    RejectsWrites,
     /// The node does not contribute redundancy.
     Unreliable,
     Degrades,
@@ -316,27 +316,27 @@ pub(super) fn read_only(leader: &NodeStatus, members: &[&NodeStatus]) -> Option<
         )
     };
     leader.is_read_only.then(|| Finding {
-        severity: Severity::RefusesWrites,
+        severity: Severity::RejectsWrites,
         what: message!("read-only: {cause}, so only reads and deletions work"),
         needs_up: false,
         next_step: next_step.into(),
     })
 }
 
-/// Reports that the data is near or at the memory limit (PaxosStoreFull). `refused_ago_ms` is the
+/// Reports that the data is near or at the memory limit (PaxosStoreFull). `rejected_ago_ms` is the
 /// time since this node's limit caused a write to be rejected.
-pub(super) fn memory(status: &NodeStatus, refused_ago_ms: Option<u64>) -> Option<Finding> {
+pub(super) fn memory(status: &NodeStatus, rejected_ago_ms: Option<u64>) -> Option<Finding> {
     let (name, bytes, limit) = (&status.name, status.store_bytes, status.store_limit_bytes);
     let percent = used_percent(limit.saturating_sub(bytes), limit)?;
     // A node's limit only applies while the node is connected to the leader.
     let (severity, what) = if status.lacks_memory() && status.leader.is_some() {
         (
-            Severity::RefusesWrites,
+            Severity::RejectsWrites,
             format!("writes are rejected: {name} has no memory for more data"),
         )
-    } else if let Some(ago) = refused_ago_ms.map(duration) {
+    } else if let Some(ago) = rejected_ago_ms.map(duration) {
         let what = format!("a write was rejected {ago} ago: {name} had no memory for it");
-        (Severity::RefusesWrites, what)
+        (Severity::RejectsWrites, what)
     } else if percent >= USED_PERCENT_MAX {
         (Severity::Advice, format!("{name} will soon run out of memory for data"))
     } else {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use api::messages::{Message, Verb, message};
-use api::status::{Ballot, MemberRole, NodeStatus, Refused, Role, writers_slowed};
+use api::status::{Ballot, MemberRole, NodeStatus, RejectedPeer, Role, writers_slowed};
 use api::users;
 
 use super::findings::{self, Finding, Severity};
@@ -61,7 +61,7 @@ impl View<'_> {
             )
             .into()
         }));
-        hints.extend(self.refused_hints().into_iter().map(Hint::from));
+        hints.extend(self.rejection_hints().into_iter().map(Hint::from));
         if self.leader.is_some_and(NodeStatus::lacks_users) {
             hints.push(users::NONE_YET.to_owned().into());
         }
@@ -109,10 +109,10 @@ impl View<'_> {
     fn isolation_hint(&self, sample: &Sample) -> Option<Message> {
         let status = &sample.outcome.as_ref().ok()?.status;
         let leader = self.leader.filter(|leader| leader.id != status.id)?;
-        let (name, is_refused) =
-            (&status.name, !status.refused.is_empty() || !leader.refused.is_empty());
+        let (name, is_rejected) =
+            (&status.name, !status.rejected.is_empty() || !leader.rejected.is_empty());
         let is_cut_off = status.alone.is_some() && status.listens_elsewhere.is_empty();
-        (is_cut_off && !is_refused && self.is_member(status.id)).then(|| {
+        (is_cut_off && !is_rejected && self.is_member(status.id)).then(|| {
             message!(
                 "{name} is running, but cannot reach any other node: check its host's network and \
                  firewall. ",
@@ -215,12 +215,13 @@ impl View<'_> {
 
     /// Returns one hint for each pair of members that are disconnected because one rejects the
     /// other.
-    fn refused_hints(&self) -> Vec<Message> {
+    fn rejection_hints(&self) -> Vec<Message> {
         let mut hint_by_pair = BTreeMap::new();
         for status in &self.statuses {
             // A node that is rejected because of a stale disk has its own hint.
-            let refusals = status.refused.iter().filter(|refused| refused.older_copy.is_none());
-            for Refused { name, why, .. } in refusals {
+            let rejections =
+                status.rejected.iter().filter(|rejected| rejected.older_copy.is_none());
+            for RejectedPeer { name, why, .. } in rejections {
                 let reporter = &status.name;
                 let hint =
                     || message!("{reporter} and {name} are not connected: {why}").about(reporter);

@@ -40,7 +40,7 @@ impl ClusterStatus {
             let read_count = self.up - self.unreadable;
             parts.push(format!("{read_count} of {} could be read", counted(self.total, "node")));
         } else {
-            parts.extend(self.refuses_writes.then(|| "writes are rejected".to_owned()));
+            parts.extend(self.rejects_writes.then(|| "writes are rejected".to_owned()));
             parts.push(format!("{}/{} up", self.up, self.total));
             parts.push(match &self.leader {
                 Some(Leader { name, ballot, for_ms, .. }) => {

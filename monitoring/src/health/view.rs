@@ -76,10 +76,11 @@ impl<'a> View<'a> {
         let mut found: Vec<Finding> = members.clone().flat_map(findings::of_node).collect();
         // Any node may report a rejected write, but the cause is the node with the lowest memory
         // limit.
-        let refused_ago_ms = members.clone().filter_map(|status| status.refused_write_ago_ms).min();
+        let rejected_ago_ms =
+            members.clone().filter_map(|status| status.rejected_write_ago_ms).min();
         for status in members.clone() {
             let has_lowest_limit = Some(status.store_limit_bytes) == self.lowest_limit_bytes();
-            found.extend(findings::memory(status, refused_ago_ms.filter(|_| has_lowest_limit)));
+            found.extend(findings::memory(status, rejected_ago_ms.filter(|_| has_lowest_limit)));
         }
         if let Some(leader) = self.leader {
             found.extend(findings::read_only(leader, &Vec::from_iter(members.clone())));
@@ -165,7 +166,7 @@ impl<'a> View<'a> {
                 Some(Err(Failure::Stopped(_) | Failure::Loading(_) | Failure::Crashing(_))) => {
                     false
                 }
-                Some(Err(Failure::Refused(_))) => self.link_to(id).is_some(),
+                Some(Err(Failure::ConnectionRefused(_))) => self.link_to(id).is_some(),
                 Some(Err(
                     Failure::Unreachable(_) | Failure::Unexpected(_) | Failure::Frozen(_),
                 ))
@@ -247,7 +248,7 @@ impl<'a> View<'a> {
                     _ if link.is_some() => State::Unreadable,
                     Failure::Silent(_) => State::NoAnswer,
                     Failure::Unreachable(_) => State::Unreachable,
-                    Failure::Refused(_) => State::Down,
+                    Failure::ConnectionRefused(_) => State::Down,
                 };
                 let reported = self.reported_by_leader(*id);
                 Row {

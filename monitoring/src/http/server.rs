@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn invalid_request_is_refused() {
+    async fn invalid_request_is_rejected() {
         for (request, code) in [
             ("*1\r\n$4\r\nPING\r\n".to_owned(), 400),
             (format!("GET / HTTP/1.1\r\n{}\r\n", "Host: a\r\n".repeat(3)), 400),

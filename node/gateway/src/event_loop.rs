@@ -37,7 +37,7 @@ const ACCEPTS_MAX: usize = 64;
 const RESERVED_FILES: usize = SHARED_LINKS_MAX + 128;
 /// Number of connections that the gateway accepts beyond its client limit, just to send them an
 /// error.
-const REFUSED_MAX: usize = 32;
+const REJECTED_MAX: usize = 32;
 const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 /// Timeout for connecting to a node, and the interval between liveness checks of that connection.
 const CHECK_TICKS: u64 = 20;
@@ -299,7 +299,7 @@ impl EventLoop {
         for _ in 0..ACCEPTS_MAX {
             if !self.may_accept
                 || self.report.is_starting()
-                || self.client_count >= self.client_count_max + REFUSED_MAX
+                || self.client_count >= self.client_count_max + REJECTED_MAX
             {
                 return false;
             }
@@ -323,7 +323,7 @@ impl EventLoop {
         let mut connection = Connection::new(stream);
         if self.client_count >= self.client_count_max {
             let _ = connection.write(TOO_MANY_CLIENTS);
-            self.report.refused_client(self.client_count_max);
+            self.report.client_rejected(self.client_count_max);
             self.gateway.ended(self.now_us, socket);
         }
         match self.add(socket, connection, Peer::Client) {

@@ -41,7 +41,7 @@ pub(crate) fn hint_for_error(error: &io::Error) -> Option<&'static str> {
 
 pub(crate) fn hint_for_condition(condition: &Condition) -> Option<&'static str> {
     match condition {
-        Condition::Refuses(_) => Some(
+        Condition::Rejects(_) => Some(
             "use the client port of a node, not its other ports, a Redis server or a gateway; if \
              the cluster uses TLS, add --ca FILE or --tls",
         ),

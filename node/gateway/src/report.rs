@@ -188,7 +188,7 @@ impl Report {
         });
     }
 
-    pub(crate) fn refused_client(&mut self, count_max: usize) {
+    pub(crate) fn client_rejected(&mut self, count_max: usize) {
         let why = format!(
             "the open file limit allows only {count_max} clients; raise it with `ulimit -n`, or \
              with LimitNOFILE in the systemd unit"

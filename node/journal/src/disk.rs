@@ -453,7 +453,7 @@ mod tests {
     // PITFALLS 9: if two processes open the same directory, the second one is rejected with an
     // error that names both.
     #[test]
-    fn a_second_owner_is_refused_and_both_are_named() {
+    fn second_owner_is_rejected_and_error_names_both_processes() {
         let directory = tempfile::tempdir().unwrap();
         let first = RealDisk::open(directory.path()).unwrap();
         let message = RealDisk::open(directory.path()).unwrap_err().to_string();

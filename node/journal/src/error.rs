@@ -29,7 +29,7 @@ pub enum Error {
     Version { file: PathBuf, found: u32, known: u32 },
     /// The caller rejected a record during replay. The journal's files were not modified.
     #[error("cannot read {file}: a record in the group at byte {offset} is not valid")]
-    Refused { file: PathBuf, offset: u64, source: Box<dyn std::error::Error + Send + Sync> },
+    Rejected { file: PathBuf, offset: u64, source: Box<dyn std::error::Error + Send + Sync> },
     /// The disk is full. No records were lost, and the caller can retry once space is available.
     #[error("cannot {doing}: no space left ({free_bytes} bytes free, {needed_bytes} needed)")]
     Full { doing: String, needed_bytes: u64, free_bytes: u64 },

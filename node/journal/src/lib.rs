@@ -68,6 +68,6 @@ pub use journal::{Group, Journal, Leeway, Stats};
 pub use owner::Owner;
 pub use pool::Options;
 pub use reader::Reader;
-pub use replay::{Refusal, ReplaySummary, Replayer, Visit, read, salvage};
+pub use replay::{Rejection, ReplaySummary, Replayer, Visit, read, salvage};
 #[cfg(debug_assertions)]
 pub use rule::{Rule, break_rules, broken_rules};

@@ -8,7 +8,7 @@ use crate::disk::Disk;
 use crate::error::Result;
 use crate::frame::Entry;
 use crate::index::Index;
-use crate::replay::{Refusal, read_span, verify};
+use crate::replay::{Rejection, read_span, verify};
 use crate::segment::{SEGMENT, file_name};
 
 #[derive(Clone)]
@@ -74,7 +74,7 @@ impl Reader {
     pub fn read(
         &self,
         labels: RangeInclusive<u64>,
-        mut visit: impl FnMut(&[u8]) -> std::result::Result<(), Refusal>,
+        mut visit: impl FnMut(&[u8]) -> std::result::Result<(), Rejection>,
     ) -> Result<()> {
         let mut places = Vec::new();
         for (number, span) in self.index().spans(&labels) {

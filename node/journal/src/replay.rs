@@ -41,14 +41,14 @@ use crate::segment::{SEGMENT, SEGMENT_HEADER_BYTES, Segment, file_name, file_num
 use crate::segment_reader::{SegmentReader, WINDOW_BYTES};
 
 /// The caller's reason for rejecting an [`Entry`].
-pub type Refusal = Box<dyn std::error::Error + Send + Sync>;
+pub type Rejection = Box<dyn std::error::Error + Send + Sync>;
 
-pub type Visit<'a> = dyn FnMut(Entry<'_>) -> std::result::Result<(), Refusal> + 'a;
+pub type Visit<'a> = dyn FnMut(Entry<'_>) -> std::result::Result<(), Rejection> + 'a;
 
 /// Receives the entries during replay, on behalf of a caller that can recover lost records from
 /// another source.
 pub trait Replayer {
-    fn visit(&mut self, entry: Entry<'_>) -> std::result::Result<(), Refusal>;
+    fn visit(&mut self, entry: Entry<'_>) -> std::result::Result<(), Rejection>;
 
     /// Called at a point where durable records were lost. Return the error to abort the replay. If
     /// replay continues, a [`Reader`](crate::Reader) finds only later records, because a lost
@@ -64,7 +64,7 @@ pub trait Replayer {
 pub(crate) struct Strict<'a, 'b>(pub(crate) &'a mut Visit<'b>);
 
 impl Replayer for Strict<'_, '_> {
-    fn visit(&mut self, entry: Entry<'_>) -> std::result::Result<(), Refusal> {
+    fn visit(&mut self, entry: Entry<'_>) -> std::result::Result<(), Rejection> {
         (self.0)(entry)
     }
 
@@ -157,7 +157,11 @@ pub(crate) fn read_span(
             return Err(reader.corrupt(offset, MALFORMED));
         };
         for entry in entries {
-            visit(entry).map_err(|source| Error::Refused { file: file.clone(), offset, source })?;
+            visit(entry).map_err(|source| Error::Rejected {
+                file: file.clone(),
+                offset,
+                source,
+            })?;
         }
         offset += group.group_bytes();
     }
@@ -294,9 +298,9 @@ impl Survey {
             let Some(entries) = entries(&group, reader.body(offset, &group)?) else {
                 return Err(reader.corrupt(offset, MALFORMED));
             };
-            let refused = |source| Error::Refused { file: file.clone(), offset, source };
+            let rejected = |source| Error::Rejected { file: file.clone(), offset, source };
             for entry in entries {
-                replayer.visit(entry).map_err(refused)?;
+                replayer.visit(entry).map_err(rejected)?;
                 let bytes = match entry {
                     Entry::Checkpoint(bytes) => bytes,
                     Entry::Record { label, bytes } => {

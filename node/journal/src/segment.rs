@@ -129,7 +129,7 @@ mod tests {
 
     // PITFALLS 58: flipping any single bit in a segment header makes `decode` return `None`.
     #[test]
-    fn a_header_comes_back_or_is_refused() {
+    fn header_round_trips_and_bit_flips_are_rejected() {
         let header = SegmentHeader {
             number: 12,
             salt: 0xfeed,

@@ -60,7 +60,7 @@ pub(crate) enum PrepareAnswer {
     /// `raised` is true if the promise is new and must be written to the journal.
     Promise { raised: bool },
     /// The acceptor has promised a higher ballot.
-    Refuse,
+    Reject,
     /// The Prepare covers trimmed slots, or the candidate is missing too many entries for a
     /// Promise.
     Behind,
@@ -76,7 +76,7 @@ pub(crate) enum AcceptAnswer {
     /// A different value is already chosen in this slot. The proposer must learn that value.
     ChosenOtherwise(Value),
     /// The acceptor has promised a higher ballot.
-    Refuse,
+    Reject,
     /// The acceptor has trimmed the slot.
     Behind,
 }
@@ -149,7 +149,7 @@ impl Acceptor {
         limits: Limits,
     ) -> PrepareAnswer {
         if rule!(PromiseNeverGoesBack, ballot < self.promised) {
-            return PrepareAnswer::Refuse;
+            return PrepareAnswer::Reject;
         }
         // The acceptor no longer knows what it accepted in trimmed slots. The candidate would
         // assume that they are empty, and could overwrite a chosen value (PITFALLS 61, 100).
@@ -220,7 +220,7 @@ impl Acceptor {
             instead_of = self.entry(slot).map_or(Ballot::ZERO, |_| self.promised)
         );
         if ballot < promised {
-            return AcceptAnswer::Refuse;
+            return AcceptAnswer::Reject;
         }
         if rule!(NoAcceptForTrimmedSlots, slot < self.first_kept) {
             return AcceptAnswer::Behind;

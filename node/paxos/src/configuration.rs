@@ -148,7 +148,7 @@ pub enum Change {
 
 /// Why a configuration change was rejected. A rejected change was not executed and never will be.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ChangeRefusal {
+pub enum ChangeRejection {
     /// `leader` is the leader that this node follows. It is `None` if there is none, or if this
     /// node has just become leader and is not ready for a change yet.
     #[error("{}", match .leader {
@@ -234,18 +234,18 @@ pub enum ChangeRefusal {
     DriftOutOfBounds { drift_percent: u32 },
 }
 
-impl ChangeRefusal {
+impl ChangeRejection {
     /// True if retrying the same change later may succeed.
     pub fn passes(&self) -> bool {
         matches!(
             self,
-            ChangeRefusal::NotLeading { .. }
-                | ChangeRefusal::UnderWay
-                | ChangeRefusal::HandingOver { .. }
-                | ChangeRefusal::Unreachable(_)
-                | ChangeRefusal::NotCaughtUp { .. }
-                | ChangeRefusal::CannotDo { newest: None, .. }
-                | ChangeRefusal::CouldNotAnswer { .. }
+            ChangeRejection::NotLeading { .. }
+                | ChangeRejection::UnderWay
+                | ChangeRejection::HandingOver { .. }
+                | ChangeRejection::Unreachable(_)
+                | ChangeRejection::NotCaughtUp { .. }
+                | ChangeRejection::CannotDo { newest: None, .. }
+                | ChangeRejection::CouldNotAnswer { .. }
         )
     }
 }
@@ -272,21 +272,21 @@ impl Configuration {
 
     /// Returns the configuration that results from applying `change`. Its `slot` field is set
     /// later, when the leader proposes it.
-    pub fn changed(&self, change: &Change) -> Result<Configuration, ChangeRefusal> {
+    pub fn changed(&self, change: &Change) -> Result<Configuration, ChangeRejection> {
         let mut next = self.clone();
         next.number += 1;
         match change {
             Change::Add { node, member, in_place_of, store_version } => {
                 if self.contains(*node) {
-                    return Err(ChangeRefusal::AlreadyAMember(*node));
+                    return Err(ChangeRejection::AlreadyAMember(*node));
                 }
                 if rule!(IdsAreNeverReused, self.removed.contains(node)) {
-                    return Err(ChangeRefusal::IdUsedBefore(*node));
+                    return Err(ChangeRejection::IdUsedBefore(*node));
                 }
                 if let Some(old) = in_place_of.filter(|old| !self.is_voter(*old)) {
                     return Err(match self.contains(old) {
-                        true => ChangeRefusal::NotAVoter(old),
-                        false => ChangeRefusal::NotAMember(old),
+                        true => ChangeRejection::NotAVoter(old),
+                        false => ChangeRejection::NotAMember(old),
                     });
                 }
                 self.check_untaken(*node, member, *in_place_of)?;
@@ -297,7 +297,7 @@ impl Configuration {
             Change::Remove(node) => next.remove(*node)?,
             Change::Replace { old, new } => {
                 if self.contains(*old) && !self.is_voter(*old) {
-                    return Err(ChangeRefusal::NotAVoter(*old));
+                    return Err(ChangeRejection::NotAVoter(*old));
                 }
                 next.promote(*new)?;
                 next.remove(*old)?;
@@ -321,16 +321,16 @@ impl Configuration {
             }
         }
         match next.voters().count() {
-            0 => Err(ChangeRefusal::NoVoterLeft),
+            0 => Err(ChangeRejection::NoVoterLeft),
             voters if voters > Self::VOTERS_MAX => {
-                Err(ChangeRefusal::TooManyVoters { voters, voters_max: Self::VOTERS_MAX })
+                Err(ChangeRejection::TooManyVoters { voters, voters_max: Self::VOTERS_MAX })
             }
             _ => Ok(next),
         }
     }
 
-    fn move_member(&mut self, node: NodeId, to: &Addresses) -> Result<(), ChangeRefusal> {
-        let member = self.members.get(&node).ok_or(ChangeRefusal::NotAMember(node))?;
+    fn move_member(&mut self, node: NodeId, to: &Addresses) -> Result<(), ChangeRejection> {
+        let member = self.members.get(&node).ok_or(ChangeRejection::NotAMember(node))?;
         let moved = Member {
             peer_address: to.peer.clone(),
             client_address: to.client.clone(),
@@ -338,7 +338,7 @@ impl Configuration {
             ..member.clone()
         };
         if moved == *member {
-            return Err(ChangeRefusal::NothingToMove(node));
+            return Err(ChangeRejection::NothingToMove(node));
         }
         self.check_untaken(node, &moved, None)?;
         self.members.insert(node, moved);
@@ -352,13 +352,13 @@ impl Configuration {
         node: NodeId,
         member: &Member,
         except: Option<NodeId>,
-    ) -> Result<(), ChangeRefusal> {
+    ) -> Result<(), ChangeRejection> {
         let others = self.members.iter().filter(|(id, _)| **id != node && Some(**id) != except);
         for (by, other) in others {
             for ((what, own), (_, theirs)) in member.labels().into_iter().zip(other.labels()) {
                 if own == theirs && !own.is_empty() {
                     let (by, which) = (*by, own.to_owned());
-                    return Err(ChangeRefusal::Taken { node, by, what, which });
+                    return Err(ChangeRejection::Taken { node, by, what, which });
                 }
             }
         }
@@ -371,44 +371,44 @@ impl Configuration {
         &self,
         node: NodeId,
         newest: Option<u32>,
-    ) -> Result<(), ChangeRefusal> {
+    ) -> Result<(), ChangeRejection> {
         let store_version = self.store_version;
         if newest.unwrap_or(1) < store_version {
-            return Err(ChangeRefusal::CannotDo { node, newest, store_version });
+            return Err(ChangeRejection::CannotDo { node, newest, store_version });
         }
         Ok(())
     }
 
-    fn change_settings(&mut self, settings: ClusterSettings) -> Result<(), ChangeRefusal> {
+    fn change_settings(&mut self, settings: ClusterSettings) -> Result<(), ChangeRejection> {
         if let Some(terms) = &mut self.lease_terms {
             terms.lease_us = settings.lease_us.unwrap_or(terms.lease_us);
             terms.drift_percent = settings.drift_percent.unwrap_or(terms.drift_percent);
             if !(1..=LeaseTerms::DRIFT_PERCENT_MAX).contains(&terms.drift_percent) {
                 let drift_percent = terms.drift_percent;
-                return Err(ChangeRefusal::DriftOutOfBounds { drift_percent });
+                return Err(ChangeRejection::DriftOutOfBounds { drift_percent });
             }
         }
         if let Some(asked) = settings.store_version {
             let in_effect = self.store_version;
             if rule!(StoreVersionNeverGoesBack, asked < in_effect) {
-                return Err(ChangeRefusal::StoreVersionLowered { in_effect, asked });
+                return Err(ChangeRejection::StoreVersionLowered { in_effect, asked });
             }
             self.store_version = asked;
         }
         Ok(())
     }
 
-    fn promote(&mut self, node: NodeId) -> Result<(), ChangeRefusal> {
-        let member = self.members.get_mut(&node).ok_or(ChangeRefusal::NotAMember(node))?;
+    fn promote(&mut self, node: NodeId) -> Result<(), ChangeRejection> {
+        let member = self.members.get_mut(&node).ok_or(ChangeRejection::NotAMember(node))?;
         if member.role == Role::Voter {
-            return Err(ChangeRefusal::AlreadyAVoter(node));
+            return Err(ChangeRejection::AlreadyAVoter(node));
         }
         member.role = Role::Voter;
         Ok(())
     }
 
-    fn remove(&mut self, node: NodeId) -> Result<(), ChangeRefusal> {
-        self.members.remove(&node).ok_or(ChangeRefusal::NotAMember(node))?;
+    fn remove(&mut self, node: NodeId) -> Result<(), ChangeRejection> {
+        self.members.remove(&node).ok_or(ChangeRejection::NotAMember(node))?;
         self.removed.insert(node);
         Ok(())
     }
@@ -440,8 +440,8 @@ mod tests {
         assert_eq!((&*moved.name, moved.incarnation, moved.role), ("n1", 7, Role::Voter));
         assert_eq!(next.members[&NodeId(2)], known.members[&NodeId(2)]);
 
-        assert_eq!(next.changed(&moves(1, "a")), Err(ChangeRefusal::NothingToMove(NodeId(1))));
-        assert_eq!(next.changed(&moves(3, "b")), Err(ChangeRefusal::NotAMember(NodeId(3))));
+        assert_eq!(next.changed(&moves(1, "a")), Err(ChangeRejection::NothingToMove(NodeId(1))));
+        assert_eq!(next.changed(&moves(3, "b")), Err(ChangeRejection::NotAMember(NodeId(3))));
         let taken = next.changed(&moves(2, "a")).expect_err("the address of n1");
         assert!(taken.to_string().starts_with("n2 and n1 would both have the peer address a:7380"));
     }

@@ -101,14 +101,14 @@ mod settings;
 pub use acceptor::Trimmed;
 pub use ballot::{Ballot, NodeId, Slot};
 pub use configuration::{
-    Addresses, Change, ChangeRefusal, ClusterSettings, Configuration, LeaseTerms, Member, Role,
+    Addresses, Change, ChangeRejection, ClusterSettings, Configuration, LeaseTerms, Member, Role,
 };
 pub use election::Work;
 pub use evicted::Evicted;
 pub use log_size::entry_bytes;
 pub use message::{Accepted, BatchId, Envelope, Heartbeat, Message, Pace, PromisedEntry, Value};
 pub use output::{Deposed, JournalRead, Note, Output, Position, ReadId, Record};
-pub use replica::{HandoverRefusal, OnDisk, PeerView, Refusal, Replica};
+pub use replica::{OnDisk, PeerView, Rejection, Replica, TransferRejection};
 #[cfg(debug_assertions)]
 pub use rule::{Rule, break_rules, broken_rules, has_broken_rules};
 pub use settings::{ElectionStrategy, Limits, Now, Settings, Timing};

@@ -92,7 +92,7 @@ pub enum Note {
     /// The known leader changed. The new leader may be this node.
     Following { leader: Option<NodeId>, ballot: Ballot },
     /// This acceptor rejected a message for `ballot`.
-    Refused { ballot: Ballot, promised: Ballot },
+    Rejected { ballot: Ballot, promised: Ballot },
     /// This acceptor rejected a message from node `to`, which has to catch up first.
     AnsweredBehind { to: NodeId },
     /// This node marked `count` accepted entries as chosen, based on the leader's report.
@@ -172,7 +172,7 @@ pub struct Output {
     /// Confirmed reads. Each may be served once its slot is applied.
     pub reads: Vec<(ReadId, Slot)>,
     /// Reads that this node can no longer serve.
-    pub reads_refused: Vec<ReadId>,
+    pub reads_rejected: Vec<ReadId>,
     /// Peers that need a snapshot, because this node has trimmed slots that they are missing.
     pub snapshot_for: Vec<NodeId>,
     /// Journal reads for peers that are missing evicted slots. Pass the results to

@@ -45,14 +45,14 @@ use catch_up::CatchUp;
 use failovers::Failovers;
 use follower_reads::FollowerReads;
 use journal_state::JournalState;
-pub use leadership_transfer::HandoverRefusal;
 use leadership_transfer::Released;
+pub use leadership_transfer::TransferRejection;
 use membership::Membership;
 pub use start::OnDisk;
 
 /// Why a batch or a read was rejected. A rejected request was not executed and never will be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum Rejection {
     /// This node is not the leader. `leader` is the leader that it follows, if any.
     NotLeading { leader: Option<NodeId> },
     /// Too much data is in flight, or a leadership transfer or configuration change is in progress.
@@ -217,13 +217,13 @@ impl Replica {
         now: Now,
         payload: Bytes,
         output: &mut Output,
-    ) -> Result<BatchId, Refusal> {
+    ) -> Result<BatchId, Rejection> {
         self.call(now, output, |replica| {
             let Proposer::Leading(leading) = &replica.proposer else {
-                return Err(Refusal::NotLeading { leader: replica.leader() });
+                return Err(Rejection::NotLeading { leader: replica.leader() });
             };
             if !leading.has_room_for(payload.len(), replica.settings.limits) {
-                return Err(Refusal::WindowFull);
+                return Err(Rejection::WindowFull);
             }
             let slot = leading.next_slot;
             let id = replica.new_batch_id();
@@ -237,10 +237,10 @@ impl Replica {
     /// Requests permission to serve a linearizable read. A quorum round that starts after this call
     /// confirms that this node is still the leader, after which the read appears in
     /// `Output::reads`.
-    pub fn read(&mut self, now: Now, id: ReadId, output: &mut Output) -> Result<(), Refusal> {
+    pub fn read(&mut self, now: Now, id: ReadId, output: &mut Output) -> Result<(), Rejection> {
         self.call(now, output, |replica| {
             let Proposer::Leading(leading) = &replica.proposer else {
-                return Err(Refusal::NotLeading { leader: replica.leader() });
+                return Err(Rejection::NotLeading { leader: replica.leader() });
             };
             let slot = replica.read_point(leading.own_slot);
             replica.read_index.add(Requester::Own(id), slot);

@@ -24,7 +24,7 @@ rules::names! {
     OutvotedLeaderStops,
     HigherPromiseEndsBallot,
     BatchHasOneSlot,
-    BatchesInFlightAreNotRefused,
+    BatchesInFlightAreNotRejected,
     ReadNeedsQuorum,
     ReadNeedsLaterRound,
     ReadWaitsForOwnEntry,

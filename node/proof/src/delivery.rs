@@ -66,7 +66,7 @@ enum Outcome<T> {
     Waiting,
     Done(T),
     /// The request was not executed.
-    Refused,
+    Rejected,
     /// The connection closed without a reply.
     Unknown,
 }
@@ -98,8 +98,8 @@ impl<T> Attempt<T> {
         matches!(self.outcome, Outcome::Waiting)
     }
 
-    fn is_refused(&self) -> bool {
-        matches!(self.outcome, Outcome::Refused)
+    fn is_rejected(&self) -> bool {
+        matches!(self.outcome, Outcome::Rejected)
     }
 }
 

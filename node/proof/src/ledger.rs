@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_write_alone_leaves_nothing() {
+    fn a_rejected_write_must_leave_no_value() {
         let ledger = unique(&[(1, Outcome::Failed)]);
         assert_eq!(audit(&ledger, None), [""; 0]);
         assert_eq!(audit(&ledger, Some("1.x")), [PHANTOM]);

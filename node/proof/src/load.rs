@@ -23,7 +23,7 @@ use crate::stats::Stats;
 
 /// How long a client backs off after a rejected command. Otherwise, clients would retry in a tight
 /// loop while there is no leader.
-const PAUSE_AFTER_REFUSAL: Duration = Duration::from_millis(5);
+const PAUSE_AFTER_REJECTION: Duration = Duration::from_millis(5);
 
 /// Number of keys that one client writes with `SET`. No other client writes these keys.
 const UNIQUE_KEYS: u64 = 512;
@@ -185,12 +185,13 @@ impl Worker {
             let invoked_ns = self.stats.now_ns();
             let results = self.client.run(&commands).await;
             let returned_ns = self.stats.now_ns();
-            let refused = results.iter().any(|result| matches!(result, CommandResult::Refused(_)));
+            let rejected =
+                results.iter().any(|result| matches!(result, CommandResult::Rejected(_)));
             for (intent, result) in intents.into_iter().zip(results) {
                 self.write_down(intent, result, invoked_ns, returned_ns);
             }
-            if refused {
-                tokio::time::sleep(PAUSE_AFTER_REFUSAL).await;
+            if rejected {
+                tokio::time::sleep(PAUSE_AFTER_REJECTION).await;
             } else if let Some(pause) = self.spec.pause {
                 tokio::time::sleep(pause).await;
             }
@@ -254,7 +255,7 @@ impl Worker {
                 // An impossible reply does not show whether the command was executed.
                 None => (Outcome::Unknown, "UNEXPECTED".into()),
             },
-            CommandResult::Refused(word) => (Outcome::Failed, word),
+            CommandResult::Rejected(word) => (Outcome::Failed, word),
             CommandResult::Unknown(word) => (Outcome::Unknown, word.into()),
         };
         let latency = Duration::from_nanos(returned_ns - invoked_ns);

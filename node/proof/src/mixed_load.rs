@@ -288,16 +288,16 @@ impl Worker {
             [_] => self.client.run(&request.commands).await.remove(0),
             several => transactions::run(&mut self.client, several).await,
         };
-        let is_expected = matches!(&result, CommandResult::Refused(word) if request.expects(word));
+        let is_expected = matches!(&result, CommandResult::Rejected(word) if request.expects(word));
         if !is_expected {
             self.note(&result, invoked_ns);
         }
         let reply = match result {
             CommandResult::Done(reply) => reply,
-            CommandResult::Refused(word) if is_expected || !is_caused_by_fault(&word) => {
+            CommandResult::Rejected(word) if is_expected || !is_caused_by_fault(&word) => {
                 Reply::Error(word)
             }
-            CommandResult::Refused(_) | CommandResult::Unknown(_) => return false,
+            CommandResult::Rejected(_) | CommandResult::Unknown(_) => return false,
         };
         let checked = lock(&self.shared.variety).answered(&request, &reply);
         lock(&self.shared.strange).extend(checked.err());
@@ -439,7 +439,7 @@ impl Worker {
         let (seen, result) =
             transactions::guarded(&mut self.client, Some(watched), |_| commands.clone()).await;
         let result = match result {
-            CommandResult::Done(Reply::Nil) => CommandResult::Refused(ABORTED.to_owned()),
+            CommandResult::Done(Reply::Nil) => CommandResult::Rejected(ABORTED.to_owned()),
             CommandResult::Done(Reply::Array(replies)) => {
                 let seen = seen.map_or(Reply::Nil, Reply::Bulk);
                 CommandResult::Done(Reply::Array(std::iter::once(seen).chain(replies).collect()))
@@ -461,7 +461,7 @@ impl Worker {
         let (trouble, word) = match result {
             CommandResult::Unknown(HUNG_UP) => return,
             CommandResult::Unknown(word) => (Trouble::UnknownOutcome, *word),
-            CommandResult::Refused(word) if word != ABORTED && is_caused_by_fault(word) => {
+            CommandResult::Rejected(word) if word != ABORTED && is_caused_by_fault(word) => {
                 (Trouble::Error, word.as_str())
             }
             _ => return self.shared.routes.note_answer(self.route),
@@ -473,8 +473,8 @@ impl Worker {
         let returned_ns = self.shared.now_ns();
         self.note(&result, invoked_ns);
         let outcome = match result {
-            CommandResult::Refused(word) if is_caused_by_fault(&word) => Outcome::Failed,
-            CommandResult::Refused(word) => {
+            CommandResult::Rejected(word) if is_caused_by_fault(&word) => Outcome::Failed,
+            CommandResult::Rejected(word) => {
                 lock(&self.shared.strange)
                     .push(format!("{action:?} on {key:?} was rejected: {word}"));
                 // A script may have written before its error.

@@ -35,7 +35,7 @@ pub async fn guarded(
     for _ in 0..=REDIRECTS_MAX {
         let mut connection = match client.connected().await {
             Ok(connection) => connection,
-            Err(word) => return (None, CommandResult::Refused(word)),
+            Err(word) => return (None, CommandResult::Rejected(word)),
         };
         let read = match watched {
             Some(key) => watch(&mut connection, key).await,
@@ -56,7 +56,7 @@ pub async fn guarded(
             CommandResult::Done(_) => client.put_back(connection),
             // Do not reuse this connection. The server may still be watching the key for it, which
             // could make the next transaction fail.
-            CommandResult::Refused(word) => {
+            CommandResult::Rejected(word) => {
                 if is_cut_off(word) || word == "TIMEOUT" || word == "CLOSED" {
                     client.turn_to_next_node();
                 }
@@ -65,16 +65,16 @@ pub async fn guarded(
         }
         return (value, result);
     }
-    (None, CommandResult::Refused("MOVED".to_owned()))
+    (None, CommandResult::Rejected("MOVED".to_owned()))
 }
 
 /// Sends `WATCH` for a key and returns the key's value.
 async fn watch(connection: &mut Connection, key: &Bytes) -> Result<Option<Bytes>, Attempt> {
     // The client has only sent reads so far. If the connection is lost, no write was executed, so
     // the transaction counts as rejected.
-    let refused = |lost: Lost| Attempt::Ended(CommandResult::Refused(lost.word().to_owned()));
+    let rejected = |lost: Lost| Attempt::Ended(CommandResult::Rejected(lost.word().to_owned()));
     for words in [&[b"WATCH", &key[..]], &[b"GET".as_slice(), key]] {
-        let reply = connection.call(words).await.map_err(refused)?;
+        let reply = connection.call(words).await.map_err(rejected)?;
         if let Some(address) = reply.moved_to() {
             return Err(Attempt::MovedTo(address.to_owned()));
         }
@@ -107,5 +107,5 @@ async fn execute(connection: &mut Connection, commands: &[Command]) -> Attempt {
         return Attempt::MovedTo(address.to_owned());
     }
     let word = replies.iter().find_map(Reply::error_word).unwrap_or_default();
-    Attempt::Ended(CommandResult::Refused(word.to_owned()))
+    Attempt::Ended(CommandResult::Rejected(word.to_owned()))
 }

@@ -234,7 +234,10 @@ async fn a_transaction_is_atomic() {
         CommandResult::Done(Reply::Array(replies))
     );
     let spoilt = [words(&["SET", "x", "2"]), words(&["INCR", "n", "too", "many"])];
-    assert_eq!(transactions::run(&mut client, &spoilt).await, CommandResult::Refused("ERR".into()));
+    assert_eq!(
+        transactions::run(&mut client, &spoilt).await,
+        CommandResult::Rejected("ERR".into())
+    );
     assert_eq!(client.call(&[b"GET", b"x"]).await, CommandResult::Done(Reply::Bulk("1".into())));
 
     let key = Bytes::from("x");

@@ -21,7 +21,7 @@ pub enum CommandResult {
     /// The server executed the command. The reply is not an error.
     Done(Reply),
     /// The command was not executed. The field holds the first word of the error.
-    Refused(String),
+    Rejected(String),
     /// The server may have executed the command, or may still execute it. The field is a one-word
     /// cause, such as `TIMEOUT`.
     Unknown(&'static str),
@@ -125,7 +125,7 @@ impl Client {
             }
             pending = self.round(commands, &pending, &mut results).await;
         }
-        let moved = || CommandResult::Refused("MOVED".to_owned());
+        let moved = || CommandResult::Rejected("MOVED".to_owned());
         results.into_iter().map(|result| result.unwrap_or_else(moved)).collect()
     }
 
@@ -146,7 +146,7 @@ impl Client {
             Ok(connection) => connection,
             Err(word) => {
                 for &index in pending {
-                    results[index] = Some(CommandResult::Refused(word.clone()));
+                    results[index] = Some(CommandResult::Rejected(word.clone()));
                 }
                 return Vec::new();
             }
@@ -287,6 +287,6 @@ pub fn word_of(reply: &Reply) -> Option<&str> {
 pub fn result_of(reply: Reply) -> CommandResult {
     match word_of(&reply) {
         None => CommandResult::Done(reply),
-        Some(word) => CommandResult::Refused(word.to_owned()),
+        Some(word) => CommandResult::Rejected(word.to_owned()),
     }
 }

@@ -91,10 +91,10 @@ impl Connection {
         tls: Option<&Tls>,
         patience: Duration,
     ) -> Result<Connection, Lost> {
-        let refused = |source| Lost::Connect { address: route.to_owned(), source };
+        let connect_error = |source| Lost::Connect { address: route.to_owned(), source };
         let stream = match timeout(patience, TcpStream::connect(route)).await {
-            Ok(connected) => connected.map_err(refused)?,
-            Err(_) => return Err(refused(io::ErrorKind::TimedOut.into())),
+            Ok(connected) => connected.map_err(connect_error)?,
+            Err(_) => return Err(connect_error(io::ErrorKind::TimedOut.into())),
         };
         stream.set_nodelay(true)?;
         let stream = match tls {
@@ -109,8 +109,8 @@ impl Connection {
 
     /// Like [`Connection::open`], for a Unix socket path.
     pub async fn open_unix(path: &str, patience: Duration) -> Result<Connection, Lost> {
-        let refused = |source| Lost::Connect { address: path.to_owned(), source };
-        let socket = UnixStream::connect(path).await.map_err(refused)?;
+        let connect_error = |source| Lost::Connect { address: path.to_owned(), source };
+        let socket = UnixStream::connect(path).await.map_err(connect_error)?;
         Ok(Connection::of(Stream::Unix(socket), patience))
     }
 

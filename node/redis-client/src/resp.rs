@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn huge_reply_is_refused_before_it_arrives() {
+    fn huge_reply_is_rejected_before_it_arrives() {
         for head in ["$500000000\r\n", "*100000000\r\n_\r\n", "*5000000\r\n*5000000\r\n"] {
             assert_eq!(take(&mut BytesMut::from(head)), Err(too_long()), "{head}");
         }

@@ -22,7 +22,7 @@ use super::command::{Command, put_word};
 pub const NAME: &[u8] = b"GATEWAY";
 /// The protocol version. A node serves gateways of this version and all earlier ones, because
 /// gateways are upgraded after the cluster. It replies to a request for a newer version with a
-/// [`Frame::Refusal`].
+/// [`Frame::Rejection`].
 pub const VERSION: u16 = 1;
 /// The client name of a shared upstream connection, shown to operators. Only nodes of release 0.2
 /// act on it, because they predate [`LinkKind`].
@@ -295,7 +295,7 @@ pub enum Frame<'a> {
     Close,
     Status(Box<Status>),
     /// A RESP error line without a frame header, sent by a server that rejects the connection.
-    Refusal(&'a [u8]),
+    Rejection(&'a [u8]),
 }
 
 /// The first byte of a [`Frame`]. No RESP reply or TLS record starts with any of these bytes.
@@ -318,7 +318,7 @@ pub mod kind {
 pub struct InvalidFrame;
 
 const HEADER_BYTES: usize = 5;
-const REFUSAL_BYTES_MAX: usize = 4 << 10;
+const REJECTION_BYTES_MAX: usize = 4 << 10;
 
 /// Returns just a frame header, so that a large body can be sent without copying it.
 pub fn header(kind: u8, body_bytes: usize) -> [u8; HEADER_BYTES] {
@@ -403,7 +403,7 @@ impl<'a> Frame<'a> {
             Frame::Position(position) => (kind::POSITION, encode(position), b""),
             Frame::Close => (kind::CLOSE, Vec::new(), b""),
             Frame::Status(status) => (kind::STATUS, status.encode(), b""),
-            Frame::Refusal(line) => return out.put_slice(line),
+            Frame::Rejection(line) => return out.put_slice(line),
         };
         out.put_slice(&header(kind, head.len() + rest.len()));
         out.put_slice(&head);
@@ -427,7 +427,7 @@ impl<'a> Frame<'a> {
             kind::POSITION => |mut body| decode(&mut body).map(Frame::Position),
             kind::CLOSE => |_| Some(Frame::Close),
             kind::STATUS => |body| Status::decode(body).map(Frame::Status),
-            b'-' => return Frame::take_refusal(input),
+            b'-' => return Frame::take_rejection(input),
             _ => return Err(InvalidFrame),
         };
         let Ok(length) = rest.try_get_u32_le() else { return Ok(None) };
@@ -436,10 +436,10 @@ impl<'a> Frame<'a> {
         read(body).map(Some).ok_or(InvalidFrame)
     }
 
-    fn take_refusal(input: &mut &'a [u8]) -> Result<Option<Frame<'a>>, InvalidFrame> {
+    fn take_rejection(input: &mut &'a [u8]) -> Result<Option<Frame<'a>>, InvalidFrame> {
         match input.iter().position(|byte| *byte == b'\n') {
-            Some(end) => Ok(input.split_off(..=end).map(Frame::Refusal)),
-            None if input.len() > REFUSAL_BYTES_MAX => Err(InvalidFrame),
+            Some(end) => Ok(input.split_off(..=end).map(Frame::Rejection)),
+            None if input.len() > REJECTION_BYTES_MAX => Err(InvalidFrame),
             None => Ok(None),
         }
     }
@@ -476,7 +476,7 @@ mod tests {
                 pops: vec!["brpop".into()],
                 ..Status::default()
             })),
-            Frame::Refusal(b"-ERR no\r\n"),
+            Frame::Rejection(b"-ERR no\r\n"),
         ] {
             let mut bytes = Vec::new();
             frame.put(&mut bytes);

@@ -199,7 +199,7 @@ impl Consensus {
         let lowest = Ballot { configuration: number, ..Ballot::ZERO };
         rule!(ConfigurationEndsOlderBallots, self.log.order.enter(lowest));
         if configuration.removed.contains(&self.replica.id()) {
-            self.refuse_batches_after_removal();
+            self.reject_batches_after_removal();
         }
         self.log.configuration = configuration;
     }

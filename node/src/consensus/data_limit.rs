@@ -22,7 +22,7 @@ pub(super) struct DataLimit {
     /// Whether this node's disk is full, or the nodes with free disk space do not form a quorum.
     disks_are_full: bool,
     /// Whether this follower's leader reports full disks and is going to remain leader.
-    leader_refuses: bool,
+    leader_rejects: bool,
     /// Whether the leader or its successor has a quorum with free space, despite `disks_are_full`.
     quorum_has_space: bool,
     /// Whether this node has stopped accepting entries because its disk is full while the others
@@ -77,9 +77,9 @@ impl Consensus {
     /// Whether this node rejects writes that add data from its own clients. If only the leader's
     /// disk is full, such writes wait for its successor instead, because a leader that cannot
     /// accept entries always steps down.
-    pub(super) fn refuses_growth(&self) -> bool {
+    pub(super) fn rejects_growth(&self) -> bool {
         let waits = rule!(WritesWaitForSuccessorWithSpace, self.data_limit.quorum_has_space);
-        (self.is_full() && !waits) || self.data_limit.leader_refuses
+        (self.is_full() && !waits) || self.data_limit.leader_rejects
     }
 
     fn leader_can_accept(&self, now: Now) -> bool {
@@ -94,7 +94,7 @@ impl Consensus {
         self.data_limit.disks_are_full = self.replica.lacks_space(now);
         self.data_limit.quorum_has_space =
             self.is_full() && self.replica.is_needed(now) == Some(false);
-        self.data_limit.leader_refuses = self.replica.leading().is_none()
+        self.data_limit.leader_rejects = self.replica.leading().is_none()
             && self.replica.is_needed(now) == Some(true)
             && required!(FollowerIgnoresDiskOfLeavingLeader, self.leader_can_accept(now));
     }

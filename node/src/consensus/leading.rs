@@ -112,10 +112,10 @@ impl Consensus {
         let Some(count) = self.next_batch_count(now) else { return false };
         // The leader cannot drop a whole batch, because that would void all later batches from the
         // same node, and then not even a `DEL` could free space.
-        let refuses = rule!(FullLeaderRefusesCommands, self.is_full());
+        let rejects = rule!(FullLeaderRejectsCommands, self.is_full());
         let batches = self.leading.waiting.drain(..count);
         let batches: Vec<Batch> =
-            batches.map(|batch| if refuses { batch.without_growth() } else { batch }).collect();
+            batches.map(|batch| if rejects { batch.without_growth() } else { batch }).collect();
         self.leading.mark_wanted = false;
         let behind_ms = self.log_time.clock.map_or(0, |clock| clock.behind_ms);
         let (seed, limits) = (self.random.next_u64(), self.limits());

@@ -60,7 +60,7 @@ impl OwnBatches {
     }
 
     pub(super) fn add(&mut self, now: Now, give_ups: u64, batch: BatchBuilder) {
-        if rule!(RefusedBatchIsNotSent, give_ups == self.give_ups, instead_of = true) {
+        if rule!(RejectedBatchIsNotSent, give_ups == self.give_ups, instead_of = true) {
             self.unsent.push_back((batch, Some(now.mono_us)));
         }
     }
@@ -172,7 +172,7 @@ impl Consensus {
 
     /// Call this when this node's removal is chosen. No later entry can execute its batches,
     /// because no leader of the new configuration accepts them.
-    pub(super) fn refuse_batches_after_removal(&mut self) {
+    pub(super) fn reject_batches_after_removal(&mut self) {
         self.own.sent.clear();
         self.give_up_batches();
     }

@@ -59,7 +59,7 @@ impl Consensus {
             None => false,
         };
         if !has_begun {
-            self.tell_data(Event::RoundRefused(round));
+            self.tell_data(Event::RoundRejected(round));
         }
         true
     }
@@ -70,7 +70,7 @@ impl Consensus {
         &mut self,
         now: Now,
         confirmed: Vec<(ReadId, Slot)>,
-        refused: Vec<ReadId>,
+        rejected: Vec<ReadId>,
     ) {
         let clock_ms = self.log_time_ms(now).unwrap_or(self.rounds.leader_clock_ms);
         for (id, index) in confirmed {
@@ -78,11 +78,11 @@ impl Consensus {
             // The index has been delivered by now, unless the log requires a newer release.
             self.tell_data(match index < self.log.next {
                 true => Event::RoundConfirmed { round, clock_ms },
-                false => Event::RoundRefused(round),
+                false => Event::RoundRejected(round),
             });
         }
-        for id in refused {
-            self.tell_data(Event::RoundRefused(id.0 - self.rounds.first_id));
+        for id in rejected {
+            self.tell_data(Event::RoundRejected(id.0 - self.rounds.first_id));
         }
     }
 

@@ -28,7 +28,7 @@ use paxos::{Now, Slot};
 use rustix::fs::{Mode, OFlags};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use store::{Digest, LoginId, UserChange, Users, UsersRefusal, UsersRequest, check_rules};
+use store::{Digest, LoginId, UserChange, Users, UsersError, UsersRequest, check_rules};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::mpsc;
@@ -57,7 +57,7 @@ pub struct AdminRequest {
 pub type Reply = mpsc::UnboundedSender<Result<Value>>;
 
 #[derive(Debug, Serialize, Deserialize, thiserror::Error)]
-pub enum Refusal {
+pub enum Rejection {
     /// Retrying the same request would fail again.
     #[error("{0}")]
     Final(String),
@@ -66,7 +66,7 @@ pub enum Refusal {
 }
 
 pub(crate) fn try_again(error: impl Into<String>) -> anyhow::Error {
-    Refusal::TryAgain(error.into()).into()
+    Rejection::TryAgain(error.into()).into()
 }
 
 /// Listens on the admin socket in `data_dir`. Call this only while holding the journal lock;
@@ -116,7 +116,7 @@ fn with_short_path<T>(data_dir: &Path, work: impl Fn(&Path) -> io::Result<T>) ->
 }
 
 /// Sends a request to the node running on `data_dir`. An error returned by the node is a
-/// [`Refusal`].
+/// [`Rejection`].
 pub fn call(data_dir: &Path, words: &[String], timeout: Duration) -> Result<Value> {
     let path = data_dir.join(ADMIN_SOCKET);
     let shown = path.display();
@@ -137,7 +137,7 @@ pub fn call(data_dir: &Path, words: &[String], timeout: Duration) -> Result<Valu
             "{shown} closed the connection without a reply, probably because the node is stopping"
         );
     }
-    let answer: Result<Value, Refusal> = serde_json::from_str(&line)
+    let answer: Result<Value, Rejection> = serde_json::from_str(&line)
         .with_context(|| format!("cannot parse the reply from the node at {shown}"))?;
     Ok(answer?)
 }
@@ -163,9 +163,9 @@ async fn answer(mut stream: UnixStream, requests: &mpsc::Sender<AdminRequest>) -
     let mut line = String::new();
     let mut read = tokio::io::BufReader::new(read.take(LINE_LEN_MAX));
     tokio::time::timeout(DEADLINE, read.read_line(&mut line)).await??;
-    let refusal =
-        |e: anyhow::Error| e.downcast().unwrap_or_else(|e| Refusal::Final(format!("{e:#}")));
-    let line = format!("{}\n", json!(execute(&line, requests).await.map_err(refusal)));
+    let rejection =
+        |e: anyhow::Error| e.downcast().unwrap_or_else(|e| Rejection::Final(format!("{e:#}")));
+    let line = format!("{}\n", json!(execute(&line, requests).await.map_err(rejection)));
     tokio::time::timeout(DEADLINE, write.write_all(line.as_bytes())).await??;
     write.shutdown().await
 }
@@ -288,8 +288,8 @@ fn users_order(request: UsersRequest, reply: Reply) -> Order {
         // Ignore errors: they only mean that the admin client disconnected.
         let _ = reply.send(match outcome {
             Ok((users, counts)) => Ok(json!(users_at_node(users, &counts))),
-            Err(UsersRefusal::TryAgain(why)) => Err(try_again(why)),
-            Err(UsersRefusal::Invalid(why)) => Err(anyhow!(why)),
+            Err(UsersError::TryAgain(why)) => Err(try_again(why)),
+            Err(UsersError::Invalid(why)) => Err(anyhow!(why)),
         });
     });
     Order::Users(request, answer)

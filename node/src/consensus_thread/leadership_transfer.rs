@@ -2,7 +2,7 @@
 //! in `shutdown.rs`.
 
 use anyhow::{Result, anyhow};
-use paxos::{HandoverRefusal, NodeId, Note, Now};
+use paxos::{NodeId, Note, Now, TransferRejection};
 use serde_json::{Value, json};
 
 use super::ConsensusThread;
@@ -23,7 +23,8 @@ impl ConsensusThread {
         if self.requested_transfer.is_some() {
             return Err(try_again("another leadership transfer is in progress: try again later"));
         }
-        let to = self.consensus.hand_over(now, wish).map_err(|refusal| self.refusal(refusal))?;
+        let to =
+            self.consensus.hand_over(now, wish).map_err(|rejection| self.rejection(rejection))?;
         tracing::info!(%to, "transferring leadership");
         let (begun_us, reply) = (now.mono_us, reply.clone());
         self.requested_transfer = Some(RequestedTransfer { begun_us, reply });
@@ -45,16 +46,16 @@ impl ConsensusThread {
         member.map_or_else(|| id.to_string(), |member| format!("{} ({id})", member.name))
     }
 
-    fn refusal(&self, refusal: HandoverRefusal) -> anyhow::Error {
-        let text = self.refusal_text(refusal);
-        if refusal.passes() { try_again(text) } else { anyhow!(text) }
+    fn rejection(&self, rejection: TransferRejection) -> anyhow::Error {
+        let text = self.rejection_message(rejection);
+        if rejection.passes() { try_again(text) } else { anyhow!(text) }
     }
 
-    pub(super) fn refusal_text(&self, refusal: HandoverRefusal) -> String {
-        use HandoverRefusal::*;
+    pub(super) fn rejection_message(&self, rejection: TransferRejection) -> String {
+        use TransferRejection::*;
         let name = |id| self.name_of(id);
         let that = |id, text: &str| format!("{} {text}", name(id));
-        match refusal {
+        match rejection {
             NotLeading { leader: Some(leader) } => {
                 format!("this node is not the leader: ask {}", name(leader))
             }

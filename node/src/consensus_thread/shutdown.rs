@@ -11,13 +11,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
-use paxos::{HandoverRefusal, NodeId, Note, Now, PeerView, Slot};
+use paxos::{NodeId, Note, Now, PeerView, Slot, TransferRejection};
 
 use super::ConsensusThread;
 use crate::consensus::{Consensus, Effects};
 use crate::disk::recent_starts;
 use crate::disk::retired::{self, Outvoted, RetiredError};
-use crate::mailboxes::{Order, REFUSES_AFTER_US};
+use crate::mailboxes::{Order, REJECT_AFTER_US};
 use crate::os::{binary, clock};
 use crate::peers::OlderCopy;
 
@@ -70,7 +70,7 @@ impl NodeShutdown {
         &mut self,
         consensus: &mut Consensus,
         now: Now,
-    ) -> Option<Result<NodeId, HandoverRefusal>> {
+    ) -> Option<Result<NodeId, TransferRejection>> {
         let leads = consensus.replica.leading().is_some() && !consensus.replica.is_handing_over();
         if self.by_us.is_none() || !self.awaits_leader || !leads {
             return None;
@@ -78,12 +78,12 @@ impl NodeShutdown {
         match consensus.hand_over(now, None) {
             // Keep retrying while the other voters form a quorum: one of them may soon be able to
             // take over.
-            Err(refusal)
-                if refusal == HandoverRefusal::ChangeUnderWay
+            Err(rejection)
+                if rejection == TransferRejection::ChangeUnderWay
                     || others_are_enough(consensus, now) =>
             {
                 let is_logged = std::mem::replace(&mut self.wait_is_logged, true);
-                (!is_logged).then_some(Err(refusal))
+                (!is_logged).then_some(Err(rejection))
             }
             handed => {
                 self.awaits_leader = handed.is_ok();
@@ -142,8 +142,8 @@ impl ConsensusThread {
         match self.shutdown.transfer(&mut self.consensus, now) {
             None => {}
             Some(Ok(to)) => tracing::info!(%to, "transferring leadership before stopping"),
-            Some(Err(refusal)) => {
-                let why = self.refusal_text(refusal);
+            Some(Err(rejection)) => {
+                let why = self.rejection_message(rejection);
                 if self.shutdown.awaits_leader {
                     tracing::info!(why, "cannot transfer leadership yet; retrying");
                 } else {
@@ -164,7 +164,7 @@ impl ConsensusThread {
             now.mono_us
         });
         let closing_us = now.mono_us.saturating_sub(since_us);
-        if closing_us >= REFUSES_AFTER_US {
+        if closing_us >= REJECT_AFTER_US {
             self.consensus.give_up_unsent_batches();
         }
         let has_closed = self.setup.mailboxes.has_closed_connections.load(Relaxed);
@@ -234,8 +234,9 @@ impl ConsensusThread {
 
     /// Returns the name of a member that this node rejected for having a stale disk.
     fn peer_with_older_copy(&self) -> Option<String> {
-        let is_copy =
-            |id: &&NodeId| matches!(self.links.refused(**id), Some((_, Some(OlderCopy::OfPeer))));
+        let is_copy = |id: &&NodeId| {
+            matches!(self.links.disk_rejection(**id), Some((_, Some(OlderCopy::OfPeer))))
+        };
         self.consensus.configuration().members.keys().find(is_copy).map(|id| self.member_name(*id))
     }
 

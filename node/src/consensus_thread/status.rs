@@ -27,9 +27,9 @@ impl ConsensusThread {
             self.log_new_leader(previous);
         }
         let store_bytes = self.consensus.report.store.memory_bytes as u64;
-        let refused_write_ago_ms = self.tracker.refused_writes.observe(
+        let rejected_write_ago_ms = self.tracker.rejected_writes.observe(
             now.mono_us,
-            self.metrics.refusals(Limit::Data).get(),
+            self.metrics.rejections(Limit::Data).get(),
             store_bytes,
             self.consensus.lowest_bytes_max(),
         );
@@ -103,14 +103,14 @@ impl ConsensusThread {
             install_blocker: self.snapshots.install_blocker(),
             has_lost_data,
             alone,
-            refused: self.refused(),
+            rejected: self.rejected(),
             journal_bytes: self.log_writer.state.journal_bytes.load(Relaxed),
             disk_free_bytes: disk_bytes(|disk| disk.f_bavail),
             disk_total_bytes: disk_bytes(|disk| disk.f_blocks),
             disk_free_inodes: disk.as_ref().map_or(0, |disk| disk.f_favail),
             disk_total_inodes: disk.as_ref().map_or(0, |disk| disk.f_files),
             store_bytes,
-            refused_write_ago_ms,
+            rejected_write_ago_ms,
             users: self.user_count(),
             store_limit_bytes: self.consensus.own_bytes_max().unwrap_or(0),
             sync_p99_us: self.metrics.recent_syncs.p99_us(std::time::Instant::now()),
@@ -231,17 +231,17 @@ impl ConsensusThread {
         }
     }
 
-    fn refused(&self) -> Vec<status::Refused> {
+    fn rejected(&self) -> Vec<status::RejectedPeer> {
         let members = &self.consensus.configuration().members;
-        let refused = members.iter().filter_map(|(id, member)| {
-            let (name, (why, older_copy)) = (member.name.clone(), self.links.refused(*id)?);
+        let rejected = members.iter().filter_map(|(id, member)| {
+            let (name, (why, older_copy)) = (member.name.clone(), self.links.disk_rejection(*id)?);
             let older_copy = older_copy.map(|copy| match copy {
                 OlderCopy::OfThisNode => self.setup.config.name.clone(),
                 OlderCopy::OfPeer => name.clone(),
             });
-            Some(status::Refused { name, why, older_copy })
+            Some(status::RejectedPeer { name, why, older_copy })
         });
-        refused.collect()
+        rejected.collect()
     }
 
     fn user_count(&self) -> Option<u32> {

@@ -6,7 +6,7 @@ use monitoring::metrics as table;
 use paxos::{Ballot, Deposed, Now};
 
 use super::loop_load::{LoadMeter, WorkClock};
-use super::refused_writes::RefusedWrites;
+use super::rejected_writes::RejectedWrites;
 use crate::status::metrics::seconds;
 
 #[derive(Default)]
@@ -32,7 +32,7 @@ pub(super) struct StatusTracker {
     /// The last time a slot was chosen or no proposal was pending.
     progress_us: u64,
     pub(super) chosen_history: ChosenHistory,
-    pub(super) refused_writes: RefusedWrites,
+    pub(super) rejected_writes: RejectedWrites,
     pub(super) alone_since_us: Option<u64>,
     pub(super) has_logged_isolation: bool,
 }

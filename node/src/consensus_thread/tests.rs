@@ -267,7 +267,8 @@ fn import_stops_a_node_that_already_knows_of_its_removal() {
         exported["removed"] = json!([1]);
         assert_eq!(import(&exported).await["news"], json!(true));
         ended.await.expect("no panic").expect("a removal is not a failure");
-        let next_start = retired::refuse(&alone.dir.path().join("data"), "n1");
+        let next_start =
+            retired::ensure_not_removed_or_diverged(&alone.dir.path().join("data"), "n1");
         let error = next_start.expect_err("the node was removed");
         assert!(matches!(error.downcast_ref(), Some(RetiredError::Removed { .. })), "{error}");
     });
@@ -275,7 +276,7 @@ fn import_stops_a_node_that_already_knows_of_its_removal() {
 
 /// A mistyped argument must not select a member, or inject a fault with a different value.
 #[test]
-fn admin_argument_with_a_repeated_prefix_is_refused() {
+fn admin_argument_with_a_repeated_prefix_is_rejected() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
         for (verb, args, expected) in [
             ("member", &["remove", "nn1"][..], "no member is named `nn1`"),

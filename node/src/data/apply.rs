@@ -17,7 +17,7 @@ use super::Data;
 use super::background::JobKind;
 use super::batching::{BatchedRequest, RequestKind};
 use super::clients::{
-    Call, Client, ClientId, ClientRequest, LONG_REPLY_BYTES, NOBODY, OUT_BYTES_REFUSE,
+    Call, Client, ClientId, ClientRequest, LONG_REPLY_BYTES, NOBODY, OUT_BYTES_REJECT,
     OwnedCommand, RequestId,
 };
 use super::reads::Wait;
@@ -69,7 +69,7 @@ impl Current {
     }
 
     /// Returns the error for a write or a transaction that was not executed.
-    fn refusal(&self, text: &str) -> Reply {
+    fn rejection(&self, text: &str) -> Reply {
         match self.kind() {
             Some(RequestKind::Exec(_)) => Transaction::discarded(text),
             _ => Reply::error(text.to_owned()),
@@ -244,14 +244,14 @@ impl Data {
                 self.note_turn(current, first, usize::MAX);
                 self.clients.complete_with_end(id);
             }
-            Applied::Refused => self.refuse_for_full_disks(current),
+            Applied::Rejected => self.reject_for_full_disks(current),
             Applied::Part(Joined::Complete(write)) => {
                 self.apply_command(current, Command::decode(&write))
             }
             // Only the last part carries the client's request.
             Applied::Part(Joined::Lost) if id != NOBODY => {
-                self.clients.statistics.count_refusal(Limit::Memory);
-                self.clients.complete(id, &current.refusal(PARTS_ARE_LOST));
+                self.clients.statistics.count_rejection(Limit::Memory);
+                self.clients.complete(id, &current.rejection(PARTS_ARE_LOST));
             }
             Applied::Part(Joined::Lost | Joined::Unfinished) | Applied::SessionsCleared => {}
             Applied::Users(outcome) => self.finish_users_request(outcome, current.request.take()),
@@ -260,7 +260,7 @@ impl Data {
                 self.messages.finish_update(clients, &mut self.store, has_effect, request);
             }
             Applied::SessionOpened(Ok(())) => self.clients.complete_with_end(id),
-            Applied::SessionOpened(Err(error)) => self.refuse_session(current, error),
+            Applied::SessionOpened(Err(error)) => self.reject_session(current, error),
             Applied::Settled(chunk, settled) => self.answer_settle(id, chunk, settled),
         }
     }
@@ -324,9 +324,9 @@ impl Data {
         self.trackers.track(&mut self.clients.table, id.client_id, read_keys, None);
     }
 
-    fn refuse_for_full_disks(&mut self, current: &mut Current) {
+    fn reject_for_full_disks(&mut self, current: &mut Current) {
         let id = current.id();
-        let refusal = current.refusal(&self.store.refusal(Limit::Disk));
+        let rejection = current.rejection(&self.store.limit_error(Limit::Disk));
         match current.request.take().map(|request| request.kind) {
             // Only this chunk's further commands add data, so retry its first command alone.
             Some(RequestKind::MixedChunk(first)) => {
@@ -339,8 +339,8 @@ impl Data {
             }
             Some(RequestKind::Blocks) => self.clients.decline_chunk(id),
             _ if self.clients.table.get(id.client_id).is_some() => {
-                self.clients.statistics.count_refusal(Limit::Disk);
-                self.clients.complete(id, &refusal);
+                self.clients.statistics.count_rejection(Limit::Disk);
+                self.clients.complete(id, &rejection);
             }
             _ => {}
         }
@@ -366,11 +366,11 @@ impl Data {
         }
     }
 
-    fn refuse_session(&mut self, current: &Current, error: TooManySessions) {
+    fn reject_session(&mut self, current: &Current, error: TooManySessions) {
         let id = current.id();
         let Some(client) = self.clients.table.get(id.client_id) else { return };
         let user = self.users.of(current.origin.sender.login).map_or("", |user| &user.name);
-        self.clients.statistics.note_refused_session(&client.connection, user);
+        self.clients.statistics.note_rejected_session(&client.connection, user);
         self.clients.complete(id, &Reply::error(error.to_string()));
     }
 
@@ -395,7 +395,7 @@ impl Data {
         // An earlier write may have made the replies much longer than expected.
         let is_far_above = table.memory.is_far_above();
         if (is_far_above && !table.has_memory_for_short_reply(id.client_id))
-            || client.reply_bytes() >= OUT_BYTES_REFUSE
+            || client.reply_bytes() >= OUT_BYTES_REJECT
         {
             return self.clients.complete(id, &Reply::error(TOO_LONG));
         }

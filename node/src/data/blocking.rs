@@ -123,7 +123,7 @@ impl Blocking {
         let (spec, db) = (call.spec, clients.table.selected_db(client_id));
         let key_count = BlockingCall { spec, db, command: call.command }.keys().count();
         if is_too_large(key_count, call.command) {
-            clients.statistics.count_refusal(store::Limit::Size);
+            clients.statistics.count_rejection(store::Limit::Size);
             let error = format!(
                 "ERR a command that waits can have at most {KEYS_MAX} keys, {WORDS_MAX} arguments \
                  and {BYTES_MAX} bytes"
@@ -219,7 +219,7 @@ impl Blocking {
 
     /// Puts a woken command back to sleep instead of rejecting it when there is no leader. Returns
     /// false for any other request.
-    pub(super) fn sleeps_instead_of_refusal(
+    pub(super) fn sleep_instead_of_rejecting(
         &mut self,
         clients: &mut Clients,
         store: &Store,

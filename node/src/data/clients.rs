@@ -128,7 +128,7 @@ const UNAUTHENTICATED_OUT_BYTES_PAUSE: usize = 4 << 10;
 /// a value. This is rare: a read joins a batch only below `OUT_BYTES_PAUSE`, and at most
 /// `VALUES_MAX` short values are expected on top of that. However, an unapplied write can make a
 /// value longer than it was when the read joined its batch.
-pub(super) const OUT_BYTES_REFUSE: usize = OUT_BYTES_PAUSE + VALUES_MAX as usize * LONG_REPLY_BYTES;
+pub(super) const OUT_BYTES_REJECT: usize = OUT_BYTES_PAUSE + VALUES_MAX as usize * LONG_REPLY_BYTES;
 
 impl Client {
     pub(super) fn awaits_alone(&self, sequence: Sequence) -> bool {
@@ -206,8 +206,8 @@ impl Clients {
 
     /// Records statistics for the commands of a client's request, after their final execution.
     pub(super) fn executed(&mut self, id: ClientId, log: CallLog) {
-        if let Some(limit) = log.refusal() {
-            self.statistics.count_refusal(limit);
+        if let Some(limit) = log.rejection() {
+            self.statistics.count_rejection(limit);
         }
         if let Some(client) = self.table.by_id.get(&id) {
             self.statistics.activity.add(log, client.connection.caller());
@@ -345,7 +345,7 @@ impl Clients {
     }
 
     /// Replies to invalid input with an error, then closes the connection.
-    pub fn refuse_protocol(&mut self, id: ClientId, bytes: &[u8]) {
+    pub fn reply_protocol_error(&mut self, id: ClientId, bytes: &[u8]) {
         let Some(id) = self.add_request(id, Op::Invalid, 0) else { return };
         self.finish(id, Code::Error, |client| client.complete(id.sequence, bytes));
         self.table.dismiss_after_replies(id.client_id);

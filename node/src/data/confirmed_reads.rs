@@ -134,9 +134,9 @@ impl Data {
         let command = call.command;
         // The store checks permissions only for the commands that it executes.
         if !call.spec.is_read()
-            && let Err(refusal) = self.clients.check_rights(&self.users, read.id, call)
+            && let Err(rejection) = self.clients.check_rights(&self.users, read.id, call)
         {
-            self.clients.complete(read.id, &refusal);
+            self.clients.complete(read.id, &rejection);
             return Ok(command.len());
         }
         if call.is_watch() {
@@ -204,10 +204,10 @@ impl Data {
         let bytes_max = self.command_bytes_max();
         let added_bytes: usize = keys.clone().map(|key| key.len() + REQUEST_BYTES).sum();
         if self.clients.table.get(id).is_some_and(|it| it.watches.bytes + added_bytes > bytes_max) {
-            self.clients.statistics.count_refusal(Limit::Size);
+            self.clients.statistics.count_rejection(Limit::Size);
             self.clients.watch_failed(id);
-            let refusal = format!("ERR the watched keys are {}", longer_than(bytes_max));
-            return Ok(Reply::error(refusal));
+            let rejection = format!("ERR the watched keys are {}", longer_than(bytes_max));
+            return Ok(Reply::error(rejection));
         }
         // A watched key may have expired by the clock but not yet by the log's timestamps. Its
         // later deletion would abort the transaction, so the `WATCH` waits for a new timestamp.

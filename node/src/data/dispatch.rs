@@ -143,7 +143,7 @@ impl Data {
                     &exec.queue.data,
                 ];
                 exec.begins_mixed_chunk =
-                    rule!(RefusedTransactionTriesAlone, chunk.further.may_grow && !may_grow);
+                    rule!(RejectedTransactionRetriesAlone, chunk.further.may_grow && !may_grow);
                 let may_grow = may_grow || chunk.further.may_grow;
                 batches.add_write(&clients.table, random, id, mode, &parts, may_grow)?;
                 clients.expect_value(id, chunk.further.reply_bytes);
@@ -190,8 +190,8 @@ impl Data {
                 }
                 clients.complete(id, &reply);
             }
-            Route::Refuse(limit, reply) => {
-                clients.statistics.count_refusal(limit);
+            Route::Reject(limit, reply) => {
+                clients.statistics.count_rejection(limit);
                 clients.complete(id, &reply);
             }
         }

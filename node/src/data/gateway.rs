@@ -40,7 +40,7 @@ impl Data {
         let Some(client) = self.clients.table.get_mut(id) else { return };
         let is_short = command.encoded().len() <= REQUEST_BYTES_MAX;
         let Some(request) = is_short.then(|| Request::read(command)).flatten() else {
-            return self.refuse(id, &Reply::error(INVALID));
+            return self.reject(id, &Reply::error(INVALID));
         };
         match request {
             Request::Status { version, .. } | Request::Link { version, .. }
@@ -50,7 +50,7 @@ impl Data {
                     "this node has version {VERSION} of the gateway protocol, not {version}: \
                      use the paxosctl of the cluster's release, or update the cluster first"
                 );
-                self.refuse_gateway(id, &why);
+                self.reject_gateway(id, &why);
             }
             Request::Status { with_commands, .. } => {
                 let status = self.status(with_commands);
@@ -58,11 +58,11 @@ impl Data {
             }
             Request::Link { cluster_uuid, kind, .. } if client.is_new() => {
                 if rule!(LinkNamesItsCluster, cluster_uuid != self.profile.cluster_uuid) {
-                    return self.refuse_gateway(id, "this node belongs to another cluster");
+                    return self.reject_gateway(id, "this node belongs to another cluster");
                 }
                 client.connection.become_link(kind);
             }
-            _ if !client.connection.is_link() => self.refuse(id, &Reply::error(INVALID)),
+            _ if !client.connection.is_link() => self.reject(id, &Reply::error(INVALID)),
             Request::BreakWatch => self.clients.watch_failed(id),
             Request::Open(_)
             | Request::Settle(_)
@@ -77,7 +77,7 @@ impl Data {
             Request::Resume(resumption) if !client.connection.is_subscriber() => {
                 self.begin_resume(id, resumption);
             }
-            Request::Link { .. } | Request::Resume(_) => self.refuse(id, &Reply::error(INVALID)),
+            Request::Link { .. } | Request::Resume(_) => self.reject(id, &Reply::error(INVALID)),
             Request::Open(session) => self.submit_session_action(id, SessionAction::Open(session)),
             Request::Chunk(chunk) => self.clients.table.announce_chunk(id, chunk),
             Request::Blocks(chunk) => {
@@ -112,8 +112,8 @@ impl Data {
     }
 
     /// Sends an unframed error. The commands that follow the request are not executed.
-    fn refuse_gateway(&mut self, id: ClientId, why: &str) {
-        self.clients.refuse_protocol(id, format!("-ERR {why}\r\n").as_bytes());
+    fn reject_gateway(&mut self, id: ClientId, why: &str) {
+        self.clients.reply_protocol_error(id, format!("-ERR {why}\r\n").as_bytes());
     }
 
     fn status(&self, with_commands: bool) -> Status {

@@ -2,7 +2,7 @@
 //! rejected, so are the requests held behind it.
 
 use paxos::Now;
-use store::UsersRefusal;
+use store::UsersError;
 use store::resp::Reply;
 
 use super::Data;
@@ -27,15 +27,15 @@ impl Data {
     }
 
     /// Rejects all requests that are not in a sent batch, because this node is about to stop.
-    pub fn refuse_unsent(&mut self) {
+    pub fn reject_unsent(&mut self) {
         self.restart_reads();
-        self.refuse_open_batch();
-        self.refuse_connections(|_, _| Some(Hold::NoLeader));
+        self.reject_open_batch();
+        self.reject_connections(|_, _| Some(Hold::NoLeader));
     }
 
     /// Rejects the requests whose deadline has passed.
-    pub(super) fn refuse_overdue(&mut self, now: Now) {
-        self.refuse_connections(|data, first| data.overdue_reason(now, first));
+    pub(super) fn reject_overdue(&mut self, now: Now) {
+        self.reject_connections(|data, first| data.overdue_reason(now, first));
     }
 
     /// Returns the hold reason if the request is overdue. Routes the request again, because the
@@ -64,16 +64,16 @@ impl Data {
 
     /// Rejects all held requests of a connection if `why` returns a reason for the first one. Skips
     /// connections whose earlier requests are still executing.
-    fn refuse_connections(&mut self, why: impl Fn(&mut Data, &mut HeldRequest) -> Option<Hold>) {
+    fn reject_connections(&mut self, why: impl Fn(&mut Data, &mut HeldRequest) -> Option<Hold>) {
         for _ in 0..self.clients.holding_count() {
             let Some((client_id, mut requests)) = self.clients.remove_next_held() else { break };
             let is_idle =
                 self.clients.table.get(client_id).is_some_and(|client| !client.is_at_work());
             match requests.front_mut().filter(|_| is_idle).and_then(|first| why(self, first)) {
                 Some(reason) => {
-                    let reply = reason.refusal(self.consensus_status.service);
+                    let reply = reason.rejection(self.consensus_status.service);
                     for held in &requests {
-                        self.refuse_held(held, &reply);
+                        self.reject_held(held, &reply);
                     }
                 }
                 None => self.clients.put_back(client_id, requests),
@@ -82,12 +82,12 @@ impl Data {
     }
 
     /// Rejects a held request with `reply`, which states that it was not executed.
-    fn refuse_held(&mut self, held: &HeldRequest, reply: &Reply) {
+    fn reject_held(&mut self, held: &HeldRequest, reply: &Reply) {
         let HeldRequest { id, request, .. } = held;
-        if self.blocking.sleeps_instead_of_refusal(&mut self.clients, &self.store, *id) {
+        if self.blocking.sleep_instead_of_rejecting(&mut self.clients, &self.store, *id) {
             return;
         }
-        self.counts.held_refused += 1;
+        self.counts.held_rejected += 1;
         self.clients.table.end_link(id.client_id);
         if self.consensus_status.service.sends_clients_away() {
             self.sent_away.insert(id.client_id);
@@ -128,7 +128,7 @@ impl Data {
             RequestKind::Update(update) => {
                 self.messages.give_up_update(&mut self.clients.table, &update)
             }
-            RequestKind::Users(answer) => answer.send(Err(UsersRefusal::TryAgain(UNKNOWN.into()))),
+            RequestKind::Users(answer) => answer.send(Err(UsersError::TryAgain(UNKNOWN.into()))),
             RequestKind::Write
             | RequestKind::Blocks
             | RequestKind::MixedChunk(_)
@@ -142,25 +142,25 @@ impl Data {
     pub(super) fn give_up_batches(&mut self, unknown: usize) {
         (0..unknown).for_each(|_| self.close_oldest_batch());
         let requests = self.batches.remove_sent();
-        self.refuse_batched(requests);
-        self.refuse_open_batch();
+        self.reject_batched(requests);
+        self.reject_open_batch();
     }
 
-    fn refuse_open_batch(&mut self) {
+    fn reject_open_batch(&mut self) {
         let requests = self.batches.remove_open();
-        self.refuse_batched(requests);
+        self.reject_batched(requests);
     }
 
     /// Rejects requests that are guaranteed not to be executed, and the requests held behind them.
-    fn refuse_batched(&mut self, requests: Vec<BatchedRequest>) {
-        let reply = Hold::NoLeader.refusal(self.consensus_status.service);
+    fn reject_batched(&mut self, requests: Vec<BatchedRequest>) {
+        let reply = Hold::NoLeader.rejection(self.consensus_status.service);
         for request in requests {
             self.give_up(request.kind);
             let id = request.id;
             self.clients.table.end_link(id.client_id);
             self.clients.complete(id, &reply);
             for held in self.clients.remove_held(id.client_id) {
-                self.refuse_held(&held, &reply);
+                self.reject_held(&held, &reply);
             }
         }
     }

@@ -83,7 +83,7 @@ impl Hold {
     }
 
     /// Returns the error for a request that is rejected while held for this reason.
-    pub(super) fn refusal(self, service: Service) -> Reply {
+    pub(super) fn rejection(self, service: Service) -> Reply {
         const OVERLOADED: &str = "TRYAGAIN The cluster is overloaded, the command was not executed";
         let why = match service.why_not() {
             Some(why) => why,

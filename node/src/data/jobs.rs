@@ -94,7 +94,7 @@ impl Data {
         match outcome {
             _ if ticket.cancel.is_set() => {}
             Outcome::DryRun(Ok(steps)) => self.clients.pass_dry_run(ticket.id, steps),
-            Outcome::DryRun(Err(limit)) => self.refuse_job(&ticket, limit),
+            Outcome::DryRun(Err(limit)) => self.reject_task(&ticket, limit),
             Outcome::Read(below, reply, log) => {
                 let mut reads = self.reads.confirmed.remove(ticket.id.client_id);
                 let read =
@@ -108,15 +108,15 @@ impl Data {
         }
     }
 
-    fn refuse_job(&mut self, ticket: &Ticket, limit: Limit) {
-        self.clients.statistics.count_refusal(limit);
+    fn reject_task(&mut self, ticket: &Ticket, limit: Limit) {
+        self.clients.statistics.count_rejection(limit);
         if ticket.kind == JobKind::DryRun {
-            return self.clients.refuse_postponed(ticket.id, &self.store.refusal(limit));
+            return self.clients.reject_postponed(ticket.id, &self.store.limit_error(limit));
         }
         let mut reads = self.reads.confirmed.remove(ticket.id.client_id);
         reads.pop_front();
         self.reads.confirmed.put_back(reads, Wait::Turn);
-        self.clients.complete(ticket.id, &Reply::error(self.store.refusal(limit)));
+        self.clients.complete(ticket.id, &Reply::error(self.store.limit_error(limit)));
     }
 
     pub fn has_scripts_on_copies(&self) -> bool {
@@ -125,11 +125,11 @@ impl Data {
 
     /// Cancels and rejects the scripts that are running on copies of the store. Call this when
     /// memory is low, because a copy retains every value that other clients overwrite.
-    pub fn refuse_scripts_on_copies(&mut self) {
+    pub fn reject_scripts_on_copies(&mut self) {
         self.cancel_needless_scripts();
         for ticket in Vec::from_iter(self.background.running_scripts().cloned()) {
             ticket.cancel.set();
-            self.refuse_job(&ticket, Limit::Memory);
+            self.reject_task(&ticket, Limit::Memory);
         }
     }
 

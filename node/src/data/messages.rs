@@ -142,7 +142,7 @@ impl Messages {
                 bytes += entry_bytes(name);
             }
             if bytes > bytes_max {
-                clients.statistics.count_refusal(Limit::Size);
+                clients.statistics.count_rejection(Limit::Size);
                 let error = format!("ERR the subscriptions would be {}", longer_than(bytes_max));
                 return clients.complete(id, &Reply::error(error));
             }
@@ -403,7 +403,7 @@ fn check_size(statistics: &Statistics, update: &SubscriberUpdate) -> Result<(), 
     if update.as_command().encoded().len() <= UPDATE_BYTES_MAX {
         return Ok(());
     }
-    statistics.count_refusal(Limit::Size);
+    statistics.count_rejection(Limit::Size);
     Err(Reply::error(format!(
         "ERR the names have more than {UPDATE_BYTES_MAX} bytes: use several commands"
     )))

@@ -29,14 +29,14 @@ impl Data {
             self.gateway_request(id, command);
             return None;
         }
-        self.process(now, id, command, rule!(RefusalWaitsForCurrentUsers, true))
+        self.process(now, id, command, rule!(RejectionWaitsForCurrentUsers, true))
     }
 
     /// Like [`Data::command`], for a command that was deferred until the users were up to date.
     pub fn resume(&mut self, now: Now, deferred: &Deferred) -> Option<&'static Spec> {
         let (id, command) = (deferred.id, deferred.command.as_command());
         if let Some(failure) = &deferred.failure {
-            self.refuse_command(id, command, failure);
+            self.reject_command(id, command, failure);
             return None;
         }
         self.process(now, id, command, false)
@@ -75,7 +75,7 @@ impl Data {
         rights?;
         commands::check_version(spec, self.store.version())?;
         commands::check_size(spec, command)
-            .inspect_err(|_| self.clients.statistics.count_refusal(store::Limit::Size))?;
+            .inspect_err(|_| self.clients.statistics.count_rejection(store::Limit::Size))?;
         Ok(Some(spec))
     }
 
@@ -89,8 +89,8 @@ impl Data {
         self.clients.set_time(now);
         let spec = match self.check(now, id, command, may_defer) {
             Ok(spec) => spec?,
-            Err(refusal) => {
-                self.refuse_command(id, command, &refusal);
+            Err(rejection) => {
+                self.reject_command(id, command, &rejection);
                 return None;
             }
         };

@@ -58,7 +58,7 @@ pub(super) enum Route<'a> {
         reply: Reply,
         is_watch: bool,
     },
-    Refuse(Limit, Reply),
+    Reject(Limit, Reply),
 }
 
 /// If several hold reasons apply, the error is the one with the latest deadline.
@@ -170,7 +170,7 @@ impl Data {
                 let first = First { bytes: call.len_bytes(), transaction: None };
                 Route::Write { call, chunk: self.plan_chunk(id, client, first), may_grow }
             }
-            Err(limit) => Route::Refuse(limit, Reply::error(self.store.refusal(limit))),
+            Err(limit) => Route::Reject(limit, Reply::error(self.store.limit_error(limit))),
         }
     }
 
@@ -238,7 +238,7 @@ impl Data {
         if parts[0].len() + parts[1].len() > total_bytes_max(bytes_max) {
             let longer = longer_than(bytes_max);
             let because = format!("the transaction, together with its watched keys, is {longer}");
-            return Ok(Route::Refuse(Limit::Size, Transaction::discarded(&because)));
+            return Ok(Route::Reject(Limit::Size, Transaction::discarded(&because)));
         }
         Ok(match self.admit(exec.queue.growth, mode.sender(), &parts) {
             Ok(may_grow) => {
@@ -247,7 +247,9 @@ impl Data {
                 let chunk = self.plan_chunk(id, client, first);
                 Route::Exec { exec, chunk, head, may_grow }
             }
-            Err(limit) => Route::Refuse(limit, Transaction::discarded(&self.store.refusal(limit))),
+            Err(limit) => {
+                Route::Reject(limit, Transaction::discarded(&self.store.limit_error(limit)))
+            }
         })
     }
 

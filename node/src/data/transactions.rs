@@ -15,16 +15,16 @@ const QUEUED: Reply = Reply::Simple(std::borrow::Cow::Borrowed("QUEUED"));
 
 impl Data {
     /// Sends an error for a rejected command. Inside `MULTI`, this also makes the next `EXEC` fail.
-    pub(super) fn refuse(&mut self, id: ClientId, reply: &Reply) {
+    pub(super) fn reject(&mut self, id: ClientId, reply: &Reply) {
         if let Some(queue) = self.queue_of(id) {
-            queue.refused = true;
+            queue.rejected = true;
         }
         self.clients.answer(id, Op::Invalid, reply);
     }
 
     /// Sends an error for an invalid or forbidden command. If the command is `EXEC`, this also
     /// discards the transaction.
-    pub(super) fn refuse_command(&mut self, id: ClientId, command: Command<'_>, reply: &Reply) {
+    pub(super) fn reject_command(&mut self, id: ClientId, command: Command<'_>, reply: &Reply) {
         let spec = commands::find(command).ok();
         if let Some(spec) = spec {
             self.clients.statistics.activity.add_rejected(spec.name);
@@ -35,7 +35,7 @@ impl Data {
             Reply::Error(text) if is_exec => {
                 self.discard(id, Transaction::discarded(text.strip_prefix("ERR ").unwrap_or(text)));
             }
-            _ => self.refuse(id, reply),
+            _ => self.reject(id, reply),
         }
     }
 
@@ -65,7 +65,7 @@ impl Data {
             }
             (Step::Exec, true) => {
                 let queue = queue.take().unwrap_or_default();
-                if queue.refused {
+                if queue.rejected {
                     let text = "EXECABORT Transaction discarded because of previous errors.";
                     self.clients.count_transaction_without_log(id);
                     return self.discard(id, Reply::error(text));
@@ -107,7 +107,7 @@ impl Data {
                 queue.push(call, bytes_max)
             });
         } else if spec.connection_effect == ConnectionEffect::Changes {
-            self.refuse(id, &Reply::error("ERR Command not allowed inside a transaction"));
+            self.reject(id, &Reply::error("ERR Command not allowed inside a transaction"));
         } else {
             return false;
         }
@@ -126,9 +126,9 @@ impl Data {
         if push(queue, total_bytes_max(bytes_max)) {
             self.clients.answer(id, Op::Local, &QUEUED);
         } else {
-            self.clients.statistics.count_refusal(Limit::Size);
+            self.clients.statistics.count_rejection(Limit::Size);
             let reply = Reply::error(format!("ERR the transaction is {}", longer_than(bytes_max)));
-            self.refuse(id, &reply);
+            self.reject(id, &reply);
         }
     }
 }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use rules::rule;
 use store::resp::{CommandBuf, Reply};
-use store::{LoginId, Users, UsersRefusal, UsersRequest, commands};
+use store::{LoginId, Users, UsersError, UsersRequest, commands};
 
 use super::Data;
 use super::batching::{BatchedRequest, RequestKind, own_steps};
@@ -41,7 +41,7 @@ impl Data {
     /// new data, so it works even when disks are full.
     pub fn request_users(&mut self, request: &UsersRequest, answer: UsersAnswer) {
         if let Some(why) = self.consensus_status.service.why_not() {
-            return answer.send(Err(UsersRefusal::TryAgain(why.to_lowercase())));
+            return answer.send(Err(UsersError::TryAgain(why.to_lowercase())));
         }
         let command = request.command();
         let encoded = command.as_command().encoded();
@@ -53,7 +53,7 @@ impl Data {
     /// not proposed by this process.
     pub(super) fn finish_users_request(
         &mut self,
-        outcome: Result<(), UsersRefusal>,
+        outcome: Result<(), UsersError>,
         request: Option<BatchedRequest>,
     ) {
         self.adopt_users();

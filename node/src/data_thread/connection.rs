@@ -404,9 +404,9 @@ pub(super) fn parse_requests(
             }
             Err(error) => {
                 if let ProtocolError::TooLong(_) = error {
-                    thread.data.clients.statistics.count_refusal(store::Limit::Size);
+                    thread.data.clients.statistics.count_rejection(store::Limit::Size);
                 }
-                thread.data.clients.refuse_protocol(id, &error.reply());
+                thread.data.clients.reply_protocol_error(id, &error.reply());
                 consumed = buffer.len();
                 break;
             }

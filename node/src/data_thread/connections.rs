@@ -26,11 +26,11 @@ const UNAUTHENTICATED_MAX: usize = 1_000;
 /// ones get no priority, because anyone can send a heartbeat.
 const HEARTBEATS_MAX: usize = UNAUTHENTICATED_MAX / 4;
 /// Maximum number of rejected clients that are still reading the error.
-const REFUSED_MAX: usize = 16;
+const REJECTED_MAX: usize = 16;
 /// A rejected client must read the error within this time.
-const REFUSED_READS_WITHIN: Duration = Duration::from_secs(1);
+const REJECTED_READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// A rejected client that sends more than this is disconnected immediately.
-const REFUSED_BYTES_MAX: usize = 64 << 10;
+const REJECTED_BYTES_MAX: usize = 64 << 10;
 
 pub(super) struct ClientSocket {
     pub(super) stream: TcpStream,
@@ -68,7 +68,7 @@ pub(super) struct Connections {
     /// Authentication failures have their own rate limit, so that they cannot suppress other log
     /// lines.
     quiet_logins: LogLimiter,
-    refused: Places,
+    rejected: Places,
     /// Set to true when the node must stop accepting clients.
     pub(super) stop_accepting: watch::Sender<bool>,
     /// Number of requests since the process started.
@@ -103,10 +103,10 @@ impl Connections {
         self.quiet.log(limit.clone(), |more| {
             tracing::warn!(%from, "rejected a client because the connection limit is {limit}{more}");
         });
-        tokio::task::spawn_local(self.refused.take(from.ip(), REFUSED_MAX).keep(async move {
+        tokio::task::spawn_local(self.rejected.take(from.ip(), REJECTED_MAX).keep(async move {
             limit_unauthenticated(&stream);
             let _ = stream.try_write(text.as_bytes());
-            say_goodbye(&stream, REFUSED_READS_WITHIN, REFUSED_BYTES_MAX).await;
+            say_goodbye(&stream, REJECTED_READ_TIMEOUT, REJECTED_BYTES_MAX).await;
         }));
         None
     }

@@ -23,12 +23,12 @@ impl DataThread {
         socket: &ClientSocket,
     ) -> io::Result<bool> {
         socket.transport.decide(&socket.stream, self.tls.as_ref())?;
-        let is_refused = self.requires_tls() && socket.transport.is_plain();
-        if is_refused {
-            self.data.clients.refuse_protocol(id, TLS_REQUIRED);
+        let is_rejected = self.requires_tls() && socket.transport.is_plain();
+        if is_rejected {
+            self.data.clients.reply_protocol_error(id, TLS_REQUIRED);
             self.connections.log_tls_failure(socket, "the client is not using TLS");
         }
-        Ok(!is_refused)
+        Ok(!is_rejected)
     }
 
     /// Replaces the TLS settings. New connections get the new certificate, and existing TLS

@@ -11,7 +11,7 @@ use super::DataThread;
 use super::connections::ClientSocket;
 use crate::data::clients::{Client, ClientId, ClientTable};
 use crate::exchange::Contact;
-use crate::mailboxes::REFUSES_AFTER_US;
+use crate::mailboxes::REJECT_AFTER_US;
 
 /// How long a stopping node waits for the next request from a client with no pending request. A
 /// busy client sends it much sooner, so its connection closes after a reply rather than in the
@@ -33,9 +33,9 @@ impl DataThread {
             self.news.consensus_status.service.contact,
             Contact::Electing | Contact::NoLeader | Contact::Removed
         );
-        if has_no_leader || closing_us >= REFUSES_AFTER_US {
+        if has_no_leader || closing_us >= REJECT_AFTER_US {
             // This tells the clients that these requests were not executed.
-            self.data.refuse_unsent();
+            self.data.reject_unsent();
         }
         self.data.close_sleepers();
         let clients = &mut self.data.clients.table;

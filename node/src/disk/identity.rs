@@ -123,7 +123,7 @@ pub fn format(config: &NodeConfig) -> Result<Public> {
     super::create_private(dir)?;
     let private = fs::Permissions::from_mode(0o700);
     fs::set_permissions(dir, private).with_context(cannot("set mode 0700 on", dir))?;
-    refuse_used(dir)?;
+    ensure_unused(dir)?;
     let identity = Identity {
         cluster,
         id: NodeId(config.id),
@@ -161,7 +161,7 @@ pub fn load(config: &NodeConfig) -> Result<Identity> {
     let (dir, path) = (&config.data_dir, config.data_dir.join(IDENTITY));
     let file = match File::open(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            refuse_partly_formatted(dir)?;
+            ensure_not_partly_formatted(dir)?;
             bail!(Unformatted(dir.clone()));
         }
         file => file.with_context(cannot("open", &path))?,
@@ -315,7 +315,7 @@ fn decode(path: &Path, text: &[u8]) -> Result<Identity> {
     ensure!(text == with_checksum(line), corrupt(&"its checksum does not match"));
     // A newer schema may have different fields, so read the schema number first.
     let value: serde_json::Value = serde_json::from_str(line).map_err(|error| corrupt(&error))?;
-    refuse_newer(path, "schema", value["schema"].as_u64().unwrap_or(0), SCHEMA.into())?;
+    reject_newer(path, "schema", value["schema"].as_u64().unwrap_or(0), SCHEMA.into())?;
     let stored = serde_json::from_value::<Stored>(value).map_err(|error| corrupt(&error))?;
     let key = NodeKey::from_pkcs8(stored.private_key).map_err(|error| corrupt(&error))?;
     ensure!(
@@ -326,7 +326,7 @@ fn decode(path: &Path, text: &[u8]) -> Result<Identity> {
     Ok(Identity { cluster: stored.cluster_uuid, id: NodeId(stored.id), incarnation, key })
 }
 
-fn refuse_newer(path: &Path, what: &str, found: u64, newest: u64) -> Result<()> {
+fn reject_newer(path: &Path, what: &str, found: u64, newest: u64) -> Result<()> {
     if found > newest {
         let message = format!(
             "{} was written by a newer release ({what} {found}, this release reads up to {newest}). \
@@ -345,7 +345,7 @@ fn cluster_of(config: &NodeConfig) -> Result<ClusterUuid> {
     })
 }
 
-fn refuse_partly_formatted(dir: &Path) -> Result<()> {
+fn ensure_not_partly_formatted(dir: &Path) -> Result<()> {
     ensure!(
         !dir.join(PARTIAL).exists(),
         "{} contains `{PARTIAL}`: formatting this directory was interrupted. No node has run here, \
@@ -356,8 +356,8 @@ fn refuse_partly_formatted(dir: &Path) -> Result<()> {
 }
 
 /// Returns an error if the directory contains any file that may belong to a previous node.
-fn refuse_used(dir: &Path) -> Result<()> {
-    refuse_partly_formatted(dir)?;
+fn ensure_unused(dir: &Path) -> Result<()> {
+    ensure_not_partly_formatted(dir)?;
     for entry in fs::read_dir(dir).with_context(cannot("list", dir))? {
         let name =
             entry.with_context(cannot("list", dir))?.file_name().to_string_lossy().into_owned();
@@ -423,7 +423,7 @@ fn decode_starts(path: &Path, mut entry: &[u8]) -> Result<Option<Process>> {
     if version != !inverted {
         return Ok(None);
     }
-    refuse_newer(path, "entry version", version.into(), STARTS_VERSION.into())?;
+    reject_newer(path, "entry version", version.into(), STARTS_VERSION.into())?;
     Ok((stated == computed).then_some(process))
 }
 

@@ -54,8 +54,8 @@ pub enum RetiredError {
 
 /// Returns an error if a file forbids this release from starting, or if such a file cannot be read.
 /// Returns `Some` if the node diverged under a different release.
-pub fn refuse_start(data_dir: &Path, name: &str) -> Result<Option<Outvoted>> {
-    refuse_removed(data_dir)?;
+pub fn ensure_may_start(data_dir: &Path, name: &str) -> Result<Option<Outvoted>> {
+    ensure_not_removed(data_dir)?;
     if let Some(fenced) = rules::rule!(FenceSurvivesRestart, fenced(data_dir, name)) {
         bail!(fenced);
     }
@@ -67,12 +67,12 @@ pub fn refuse_start(data_dir: &Path, name: &str) -> Result<Option<Outvoted>> {
 
 /// Returns an error if this node was removed, or diverged under any release. A fenced node passes,
 /// because its data is merely stale.
-pub fn refuse(data_dir: &Path, name: &str) -> Result<()> {
-    refuse_removed(data_dir)?;
+pub fn ensure_not_removed_or_diverged(data_dir: &Path, name: &str) -> Result<()> {
+    ensure_not_removed(data_dir)?;
     Outvoted::read(data_dir)?.map_or(Ok(()), |outvoted| Err(outvoted.into_error(data_dir, name)))
 }
 
-pub(crate) fn refuse_removed(data_dir: &Path) -> Result<()> {
+pub(crate) fn ensure_not_removed(data_dir: &Path) -> Result<()> {
     match TOMBSTONE.read(data_dir)? {
         Some(text) => bail!(RetiredError::Removed { path: TOMBSTONE.path(data_dir), text }),
         None => Ok(()),

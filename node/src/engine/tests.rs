@@ -312,7 +312,7 @@ fn keys_command_waits_for_a_new_time_stamp() {
 /// A pattern takes extremely long to match. `KEYS` returns an error, and other clients are not
 /// delayed.
 #[test]
-fn a_pattern_that_takes_too_long_is_refused() {
+fn slow_pattern_is_rejected() {
     let (mut node, client) = TestNode::single_with_steps(1_000_000);
     let key = vec![b'a'; 60_000];
     node.ask(client, &[b"SET", &key, b"v"]);
@@ -355,7 +355,7 @@ fn long_reads_after_a_write_wait_for_the_client() {
 /// PITFALLS 66: a transaction and its watched keys form one log entry. If this entry is too large
 /// for a message, the leader rejects the transaction.
 #[test]
-fn too_large_transaction_is_refused() {
+fn oversized_transaction_is_rejected() {
     let (mut node, client) = TestNode::single();
     let most = config::Behaviour::default().command_bytes() as usize - 200;
     let watched: Vec<Vec<u8>> = (0..most / 60_000).map(|n| vec![n as u8; 60_000]).collect();
@@ -375,7 +375,7 @@ fn too_large_transaction_is_refused() {
 /// The leader's disk is full. It rejects transactions that add data, but accepts those that only
 /// delete or read.
 #[test]
-fn full_disk_refuses_only_transactions_that_add_data() {
+fn full_disk_rejects_only_transactions_that_add_data() {
     let (mut node, client) = TestNode::single();
     node.engine.set_can_accept(true, true);
     node.turn();

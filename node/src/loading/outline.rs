@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-use journal::{Entry, Owner, Refusal, Replayer};
+use journal::{Entry, Owner, Rejection, Replayer};
 use paxos::{Ballot, Configuration, Evicted, NodeId, OnDisk, Record, Slot};
 use rules::rule;
 
@@ -37,7 +37,7 @@ pub(super) struct FirstPass<'a> {
 }
 
 impl Replayer for FirstPass<'_> {
-    fn visit(&mut self, entry: Entry<'_>) -> Result<(), Refusal> {
+    fn visit(&mut self, entry: Entry<'_>) -> Result<(), Rejection> {
         (self.watch)(self.outline.read(entry)?);
         Ok(())
     }
@@ -62,7 +62,7 @@ impl Outline {
     }
 
     /// Reads a journal entry, and returns its size in bytes.
-    fn read(&mut self, entry: Entry<'_>) -> Result<usize, Refusal> {
+    fn read(&mut self, entry: Entry<'_>) -> Result<usize, Rejection> {
         let (Entry::Checkpoint(bytes) | Entry::Record { bytes, .. }) = entry;
         // A record's label is its slot, or 0.
         if matches!(entry, Entry::Record { label, .. } if label >= self.snapshot_below.0) {

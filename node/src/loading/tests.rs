@@ -143,14 +143,14 @@ fn a_node_that_falls_back_to_the_older_snapshot_is_no_older_copy() {
         let fallen_back = start(&journal, &snapshots);
         assert_eq!(fallen_back.snapshots.last().map(|(below, _)| *below), Some(Slot(10)));
         let again = hello(2, Remembered::of(&fallen_back.engine.replica));
-        memory.check(&again, "here").unwrap_or_else(|refusal| panic!("{refusal}"));
+        memory.check(&again, "here").unwrap_or_else(|error| panic!("{error}"));
         // The node no longer has the entries below slot 10. Its log must begin at this slot or
         // later, so that the node does not vote on earlier slots.
         assert!(fallen_back.engine.replica.first_kept() >= Slot(10));
     }
 }
 
-fn refused(journal: &FaultyDisk, snapshots: &FaultyDisk) -> (String, anyhow::Error) {
+fn load_error(journal: &FaultyDisk, snapshots: &FaultyDisk) -> (String, anyhow::Error) {
     journal.kill();
     let before = [journal.fork(), snapshots.fork()];
     let error =
@@ -169,7 +169,7 @@ fn refused(journal: &FaultyDisk, snapshots: &FaultyDisk) -> (String, anyhow::Err
 /// and the next step. The newer data can be a record, the whole journal or a snapshot. If the
 /// newest snapshot is from a newer release, the node does not fall back to an older one.
 #[test]
-fn what_a_newer_release_wrote_is_refused_and_left_alone() {
+fn data_from_a_newer_release_is_rejected_and_left_unchanged() {
     let words = ["newer than", "the newest that this release reads", "release that wrote it"];
     let says = |text: &str, words: &[&str]| {
         for word in words {
@@ -187,7 +187,7 @@ fn what_a_newer_release_wrote_is_refused_and_left_alone() {
     writer.append(Group { records: &[(1, &bytes)], checkpoint: &[] }).expect("append");
     writer.sync().expect("sync");
     drop(writer);
-    let (text, _) = refused(&journal, &snapshots);
+    let (text, _) = load_error(&journal, &snapshots);
     says(&text, &words);
     let version = format!("record version {}", wire::RECORD_VERSION + 1);
     says(&text, &["segment-000000000001", "at byte", &version]);
@@ -199,7 +199,7 @@ fn what_a_newer_release_wrote_is_refused_and_left_alone() {
     let crc = crc32fast::hash(&header[..56]);
     header[56..].copy_from_slice(&crc.to_le_bytes());
     newer.overwrite(name, 0, &header);
-    let (text, _) = refused(&newer, &snapshots);
+    let (text, _) = load_error(&newer, &snapshots);
     says(&text, &[name, "format version 9", "the release that wrote it"]);
 
     let older_and_newer = snapshots.fork();
@@ -214,7 +214,7 @@ fn what_a_newer_release_wrote_is_refused_and_left_alone() {
     crc.update(&file[9..9 + length]);
     file[5..9].copy_from_slice(&crc.finalize().to_le_bytes());
     older_and_newer.overwrite(name, 0, &file);
-    let (text, error) = refused(&good, &older_and_newer);
+    let (text, error) = load_error(&good, &older_and_newer);
     says(&text, &words);
     says(&text, &[name, "file version 99"]);
     let cause = error.downcast_ref::<SnapshotError>();
@@ -355,8 +355,12 @@ fn cluster_that_began_with_a_dropped_version_starts_only_from_a_later_snapshot()
         let mut origin = origin(&journal, &snapshots);
         origin.initial.store_version = first_version;
         origin.settings.store_version_newest = STORE_VERSION_NEWEST;
-        let refusal = load(origin, now(), &mut |_| ()).err().map(|error| error.to_string());
-        assert_eq!(refusal.is_none(), starts, "{first_version}, {snapshot_version:?}: {refusal:?}");
-        assert!(refusal.is_none_or(|text| text.contains("paxosctl up --finish")));
+        let rejection = load(origin, now(), &mut |_| ()).err().map(|error| error.to_string());
+        assert_eq!(
+            rejection.is_none(),
+            starts,
+            "{first_version}, {snapshot_version:?}: {rejection:?}"
+        );
+        assert!(rejection.is_none_or(|text| text.contains("paxosctl up --finish")));
     }
 }

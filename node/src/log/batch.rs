@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refused_commands_keep_their_places() {
+    fn rejected_commands_keep_their_positions() {
         let mut builder = BatchBuilder::default();
         builder.push(&["SET", "k", "v"], true);
         builder.push(&["DEL", "k"], false);

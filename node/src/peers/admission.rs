@@ -3,7 +3,7 @@
 use super::DiskHistory;
 use crate::disk::identity::ClusterUuid;
 use crate::tls::PublicKey;
-use crate::wire::{Hello, Refusal, RefusalCode};
+use crate::wire::{Hello, Rejection, RejectionCode};
 
 /// What this node knows about the member that the peer claims to be.
 pub struct KnownPeer<'a> {
@@ -22,23 +22,23 @@ pub fn admit(
     hello: &Hello,
     key: Option<PublicKey>,
     at: &str,
-) -> Result<u8, Refusal> {
+) -> Result<u8, Rejection> {
     let id = hello.id;
-    let refuse = |code, text: String| Err(Refusal::new(code, text));
+    let reject = |code, text: String| Err(Rejection::new(code, text));
     if hello.cluster != me.cluster {
         let [ours, theirs] = [me.cluster, hello.cluster].map(ClusterUuid);
         let text = format!(
             "{id} at {at} belongs to cluster {theirs}, but {} belongs to cluster {ours}",
             me.id
         );
-        return refuse(RefusalCode::ForeignCluster, text);
+        return reject(RejectionCode::ForeignCluster, text);
     }
     if hello.to != me.id {
         let text = format!(
             "{id} at {at} tried to connect to {}, but reached {}: check the member addresses",
             hello.to, me.id
         );
-        return refuse(RefusalCode::Misdirected, text);
+        return reject(RejectionCode::Misdirected, text);
     }
     if id == me.id {
         let text = format!(
@@ -46,11 +46,11 @@ pub fn admit(
              at {at}, and process {:016x}. Stop one of them permanently",
             hello.process, me.process
         );
-        return refuse(RefusalCode::SecondProcess, text);
+        return reject(RejectionCode::SecondProcess, text);
     }
     let Some(known) = known else {
         let text = format!("{id} at {at} is not a member in the configuration of {}", me.id);
-        return refuse(RefusalCode::NotAMember, text);
+        return reject(RejectionCode::NotAMember, text);
     };
     if hello.incarnation != known.incarnation {
         let text = format!(
@@ -58,14 +58,14 @@ pub fn admit(
              list has {:016x}. Replace the node under a new id",
             hello.incarnation, known.incarnation
         );
-        return refuse(RefusalCode::WrongIncarnation, text);
+        return reject(RejectionCode::WrongIncarnation, text);
     }
     if key != known.key {
         let theirs = key.map_or("no key".to_owned(), |key| format!("key {}", hex::encode(key)));
         let text = format!(
             "{id} at {at} presented {theirs}, but the member list has a different key for {id}"
         );
-        return refuse(RefusalCode::WrongKey, text);
+        return reject(RejectionCode::WrongKey, text);
     }
     let (ours, theirs) = (me.versions, hello.versions);
     let Some(version) = ours.agree(theirs) else {
@@ -74,7 +74,7 @@ pub fn admit(
              release at a time",
             theirs.oldest, theirs.newest, me.id, ours.oldest, ours.newest
         );
-        return refuse(RefusalCode::NoCommonVersion, text);
+        return reject(RejectionCode::NoCommonVersion, text);
     };
     known.disk.check(hello, at)?;
     if let Some(other) = known.other_process {
@@ -82,7 +82,7 @@ pub fn admit(
             "two processes claim to be {id}: process {:016x} at {at}, and {other}",
             hello.process
         );
-        return refuse(RefusalCode::SecondProcess, text);
+        return reject(RejectionCode::SecondProcess, text);
     }
     rules::rule!(OnlyActiveProcessIsRemembered, (), instead_of = known.disk.met(hello));
     Ok(version)

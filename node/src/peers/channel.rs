@@ -14,7 +14,7 @@ use super::Shared;
 use super::error::{LinkError, io_error};
 use crate::tls::{self, PublicKey};
 use crate::wire::{
-    Frame, FrameDecoder, HANDSHAKE_FRAME_BYTES_MAX, Refusal, RefusalCode, WIRE_VERSION,
+    Frame, FrameDecoder, HANDSHAKE_FRAME_BYTES_MAX, Rejection, RejectionCode, WIRE_VERSION,
 };
 
 /// Size of the buffer for encrypted bytes. On its own, the TLS library would read only 4 KiB at a
@@ -126,8 +126,8 @@ impl Channel {
 
     /// Sends the rejection to the peer, then reads until the peer closes the connection. Closing a
     /// socket with unread bytes would reset it, and the peer would lose the reason.
-    pub(super) async fn refuse(&mut self, refusal: &Refusal) {
-        if self.write_frame(Frame::Refused(refusal.clone())).await.is_ok() {
+    pub(super) async fn reject(&mut self, rejection: &Rejection) {
+        if self.write_frame(Frame::Rejected(rejection.clone())).await.is_ok() {
             let _ = self.stream.shutdown().await;
             let _ = timeout(GOODBYE_MAX, tokio::io::copy(&mut self.stream, &mut tokio::io::sink()))
                 .await;
@@ -142,7 +142,7 @@ fn read_error(source: io::Error) -> LinkError {
         None => LinkError::Io { doing: "receive the hello", source },
         Some(rustls::Error::AlertReceived(AlertDescription::CertificateUnknown)) => {
             let text = "this node's key does not belong to any member that the peer knows";
-            LinkError::RefusedByPeer(Refusal::new(RefusalCode::WrongKey, text))
+            LinkError::RejectedByPeer(Rejection::new(RejectionCode::WrongKey, text))
         }
         Some(error) => LinkError::Tls(certificate::explain(error)),
     }

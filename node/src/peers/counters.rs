@@ -29,12 +29,12 @@ struct Trouble {
     error: LinkError,
     /// When one node started rejecting the other's disk as a copy or as reformatted. `None` for any
     /// other error.
-    refused_since: Option<Instant>,
+    rejected_since: Option<Instant>,
 }
 
 /// A rejection is reported only after this delay, because peers reject a restarted node until they
 /// detect that its old process has exited.
-const REFUSED_FOR: Duration = Duration::from_secs(3);
+const REJECTION_REPORT_DELAY: Duration = Duration::from_secs(3);
 
 impl PeerCounters {
     pub fn trouble(&self) -> Option<String> {
@@ -47,18 +47,19 @@ impl PeerCounters {
 
     /// If one node rejects the other's disk, returns the reason and, if known, which disk is stale.
     /// Returns `None` during the first few seconds of a rejection.
-    pub fn refused(&self) -> Option<(String, Option<OlderCopy>)> {
+    pub fn disk_rejection(&self) -> Option<(String, Option<OlderCopy>)> {
         let trouble = self.trouble.borrow();
         let trouble = trouble.as_ref()?;
-        (trouble.refused_since?.elapsed() >= REFUSED_FOR)
+        (trouble.rejected_since?.elapsed() >= REJECTION_REPORT_DELAY)
             .then(|| (trouble.error.to_string(), trouble.error.older_copy()))
     }
 
     /// Records why the peer is not connected. Pass `None` once the connection is established.
     pub(super) fn set_trouble(&self, error: Option<LinkError>) {
-        let previous = self.trouble.take().and_then(|trouble| trouble.refused_since);
+        let previous = self.trouble.take().and_then(|trouble| trouble.rejected_since);
         self.trouble.replace(error.map(|error| Trouble {
-            refused_since: error.is_refused_copy().then(|| previous.unwrap_or_else(Instant::now)),
+            rejected_since:
+                error.is_disk_rejection().then(|| previous.unwrap_or_else(Instant::now)),
             error,
         }));
     }

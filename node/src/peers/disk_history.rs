@@ -12,7 +12,7 @@ use paxos::{Ballot, Message, NodeId, Slot};
 use rules::rule;
 
 use crate::disk::identity::Process;
-use crate::wire::{Hello, PeerDisk, PeerDisks, Refusal, RefusalCode};
+use crate::wire::{Hello, PeerDisk, PeerDisks, Rejection, RejectionCode};
 
 #[derive(Debug, Default)]
 pub struct DiskHistory {
@@ -58,7 +58,7 @@ impl DiskHistory {
     }
 
     /// Returns an error if the sender of `hello` is running on a stale copy of this disk.
-    pub fn check(&self, hello: &Hello, at: &str) -> Result<(), Refusal> {
+    pub fn check(&self, hello: &Hello, at: &str) -> Result<(), Rejection> {
         let (id, known) = (hello.id, self.known.get());
         // A process's `Hello` always carries the promise and slot from its startup, so do not
         // recheck a known process.
@@ -74,7 +74,7 @@ impl DiskHistory {
                  stale, so it must not vote",
                 hello.promised, hello.last_slot
             );
-            return Err(Refusal::new(RefusalCode::OlderCopy, text));
+            return Err(Rejection::new(RejectionCode::OlderCopy, text));
         }
         Ok(())
     }
@@ -100,7 +100,7 @@ pub fn for_journal<'a>(disks: impl Iterator<Item = ((NodeId, u64), &'a DiskHisto
 }
 
 /// Verifies that `hello` comes from a later process than `seen`, on the same data directory.
-fn check_successor(hello: &Hello, seen: PeerDisk, at: &str) -> Result<(), Refusal> {
+fn check_successor(hello: &Hello, seen: PeerDisk, at: &str) -> Result<(), Rejection> {
     let process =
         Process { starts: hello.starts, nonce: hello.process, previous: hello.previous_processes };
     let id = hello.id;
@@ -110,7 +110,7 @@ fn check_successor(hello: &Hello, seen: PeerDisk, at: &str) -> Result<(), Refusa
              data directory is stale and has forgotten promises",
             process.starts, seen.starts
         );
-        return Err(Refusal::new(RefusalCode::OlderCopy, text));
+        return Err(Rejection::new(RejectionCode::OlderCopy, text));
     }
     let ancestor = process.ancestor(seen.starts).filter(|_| seen.starts > 0);
     if ancestor.is_some_and(|ancestor| ancestor != seen.process) {
@@ -119,7 +119,7 @@ fn check_successor(hello: &Hello, seen: PeerDisk, at: &str) -> Result<(), Refusa
              earlier process {:016x} (start {} of {id})",
             process.nonce, seen.process, seen.starts
         );
-        return Err(Refusal::new(RefusalCode::OlderCopy, text));
+        return Err(Rejection::new(RejectionCode::OlderCopy, text));
     }
     Ok(())
 }

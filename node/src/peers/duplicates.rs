@@ -25,7 +25,7 @@ use paxos::NodeId;
 use super::Shared;
 use super::error::LinkError;
 use crate::os::clock;
-use crate::wire::{Frame, Pulse, Refusal, RefusalCode};
+use crate::wire::{Frame, Pulse, Rejection, RejectionCode};
 
 /// A process generates a new pulse every 2^16 microseconds. With the default timing this is longer
 /// than the heartbeat interval, so every pulse is sent.
@@ -131,14 +131,14 @@ impl DuplicateCheck {
     }
 
     /// Returns why this process rejects all connections, if it does.
-    pub(super) fn refusal(&self) -> Option<Refusal> {
+    pub(super) fn rejection(&self) -> Option<Rejection> {
         let id = self.runs_twice.then(|| self.newest().node)?;
         let text = format!(
             "{id} is running twice, because its disk or its entire machine was copied. One of its \
              processes has closed all connections: stop one of the two permanently, then restart \
              the other"
         );
-        Some(Refusal::new(RefusalCode::SecondProcess, text))
+        Some(Rejection::new(RejectionCode::SecondProcess, text))
     }
 }
 
@@ -161,13 +161,13 @@ impl Shared {
     ) -> Result<(), LinkError> {
         let mut twins = self.twins.borrow_mut();
         twins.hear(clock::mono_us(), from, own, heard);
-        let Some(refusal) = twins.refusal() else { return Ok(()) };
-        tracing::error!(heard_from = %from, "{refusal}");
+        let Some(rejection) = twins.rejection() else { return Ok(()) };
+        tracing::error!(heard_from = %from, "{rejection}");
         for peer in self.peers.borrow().values() {
             peer.gone.send_replace(true);
-            peer.counters.set_trouble(Some(LinkError::Refused(refusal.clone())));
+            peer.counters.set_trouble(Some(LinkError::Rejected(rejection.clone())));
         }
-        Err(LinkError::Refused(refusal))
+        Err(LinkError::Rejected(rejection))
     }
 }
 

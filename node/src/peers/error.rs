@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use crate::wire::{Refusal, RefusalCode, WireError};
+use crate::wire::{Rejection, RejectionCode, WireError};
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LinkError {
@@ -33,9 +33,9 @@ pub(super) enum LinkError {
     #[error("an injected fault partitions this node from the peer")]
     Deaf,
     #[error("the peer rejected this node: {0}")]
-    RefusedByPeer(Refusal),
+    RejectedByPeer(Rejection),
     #[error("this node rejected the peer: {0}")]
-    Refused(Refusal),
+    Rejected(Rejection),
 }
 
 /// Which of the two nodes has a stale data directory, and is therefore rejected by the other.
@@ -48,31 +48,36 @@ pub enum OlderCopy {
 impl LinkError {
     /// Returns the rejection, if either node rejected the other. Rejections tend to persist, so
     /// this node waits longer before reconnecting.
-    pub(super) fn refusal(&self) -> Option<&Refusal> {
+    pub(super) fn rejection(&self) -> Option<&Rejection> {
         match self {
-            LinkError::RefusedByPeer(refusal) | LinkError::Refused(refusal) => Some(refusal),
+            LinkError::RejectedByPeer(rejection) | LinkError::Rejected(rejection) => {
+                Some(rejection)
+            }
             _ => None,
         }
     }
 
     /// Whether a node's disk was rejected as a copy or as reformatted.
-    pub(super) fn is_refused_copy(&self) -> bool {
-        let copies =
-            [RefusalCode::OlderCopy, RefusalCode::SecondProcess, RefusalCode::WrongIncarnation];
-        self.refusal().is_some_and(|refusal| copies.contains(&refusal.code))
+    pub(super) fn is_disk_rejection(&self) -> bool {
+        let copies = [
+            RejectionCode::OlderCopy,
+            RejectionCode::SecondProcess,
+            RejectionCode::WrongIncarnation,
+        ];
+        self.rejection().is_some_and(|rejection| copies.contains(&rejection.code))
     }
 
     pub(super) fn older_copy(&self) -> Option<OlderCopy> {
-        self.refusal().filter(|refusal| refusal.code == RefusalCode::OlderCopy)?;
-        let is_this_node = matches!(self, LinkError::RefusedByPeer(_));
+        self.rejection().filter(|rejection| rejection.code == RejectionCode::OlderCopy)?;
+        let is_this_node = matches!(self, LinkError::RejectedByPeer(_));
         Some(if is_this_node { OlderCopy::OfThisNode } else { OlderCopy::OfPeer })
     }
 
     /// Returns the kind of error without details such as ports, so that repeated errors can be
     /// recognized.
     pub(super) fn kind(&self) -> String {
-        match (self, self.refusal()) {
-            (_, Some(refusal)) => format!("{:?}", refusal.code),
+        match (self, self.rejection()) {
+            (_, Some(rejection)) => format!("{:?}", rejection.code),
             (LinkError::Wire(_), _) => "wire".to_owned(),
             (LinkError::Tls(_), _) => "tls".to_owned(),
             (other, _) => other.to_string(),

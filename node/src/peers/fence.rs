@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use paxos::NodeId;
 use rules::{required, rule};
 
-use crate::wire::{Refusal, RefusalCode};
+use crate::wire::{Rejection, RejectionCode};
 
 /// How long a new process waits for a member that is down, since that member may also be about to
 /// start.
@@ -35,16 +35,17 @@ impl Fence {
         self.welcomed_by.insert(member);
     }
 
-    /// The caller must have verified that `refusal` came from a current member.
-    pub fn on_refusal(&mut self, member: NodeId, refusal: &Refusal) {
+    /// The caller must have verified that `rejection` came from a current member.
+    pub fn on_rejection(&mut self, member: NodeId, rejection: &Rejection) {
         // An ordinary restart causes other kinds of rejection, such as `SecondProcess`.
-        let is_accusation = required!(OnlyOlderCopyFences, refusal.code == RefusalCode::OlderCopy);
+        let is_accusation =
+            required!(OnlyOlderCopyFences, rejection.code == RejectionCode::OlderCopy);
         // A running process forgets nothing. If a member first accepts this process and later
         // rejects it, that member's own records are wrong, and it must not be able to stop all
         // other nodes.
         let has_welcomed = rule!(WelcomeIsFinal, self.welcomed_by.contains(&member));
         if rule!(OneWitnessFences, is_accusation && !has_welcomed) {
-            self.reason.get_or_insert_with(|| format!("{member} reports: {refusal}"));
+            self.reason.get_or_insert_with(|| format!("{member} reports: {rejection}"));
         }
     }
 

@@ -1,9 +1,9 @@
 //! The handshake: the first two frames of every connection.
 //!
 //! The dialing side sends a `Hello`. The other side validates it and replies with a `Welcome`,
-//! which the dialing side validates by the same rules. Either side may instead reply with `Refused`
-//! and a reason. With TLS, each side has already proven that it holds a member's key, and the
-//! `Hello` must carry that member's id.
+//! which the dialing side validates by the same rules. Either side may instead reply with
+//! `Rejected` and a reason. With TLS, each side has already proven that it holds a member's key,
+//! and the `Hello` must carry that member's id.
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
@@ -23,7 +23,7 @@ use super::inbound::Arrival;
 use super::lane::Connection;
 use super::members::Peer;
 use crate::os::clock;
-use crate::wire::{FRAME_BYTES_MAX, Frame, Hello, Lane, Led, Refusal, RefusalCode};
+use crate::wire::{FRAME_BYTES_MAX, Frame, Hello, Lane, Led, Rejection, RejectionCode};
 
 /// Timeout for one TCP connection attempt. The kernel's own retries are slower.
 const CONNECT_MAX: Duration = Duration::from_secs(1);
@@ -39,8 +39,8 @@ impl Shared {
         lane: Lane,
         connected: impl Future<Output = Result<TcpStream, LinkError>>,
     ) -> Result<Connection, LinkError> {
-        if let Some(refusal) = self.twins.borrow().refusal() {
-            return Err(LinkError::Refused(refusal));
+        if let Some(rejection) = self.twins.borrow().rejection() {
+            return Err(LinkError::Rejected(rejection));
         }
         let dial = async {
             let socket = connected.await?;
@@ -53,7 +53,9 @@ impl Shared {
             channel.write_frame(Frame::Hello(self.hello(peer.id, lane))).await?;
             let welcome = match channel.read_frame().await? {
                 Frame::Welcome(welcome) => welcome,
-                Frame::Refused(refusal) => return Err(self.refused_by(peer, &channel, refusal)),
+                Frame::Rejected(rejection) => {
+                    return Err(self.rejected_by(peer, &channel, rejection));
+                }
                 _ => return Err(LinkError::Unexpected("a message other than Welcome")),
             };
             let (_, version) =
@@ -92,15 +94,20 @@ impl Shared {
     /// Handles a rejection received on a connection with `peer`. A process with a different key may
     /// be listening at the peer's address, and a removed member's key may have been stolen. Neither
     /// can fence this node.
-    pub(super) fn refused_by(&self, peer: &Peer, channel: &Channel, refusal: Refusal) -> LinkError {
+    pub(super) fn rejected_by(
+        &self,
+        peer: &Peer,
+        channel: &Channel,
+        rejection: Rejection,
+    ) -> LinkError {
         let is_member = channel.key == peer.member.key && !peer.is_removed();
-        if !required!(OnlyMembersFence, is_member) && refusal.code == RefusalCode::OlderCopy {
+        if !required!(OnlyMembersFence, is_member) && rejection.code == RejectionCode::OlderCopy {
             return LinkError::Unexpected(
                 "a rejection of this disk from a sender without this member's key",
             );
         }
-        self.fence.send_modify(|fence| fence.on_refusal(peer.id, &refusal));
-        LinkError::RefusedByPeer(refusal)
+        self.fence.send_modify(|fence| fence.on_rejection(peer.id, &rejection));
+        LinkError::RejectedByPeer(rejection)
     }
 
     fn hello(&self, to: NodeId, lane: Lane) -> Hello {
@@ -121,12 +128,12 @@ impl Shared {
     ) -> Result<(Rc<Peer>, u8), LinkError> {
         let key = channel.key;
         let judge = || {
-            if let Some(refusal) = self.twins.borrow().refusal() {
-                return Err(refusal);
+            if let Some(rejection) = self.twins.borrow().rejection() {
+                return Err(rejection);
             }
             if let Some(expected) = expected.filter(|expected| *expected != hello.id) {
                 let text = format!("{} replied at the address of {expected}", hello.id);
-                return Err(Refusal::new(RefusalCode::Misdirected, text));
+                return Err(Rejection::new(RejectionCode::Misdirected, text));
             }
             let peer = self.peer(hello.id);
             let now_us = clock::mono_us();
@@ -144,15 +151,15 @@ impl Shared {
         match judge() {
             Ok((peer, _)) if peer.is_deaf.get() => Err(LinkError::Deaf),
             Ok(accepted) => Ok(accepted),
-            Err(refusal) => {
-                if refusal.code == RefusalCode::OlderCopy
+            Err(rejection) => {
+                if rejection.code == RejectionCode::OlderCopy
                     && let Some(peer) = self.peer(hello.id)
                 {
-                    peer.older_copy.replace(Some(refusal.clone()));
+                    peer.older_copy.replace(Some(rejection.clone()));
                     self.rejections.record(peer.id).await;
                 }
-                channel.refuse(&refusal).await;
-                Err(LinkError::Refused(refusal))
+                channel.reject(&rejection).await;
+                Err(LinkError::Rejected(rejection))
             }
         }
     }

@@ -194,12 +194,12 @@ impl Arrival {
     fn decode(&mut self, shared: &Shared, frames: &mut Vec<Frame>) -> Result<(), LinkError> {
         let peer = &self.peer;
         while let Some(frame) = self.channel.decoder.next_frame()? {
-            let is_refusal = matches!(frame, Frame::Refused(_));
-            if !is_refusal && !self.is_accepted {
+            let is_rejection = matches!(frame, Frame::Rejected(_));
+            if !is_rejection && !self.is_accepted {
                 self.is_accepted = true;
                 shared.welcomed_by(peer);
             }
-            if !is_refusal && !matches!(frame, Frame::KeepAlive) {
+            if !is_rejection && !matches!(frame, Frame::KeepAlive) {
                 peer.disk.met(&self.hello);
                 peer.older_copy.take();
             }
@@ -216,8 +216,8 @@ impl Arrival {
                 Frame::KeepAlive => {}
                 Frame::Durable { promised, last_slot } => peer.disk.stated(promised, last_slot),
                 Frame::Pulse { own, heard } => shared.hear_pulse(peer.id, own, &heard)?,
-                Frame::Refused(refusal) => {
-                    return Err(shared.refused_by(peer, &self.channel, refusal));
+                Frame::Rejected(rejection) => {
+                    return Err(shared.rejected_by(peer, &self.channel, rejection));
                 }
                 Frame::Hello(_) | Frame::Welcome(_) => return Err(LinkError::SecondHello),
             }

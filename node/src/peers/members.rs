@@ -15,7 +15,7 @@ use super::lane::OutLane;
 use super::{LinkEvent, PeerCounters, Sent, Shared};
 use crate::os::clock;
 use crate::tls::PublicKey;
-use crate::wire::{Frame, Lane, Refusal};
+use crate::wire::{Frame, Lane, Rejection};
 
 /// Frames larger than this are sent on the bulk lane.
 const CONTROL_FRAME_LEN_MAX: usize = 64 << 10;
@@ -46,7 +46,7 @@ pub(super) struct Peer {
     pub(super) disk: Rc<DiskHistory>,
     /// Why this node rejected the peer's disk as stale. Cleared when an accepted process sends
     /// frames.
-    pub(super) older_copy: RefCell<Option<Refusal>>,
+    pub(super) older_copy: RefCell<Option<Rejection>>,
     /// Set when all connections to the peer must be closed for good.
     pub(super) gone: watch::Sender<bool>,
     /// Notified when the peer connects to this node, so that this node connects back.
@@ -259,7 +259,7 @@ pub(super) fn read(
         let has_port =
             address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
         ensure!(has_port, "member {id}: its peer address `{address}` is not host:port");
-        refuse_plain_beyond_loopback(security, &format!("member {id}"), &address)?;
+        require_tls_unless_loopback(security, &format!("member {id}"), &address)?;
         let is_removed = Cell::new(configuration.removed.contains(&id));
         let (incarnation, address) = (member.incarnation, RefCell::new(address));
         members.insert(id, Member { incarnation, key, address, is_removed });
@@ -301,7 +301,7 @@ pub fn check_own(
 
 /// Without TLS, `address` must be `localhost` or a loopback IP address. Other host names are not
 /// resolved, because their addresses may change later.
-pub(super) fn refuse_plain_beyond_loopback(
+pub(super) fn require_tls_unless_loopback(
     security: PeerSecurity,
     who: &str,
     address: &str,

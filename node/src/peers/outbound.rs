@@ -50,7 +50,7 @@ async fn keep_connected(shared: &Shared, peer: &Peer, lane: Lane) {
         };
         let dialled = shared.dial(peer, lane, connected).await;
         kernel_chooses = dialled.is_err() && from.is_some();
-        let is_refused = dialled.as_ref().is_err_and(|error| error.refusal().is_some());
+        let is_rejected = dialled.as_ref().is_err_and(|error| error.rejection().is_some());
         // Measure the delay from the start of the attempt, because an attempt that timed out has
         // already waited.
         let mut pause_begins = began;
@@ -67,7 +67,7 @@ async fn keep_connected(shared: &Shared, peer: &Peer, lane: Lane) {
         if replacement.is_some() {
             continue;
         }
-        if is_refused {
+        if is_rejected {
             sleep(shared.jittered(limits.retry_max)).await;
         } else {
             tokio::select! {

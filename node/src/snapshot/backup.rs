@@ -232,7 +232,7 @@ pub fn install(
 }
 
 /// Returns an error if there is a backup in the data directory of a node that has run before.
-pub(crate) fn refuse(data_dir: &Path) -> Result<()> {
+pub(crate) fn ensure_absent(data_dir: &Path) -> Result<()> {
     let Some(name) = name_in(data_dir)? else { return Ok(()) };
     bail!(
         "this node already has data of its own, so it cannot start from a backup: move {name} out \
@@ -309,7 +309,7 @@ mod tests {
         assert!(!path.exists());
 
         backup(dir.path(), 300);
-        let error = refuse(dir.path()).expect_err("the node has run before");
+        let error = ensure_absent(dir.path()).expect_err("the node has run before");
         assert!(error.to_string().contains("data of its own"), "{error}");
     }
 

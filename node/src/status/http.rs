@@ -178,14 +178,14 @@ impl Pages {
         }
         let path = request.path.as_str();
         if ["/metrics", "/status", "/cluster", "/history"].contains(&path)
-            && let Some(refusal) = self.refusal(from, &request)
+            && let Some(access_error) = self.access_error(from, &request)
         {
             // Prometheus would treat a node that responds with an error as down, whereas it ignores
             // a comment.
             if path == "/metrics" && request.query == "refusal=comment" {
-                return Answer::plain(200, format!("# {refusal}"));
+                return Answer::plain(200, format!("# {access_error}"));
             }
-            return Answer::plain(403, refusal);
+            return Answer::plain(403, access_error);
         }
         match path {
             "/" => Answer::html(&pages::CLUSTER),
@@ -212,7 +212,7 @@ impl Pages {
     }
 
     /// Returns why this request is denied access to the endpoints that expose data, if it is.
-    fn refusal(&self, from: IpAddr, request: &Request) -> Option<String> {
+    fn access_error(&self, from: IpAddr, request: &Request) -> Option<String> {
         if !self.allows(from) {
             let from = from.to_canonical();
             return Some(format!(

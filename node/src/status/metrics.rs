@@ -105,7 +105,7 @@ impl Metrics {
         for (metric, values) in [
             (&table::ELECTIONS, table::ELECTION_RESULTS),
             (&table::PROPOSALS, &["chosen", "resent", "unknown", "refused"]),
-            (&table::LIMIT_REFUSALS, table::LIMITS),
+            (&table::LIMIT_REJECTIONS, table::LIMITS),
             (&table::HELD_REQUESTS, table::HOLD_REASONS),
             (&table::READS, &["lease", "quorum", "follower"]),
             (&table::SUBSCRIBERS_CLOSED, &["gap", "memory"]),
@@ -157,7 +157,7 @@ impl Metrics {
     }
 
     /// Returns the counter of requests rejected because of this limit.
-    pub fn refusals(&self, limit: Limit) -> IntCounter {
+    pub fn rejections(&self, limit: Limit) -> IntCounter {
         let label = match limit {
             Limit::Data => "data",
             Limit::Disk => "disk",
@@ -166,11 +166,11 @@ impl Metrics {
             Limit::Size | Limit::Script => "size",
             Limit::Reply => "reply",
         };
-        self.exposition.counter_with(&table::LIMIT_REFUSALS, &[label])
+        self.exposition.counter_with(&table::LIMIT_REJECTIONS, &[label])
     }
 
-    pub fn refused_sessions(&self) -> IntCounter {
-        self.exposition.counter_with(&table::LIMIT_REFUSALS, &["sessions"])
+    pub fn rejected_sessions(&self) -> IntCounter {
+        self.exposition.counter_with(&table::LIMIT_REJECTIONS, &["sessions"])
     }
 
     pub fn observe_sync(&self, took: Duration) {

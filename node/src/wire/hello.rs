@@ -82,7 +82,7 @@ pub struct Pulse {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[derive(BorshSerialize, BorshDeserialize)]
-pub enum RefusalCode {
+pub enum RejectionCode {
     ForeignCluster,
     NotAMember,
     WrongIncarnation,
@@ -100,9 +100,9 @@ pub enum RefusalCode {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[derive(BorshSerialize, BorshDeserialize)]
 #[borsh(init = clean)]
-pub struct Refusal {
+pub struct Rejection {
     #[borsh(deserialize_with = "read_code")]
-    pub code: RefusalCode,
+    pub code: RejectionCode,
     pub text: String,
 }
 
@@ -110,11 +110,11 @@ pub struct Refusal {
 /// frame.
 const TEXT_LEN_MAX: usize = 600;
 
-impl Refusal {
-    pub fn new(code: RefusalCode, text: impl Into<String>) -> Refusal {
-        let mut refusal = Refusal { code, text: text.into() };
-        refusal.clean();
-        refusal
+impl Rejection {
+    pub fn new(code: RejectionCode, text: impl Into<String>) -> Rejection {
+        let mut rejection = Rejection { code, text: text.into() };
+        rejection.clean();
+        rejection
     }
 
     /// Truncates the text and replaces control characters, because it may come from another machine
@@ -127,11 +127,11 @@ impl Refusal {
     }
 }
 
-fn read_code(bytes: &mut impl Read) -> io::Result<RefusalCode> {
-    Ok(borsh::from_slice(&[u8::deserialize_reader(bytes)?]).unwrap_or(RefusalCode::Other))
+fn read_code(bytes: &mut impl Read) -> io::Result<RejectionCode> {
+    Ok(borsh::from_slice(&[u8::deserialize_reader(bytes)?]).unwrap_or(RejectionCode::Other))
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for Rejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
     }

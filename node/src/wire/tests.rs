@@ -277,7 +277,7 @@ proptest! {
 
     /// A truncated message fails to decode; it never decodes as a different valid message.
     #[test]
-    fn a_cut_message_is_refused(message in messages(), cut in any::<prop::sample::Index>()) {
+    fn truncated_message_is_rejected(message in messages(), cut in any::<prop::sample::Index>()) {
         let fields = encode(&Frame::Paxos(message)).split_off(FRAME_HEAD_LEN + 2);
         let cut = cut.index(fields.len());
         let mut bytes = BytesMut::new();
@@ -341,14 +341,14 @@ fn a_stated_count_reserves_nothing() {
     let most = Message::ENTRIES_MAX;
     assert!(chosen(most, 10).is_err());
     assert!(chosen(most, most as usize).is_ok());
-    let refused = chosen(most + 1, most as usize + 1).expect_err("too many").to_string();
-    assert!(refused.contains("a list has 65537 entries"), "{refused}");
+    let rejected = chosen(most + 1, most as usize + 1).expect_err("too many").to_string();
+    assert!(rejected.contains("a list has 65537 entries"), "{rejected}");
 }
 
 /// PITFALLS 66: a value of the maximum size fits in every message. If a value is larger, the sender
 /// drops that message and continues with the next ones.
 #[test]
-fn values_at_the_limit_travel_and_above_it_are_refused() {
+fn values_at_the_limit_round_trip_and_larger_ones_are_rejected() {
     let batch = |len: usize| Value::Batch { id: BatchId::default(), payload: vec![7; len].into() };
     let accept = |len| Message::Accept {
         ballot: Ballot::ZERO,
@@ -407,12 +407,12 @@ fn a_longer_hello_is_read() {
 /// If a later release rejects this node for an unknown reason, the text is still shown, without
 /// control characters.
 #[test]
-fn unknown_refusal_is_read() {
+fn unknown_rejection_code_is_decoded() {
     let mut bytes = BytesMut::new();
     let fields = borsh::to_vec(&(77_u8, "go\x1baway")).expect("encode");
     put_frame(&mut bytes, HANDSHAKE_VERSION, 18, |out| out.put_slice(&fields));
-    let refusal = Refusal { code: RefusalCode::Other, text: "go away".to_owned() };
-    assert_eq!(decode_in_pieces(&bytes, 99), Ok(vec![Frame::Refused(refusal)]));
+    let rejection = Rejection { code: RejectionCode::Other, text: "go away".to_owned() };
+    assert_eq!(decode_in_pieces(&bytes, 99), Ok(vec![Frame::Rejected(rejection)]));
 }
 
 /// Each side supports a range of versions. Both must choose the newest version that is in both

@@ -19,7 +19,7 @@ use crate::commands::{self, Answered, BlockingCall, ConnectionEffect, Cost, Tran
 use crate::resp::gateway::ChunkId;
 use crate::resp::{Args, Command, Protocol, ReplyWriter};
 use crate::state::{
-    Applying, CHUNK_LIMITS, Joined, Limits, Sender, Settled, Store, TooManySessions, UsersRefusal,
+    Applying, CHUNK_LIMITS, Joined, Limits, Sender, Settled, Store, TooManySessions, UsersError,
 };
 
 /// The store prefetches the keys of this many commands at a time.
@@ -91,11 +91,11 @@ pub enum Applied<'a> {
     /// or void.
     VoidChunk(Command<'a>),
     /// The leader rejected the command. Tell the client that the disks are full.
-    Refused,
+    Rejected,
     /// A part of a long write. If the write is now complete, apply it as the next log command.
     Part(Joined),
     /// Reply to the operator, and close the connections whose credentials were revoked.
-    Users(Result<(), UsersRefusal>),
+    Users(Result<(), UsersError>),
     /// A subscriber update. It has no effect if its node's lease had expired.
     Subscribers {
         has_effect: bool,
@@ -192,7 +192,7 @@ impl<'a> Run<'a> {
                 | LogCommand::Subscribers(command)
                 | LogCommand::Chunk(LoggedChunk { first: command, .. }),
             ) => command.name(),
-            Next::Begin(LogCommand::Refused) => b"",
+            Next::Begin(LogCommand::Rejected) => b"",
             Next::Begin(_) => log_command::SESSION,
             Next::Further(rest) => match rest.further.clone().next() {
                 Some(encoded) => Command::decode(encoded).name(),
@@ -236,7 +236,7 @@ impl<'a> Run<'a> {
                     None => self.postponed(write),
                 }
             }
-            LogCommand::Refused => Applied::Refused,
+            LogCommand::Rejected => Applied::Rejected,
             LogCommand::Part(part) => Applied::Part(store.add_part(node, part)),
             LogCommand::Users(request) => {
                 Applied::Users(store.apply_users_request(applying, request))

@@ -37,7 +37,6 @@ mod next_release;
 mod prelude;
 mod pubsub;
 mod rdb;
-mod refused;
 mod scores;
 mod scripting;
 mod sentinel;
@@ -50,6 +49,7 @@ mod string;
 mod timeout;
 mod tracking;
 mod transaction;
+mod unsupported;
 
 use std::sync::LazyLock;
 
@@ -98,7 +98,7 @@ pub static COMMANDS: LazyLock<Vec<Spec>> = LazyLock::new(|| {
         #[cfg(any(test, debug_assertions))]
         next_release::COMMANDS,
         pubsub::COMMANDS,
-        refused::COMMANDS,
+        unsupported::COMMANDS,
         scripting::COMMANDS,
         sentinel::COMMANDS,
         server::COMMANDS,
@@ -247,7 +247,7 @@ pub fn find(command: Command<'_>) -> Result<&'static Spec, Reply> {
 
 fn unknown_command(command: Command<'_>) -> Reply {
     let name = cut(command.name(), 128);
-    if let Some(feature) = refused::missing_feature(&name) {
+    if let Some(feature) = unsupported::missing_feature(&name) {
         return Reply::error(format!(
             "ERR unknown command '{name}': this store does not have {feature}. Keep such data in Redis"
         ));

@@ -45,5 +45,5 @@ pub use state::{
     Applying, CHUNK_LIMITS, ChunkLimits, DatabaseStats, Digest, EventFlags, Joined, Limits,
     LoadError, Loader, LoginId, Part, PastDeadline, Reading, STORE_VERSION_NEWEST,
     STORE_VERSION_OLDEST, ScriptCounts, Sender, Settled, SnapshotHead, Store, StoreStats,
-    TooManySessions, Unfinished, User, UserChange, Users, UsersRefusal, UsersRequest,
+    TooManySessions, Unfinished, User, UserChange, Users, UsersError, UsersRequest,
 };

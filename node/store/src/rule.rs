@@ -28,7 +28,7 @@ rules::names! {
     PostponedChunkKeepsItsNumber,
     TriedWriteHasLimit,
     TransactionGetsStepsAgain,
-    AnyLimitRefusesDryRun,
+    AnyLimitRejectsDryRun,
     LoginKeepsItsShareOfSessions,
     LoginGetsItsShareOfSessions,
     LimitAbortsEntireRequest,

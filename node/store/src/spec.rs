@@ -350,7 +350,7 @@ impl Spec {
         Spec { serves_subscribers: true, ..self }
     }
 
-    pub(crate) const fn refused_on_links(self, error: Text) -> Spec {
+    pub(crate) const fn rejected_via_gateway(self, error: Text) -> Spec {
         Spec { error_on_links: Some(error), ..self }
     }
 

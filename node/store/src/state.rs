@@ -41,7 +41,7 @@ pub use long_writes::{Joined, Part};
 pub(crate) use read::View;
 pub use sessions::{CHUNK_LIMITS, ChunkLimits, Settled, TooManySessions};
 pub use snapshot::{LoadError, Loader, SnapshotHead};
-pub use users::{Digest, LoginId, User, UserChange, Users, UsersRefusal, UsersRequest};
+pub use users::{Digest, LoginId, User, UserChange, Users, UsersError, UsersRequest};
 pub(crate) use write::Db;
 
 use std::sync::Arc;

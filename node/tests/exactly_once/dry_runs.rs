@@ -83,7 +83,7 @@ impl Scene {
 
 #[test]
 #[ignore = "slow"]
-pub(crate) fn each_limit_refuses_a_postponed_write_without_a_log_entry() {
+pub(crate) fn each_limit_rejects_a_postponed_write_without_a_log_entry() {
     for (code, error) in [
         (ENDLESS, "it ran too long"),
         ("for i=1,99 do redis.call('SETRANGE',i,1e6,'x') end", "working memory"),
@@ -268,14 +268,14 @@ pub(crate) fn long_read_does_not_wait_for_endless_scripts() {
 }
 
 #[test]
-fn scripts_on_copies_are_refused_if_memory_is_short() {
+fn scripts_on_store_copies_are_rejected_if_memory_is_low() {
     let read = format!("EVAL_RO {} 0", as_word(LONG));
     for request in [long_set(), format!("MULTI; {}; EXEC", long_set()), read] {
         let mut scene = Scene::new();
         scene.send(&request);
         let job = scene.job();
         scene.send("GET k");
-        scene.data().refuse_scripts_on_copies();
+        scene.data().reject_scripts_on_copies();
         scene.finish(job);
         let replies = scene.replies();
         assert!(replies.contains("OOM") && replies.ends_with("$-1"), "{replies}");

@@ -125,7 +125,7 @@ pub(crate) fn end_of_the_waiting_time_closes_clients_and_drops_writes() {
 /// leader's. An earlier write has an unknown outcome, but one that arrives later must be rejected
 /// outright.
 #[test]
-pub(crate) fn write_is_refused_if_it_arrives_when_the_leader_no_longer_hears_its_node() {
+pub(crate) fn write_is_rejected_once_its_node_can_no_longer_reach_the_leader() {
     let (mut cluster, _, follower) = Cluster::with_follower();
     let [early, late] = [(); 2].map(|()| cluster.client(follower));
     cluster.lose(move |sent| sent.from == id_of(follower));
@@ -202,7 +202,7 @@ fn snapshot_closes_only_the_connections_of_the_batches_that_it_covers() {
 }
 
 #[test]
-fn removed_node_refuses_its_open_writes_and_all_later_requests() {
+fn removed_node_rejects_its_pending_writes_and_all_later_requests() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let client = cluster.client(follower);
     cluster.lose_forwards();
@@ -211,11 +211,11 @@ fn removed_node_refuses_its_open_writes_and_all_later_requests() {
     let now = cluster.now(leader);
     cluster.nodes[leader].change(now, &Change::Remove(id_of(follower))).expect("two voters remain");
     cluster.wait(500);
-    let refused = |replies: String| replies.matches("-CLUSTERDOWN This node was removed").count();
-    assert_eq!(refused(cluster.replies(follower, client)), 2);
+    let rejected = |replies: String| replies.matches("-CLUSTERDOWN This node was removed").count();
+    assert_eq!(rejected(cluster.replies(follower, client)), 2);
     cluster.lose(|_| false);
     cluster.deliver(cluster.lost[0].clone());
-    assert_eq!(refused(cluster.ask(follower, client, "INCR n; GET n")), 2);
+    assert_eq!(rejected(cluster.ask(follower, client, "INCR n; GET n")), 2);
     let (leader, client) = cluster.client_of_leader();
     assert_eq!(cluster.ask(leader, client, "GET n"), "$-1");
 }

@@ -30,8 +30,8 @@ fn write_in_flight_does_not_block_the_log_when_all_disks_become_full() {
 
     let (leader, client) = cluster.client_of_leader();
     assert_eq!(cluster.ask(leader, client, "DEL gone; EXISTS gone late"), ":1 :1");
-    let refused = cluster.ask(leader, client, "SET more 1");
-    assert!(refused.starts_with("-OOM"), "{refused}");
+    let rejected = cluster.ask(leader, client, "SET more 1");
+    assert!(rejected.starts_with("-OOM"), "{rejected}");
     (0..3).for_each(|place| cluster.set_full(place, false));
     cluster.wait(50);
     assert_eq!(cluster.ask(leader, client, "SET more 1"), "+OK");
@@ -59,7 +59,7 @@ fn cluster_keeps_a_leader_while_all_disks_are_full() {
 /// until other nodes have space too. Otherwise a node with a full disk might be unable to accept
 /// such a write, which would block the log.
 #[test]
-fn leader_with_space_refuses_growth_while_most_disks_are_full() {
+fn leader_with_space_rejects_new_data_while_most_disks_are_full() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.leader();
     let (one, other) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -69,8 +69,8 @@ fn leader_with_space_refuses_growth_while_most_disks_are_full() {
     cluster.set_full(other, true);
     cluster.wait(500);
     assert_eq!(cluster.who_leads(), Some(leader));
-    let refused = cluster.ask(leader, client, "SET more 1");
-    assert!(refused.starts_with("-OOM"), "{refused}");
+    let rejected = cluster.ask(leader, client, "SET more 1");
+    assert!(rejected.starts_with("-OOM"), "{rejected}");
     assert_eq!(cluster.ask(leader, client, "DEL gone"), ":1");
 
     cluster.set_full(one, false);
@@ -83,7 +83,7 @@ fn leader_with_space_refuses_growth_while_most_disks_are_full() {
 }
 
 #[test]
-fn consumers_continue_and_producers_are_refused_while_all_disks_are_full() {
+fn consumers_continue_and_producers_are_rejected_while_all_disks_are_full() {
     let (mut cluster, leader, client) = Cluster::with_client(3);
     cluster.ask(leader, client, "RPUSH jobs a b c d e f g h i; MSET lock0 me lock1 me lock2 me");
     (0..3).for_each(|place| cluster.set_full(place, true));
@@ -125,8 +125,8 @@ fn single_node_with_full_disk_still_leads() {
         assert_eq!(cluster.who_leads(), Some(0));
     }
     assert_eq!(cluster.ask(0, client, "DEL gone"), ":1");
-    let refused = cluster.ask(0, client, "SET more 1");
-    assert!(refused.starts_with("-OOM"), "{refused}");
+    let rejected = cluster.ask(0, client, "SET more 1");
+    assert!(rejected.starts_with("-OOM"), "{rejected}");
 }
 
 /// PITFALLS 59, 103: one node has a full disk and is missing the latest writes. Another node then
@@ -174,7 +174,7 @@ fn node_with_full_disk_keeps_its_remaining_space_until_needed() {
 /// The disks fill up while a follower's batch is in flight. The leader rejects only the commands
 /// that add data, so the deletion and all later batches are still executed.
 #[test]
-pub(crate) fn full_leader_refuses_only_the_growing_commands_of_a_forwarded_batch() {
+pub(crate) fn leader_with_full_disk_rejects_only_forwarded_commands_that_add_data() {
     let (mut cluster, _, follower) = Cluster::with_follower();
     let client = cluster.client(follower);
     assert_eq!(cluster.ask(follower, client, "SET gone 1"), "+OK");
@@ -197,7 +197,7 @@ pub(crate) fn full_leader_refuses_only_the_growing_commands_of_a_forwarded_batch
 /// The other nodes continue without a follower whose disk is full. That follower would be unable to
 /// reply to a write, so it rejects the write and reports the reason.
 #[test]
-fn follower_that_is_stuck_on_a_full_disk_refuses_requests() {
+fn follower_that_is_stuck_on_a_full_disk_rejects_requests() {
     let (mut cluster, _, follower) = Cluster::with_follower();
     cluster.set_full(follower, true);
     cluster.wait(100);
@@ -209,7 +209,7 @@ fn follower_that_is_stuck_on_a_full_disk_refuses_requests() {
 }
 
 #[test]
-pub(crate) fn no_write_is_refused_while_a_full_leader_hands_over() {
+pub(crate) fn no_write_is_rejected_while_a_leader_with_full_disk_transfers_leadership() {
     let (mut cluster, old, client) = Cluster::with_client(3);
     cluster.wait(200);
     // The transfer has to wait for this write.

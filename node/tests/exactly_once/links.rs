@@ -87,7 +87,7 @@ pub(super) fn show(frame: &Frame<'_>) -> String {
         Frame::Executed(bytes) => ("Executed", bytes),
         Frame::Push(bytes) => ("Push", bytes),
         Frame::Message(_, bytes) => ("Message", bytes),
-        Frame::Refusal(bytes) => ("Refusal", bytes),
+        Frame::Rejection(bytes) => ("Refusal", bytes),
         Frame::Position(_) => return "Position".into(),
         Frame::Status(_) => return "Status".into(),
         other => return format!("{other:?}"),
@@ -127,7 +127,7 @@ fn status_tells_an_unauthenticated_client_who_serves_and_which_commands_it_may_r
 }
 
 #[test]
-pub(crate) fn link_of_another_cluster_or_version_is_refused() {
+pub(crate) fn upstream_for_another_cluster_or_version_is_rejected() {
     let (mut cluster, place, _) = Cluster::with_follower();
     for (version, uuid) in [(VERSION, "other"), (VERSION + 1, "")] {
         let link = Link { place, id: cluster.client(place) };
@@ -218,7 +218,7 @@ pub(crate) fn client_that_is_closed_on_purpose_is_told_not_to_move() {
     let (mut cluster, leader, follower) = with_user(ALL);
     let link = Link::log_in(&mut cluster, follower);
     cluster.send(follower, link.id, "GET k");
-    cluster.nodes[follower].data.clients.refuse_protocol(link.id, b"-ERR Protocol error\r\n");
+    cluster.nodes[follower].data.clients.reply_protocol_error(link.id, b"-ERR Protocol error\r\n");
     assert_eq!(link.frames(&mut cluster), "Reply($-1) Reply(-ERR Protocol error) Close");
 
     let link = Link::log_in(&mut cluster, follower);

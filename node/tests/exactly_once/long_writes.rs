@@ -117,7 +117,7 @@ fn closed_client_leaves_nothing_and_the_next_long_write_begins() {
 }
 
 #[test]
-fn long_write_is_refused_if_the_disks_become_full_in_its_middle() {
+fn long_write_is_rejected_if_the_disks_fill_up_midway() {
     let mut cluster = cluster();
     let writer = cluster.client(1);
     cluster.send(1, writer, &format!("SET k {}", value()));

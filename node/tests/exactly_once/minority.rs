@@ -61,7 +61,7 @@ fn log_of_an_isolated_leader_stays_within_the_window() {
     cluster.cut_off(old);
     let ask = "SET k never";
     let mut clients = Vec::new();
-    let (mut refused, mut given_up, mut longest) = (0, 0, 0);
+    let (mut rejected, mut given_up, mut longest) = (0, 0, 0);
     for step in 0..MINUTES * 60 * STEPS_A_SECOND {
         if step < 64 {
             clients.push((cluster.client(old), step));
@@ -86,7 +86,7 @@ fn log_of_an_isolated_leader_stays_within_the_window() {
             } else {
                 let reply = cluster.replies(old, *client);
                 assert!(reply.starts_with("-CLUSTERDOWN"), "{reply}");
-                refused += 1;
+                rejected += 1;
             }
             *since = step;
             cluster.send(old, *client, ask);
@@ -98,12 +98,12 @@ fn log_of_an_isolated_leader_stays_within_the_window() {
     }
     let written = cluster.records[old].len() - written;
     println!(
-        "{given_up} timed out, {refused} rejected, {longest} unchosen slots, {written} records"
+        "{given_up} timed out, {rejected} rejected, {longest} unchosen slots, {written} records"
     );
     assert_eq!(longest, WINDOW, "the log must fill the window, but not exceed it");
     assert!(
-        refused > 1_000,
-        "only {refused} requests were rejected: the clients did not keep retrying"
+        rejected > 1_000,
+        "only {rejected} requests were rejected: the clients did not keep retrying"
     );
     assert!(written < 2 * WINDOW as usize, "{written} records");
 

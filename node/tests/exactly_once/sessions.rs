@@ -23,7 +23,7 @@ fn take_all_sessions(cluster: &mut Cluster) {
 
 #[test]
 #[ignore = "slow"]
-pub(crate) fn user_with_all_sessions_is_refused_and_others_still_write() {
+pub(crate) fn user_with_all_sessions_is_rejected_and_others_still_write() {
     let (mut cluster, leader, follower) = with_user("-@all");
     take_all_sessions(&mut cluster);
     let loaded = cluster.snapshot(follower);

@@ -191,7 +191,7 @@ fn isolated_node_closes_its_trackers_and_their_targets() {
 }
 
 #[test]
-fn redirect_to_another_user_is_refused() {
+fn redirect_to_another_user_is_rejected() {
     let (mut cluster, leader, client) = Cluster::with_client(3);
     let target = cluster.client(leader);
     let viewer = AuthenticatedUser { name: "viewer".to_owned(), login: LoginId(1) };

@@ -6,7 +6,7 @@ use config::Behaviour;
 use node::data::clients::ClientId;
 use node::exchange::UsersAnswer;
 use store::commands::ConnectionState;
-use store::{Digest, UserChange, UsersRefusal, UsersRequest};
+use store::{Digest, UserChange, UsersError, UsersRequest};
 
 use super::cluster::{Cluster, id_of};
 
@@ -30,7 +30,7 @@ fn try_change(
     place: usize,
     name: &str,
     change: UserChange,
-) -> Result<(), UsersRefusal> {
+) -> Result<(), UsersError> {
     let (data, (send, answered)) = (&mut cluster.nodes[place].data, mpsc::channel());
     let request =
         UsersRequest::Change { revision: data.users().revision(), name: name.to_owned(), change };
@@ -233,7 +233,7 @@ fn wrong_password_needs_no_log_entry_and_an_isolated_node_does_not_judge_it() {
     assert_eq!(cluster.nodes[leader].first_unapplied(), before);
     cluster.cut_off(follower);
     let outcome = try_change(&mut cluster, follower, "app", UserChange::Remove);
-    assert!(matches!(outcome, Err(UsersRefusal::TryAgain(_))));
+    assert!(matches!(outcome, Err(UsersError::TryAgain(_))));
     assert!(cluster.ask(follower, client, &login).starts_with("-CLUSTERDOWN"));
 }
 
@@ -265,7 +265,7 @@ fn password_alone_finds_its_user_unless_one_is_called_default() {
 
 /// An attacker who tries common passwords must not find one that an administrator has chosen.
 #[test]
-fn chosen_password_is_refused_even_if_a_user_has_its_digest() {
+fn hand_picked_password_is_rejected_even_if_a_user_has_its_digest() {
     let (mut cluster, leader, _) = with_user(ALL);
     change(&mut cluster, leader, UserChange::AddPassword(digest("letmein")));
     let client = unauthenticated_client(&mut cluster, leader);

@@ -310,7 +310,7 @@ fn waiter_that_does_not_read_delays_no_other_client() {
 }
 
 #[test]
-fn blocking_command_with_endless_options_is_refused() {
+fn blocking_command_with_endless_options_is_rejected() {
     let (mut cluster, leader, client) = Cluster::with_client(3);
     let command = format!("XREAD {}BLOCK 0 STREAMS s $", "COUNT 1 ".repeat(2_000));
     assert!(cluster.ask(leader, client, &command).starts_with("-ERR a command that waits"));

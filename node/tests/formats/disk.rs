@@ -260,7 +260,7 @@ fn snapshot_files_keep_their_format() {
 /// The files use formats that are too old for this release. The node must report that, and must
 /// neither call them corrupt nor modify them.
 #[test]
-fn older_journal_and_snapshot_are_refused_and_not_changed() {
+fn older_journal_and_snapshot_are_rejected_and_not_changed() {
     for (journal, snapshots, words) in [
         (golden::read_files("older-journal.hex"), vec![], "format version 1, but"),
         (vec![], golden::read_files("older-snapshot.hex"), "file version 1 is older than"),
@@ -368,7 +368,7 @@ fn starts_file_keeps_its_format() {
 
 /// Checks that a file from another release is rejected. The error must name the file and its
 /// version, and say which release to start.
-fn assert_refused(error: &impl std::fmt::Display, path: &Path, versions: &str) {
+fn assert_rejected(error: &impl std::fmt::Display, path: &Path, versions: &str) {
     let error = error.to_string();
     let path = path.display().to_string();
     for words in [&path[..], versions, "nothing was changed", "Start the release that wrote it"] {
@@ -383,12 +383,13 @@ fn tombstone_file_keeps_its_format() {
     retired::mark_removed(directory.path(), 7).unwrap();
     let today = fs::read_to_string(&path).unwrap();
     golden::check("tombstone-2.txt", "TOMBSTONE in node/src/disk/retired.rs", &today);
-    let error = retired::refuse(directory.path(), "n3").unwrap_err().to_string();
+    let error =
+        retired::ensure_not_removed_or_diverged(directory.path(), "n3").unwrap_err().to_string();
     assert!(error.contains("removed by configuration 7. It will not start again"), "{error}");
     let newer = today.replace("version 2", "version 3");
     fs::write(&path, &newer).unwrap();
-    let error = retired::refuse(directory.path(), "n3").unwrap_err();
-    assert_refused(&error, &path, "has version 3, but");
+    let error = retired::ensure_not_removed_or_diverged(directory.path(), "n3").unwrap_err();
+    assert_rejected(&error, &path, "has version 3, but");
     assert_eq!(fs::read_to_string(&path).unwrap(), newer);
 }
 
@@ -396,8 +397,8 @@ fn tombstone_file_keeps_its_format() {
 fn outvoted_file_keeps_its_format() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("outvoted");
-    let refuse = || retired::refuse(directory.path(), "n3");
-    refuse().expect("the node has not diverged yet");
+    let check_start = || retired::ensure_not_removed_or_diverged(directory.path(), "n3");
+    check_start().expect("the node has not diverged yet");
     let outvoted = retired::Outvoted {
         release: "0123456789ab".to_owned(),
         confirmed: Slot(60),
@@ -407,8 +408,8 @@ fn outvoted_file_keeps_its_format() {
     let today = fs::read_to_string(&path).unwrap();
     golden::check("outvoted-1.txt", "DIVERGED in node/src/disk/retired.rs", &today);
     fs::write(&path, golden::read("outvoted-1.txt")).unwrap();
-    assert_eq!(retired::refuse_start(directory.path(), "n3").unwrap(), Some(outvoted));
-    let error = refuse().unwrap_err().to_string();
+    assert_eq!(retired::ensure_may_start(directory.path(), "n3").unwrap(), Some(outvoted));
+    let error = check_start().unwrap_err().to_string();
     for words in
         ["differs from the data of the other members: behind slot 64", "paxosctl member replace n3"]
     {
@@ -416,7 +417,7 @@ fn outvoted_file_keeps_its_format() {
     }
     let newer = today.replace("version 1", "version 3");
     fs::write(&path, &newer).unwrap();
-    assert_refused(&refuse().unwrap_err(), &path, "has version 3, but");
+    assert_rejected(&check_start().unwrap_err(), &path, "has version 3, but");
     assert_eq!(fs::read_to_string(&path).unwrap(), newer);
 }
 
@@ -426,7 +427,7 @@ fn fence_keeps_its_format() {
     let error = retired::fence(directory.path(), "n3", "n2 says: it lacks a vote").to_string();
     let today = fs::read_to_string(directory.path().join("outvoted")).unwrap();
     golden::check("outvoted-2.txt", "FENCED in node/src/disk/retired.rs", &today);
-    assert_eq!(retired::refuse_start(directory.path(), "n3").unwrap_err().to_string(), error);
+    assert_eq!(retired::ensure_may_start(directory.path(), "n3").unwrap_err().to_string(), error);
 }
 
 #[test]
@@ -475,10 +476,10 @@ fn longest_lease_file_keeps_its_format() {
     );
     assert_eq!(longest(50_000).unwrap(), 100_000);
     fs::write(&path, today.replace("version 2", "version 1")).unwrap();
-    assert_refused(&longest(200_000).unwrap_err(), &path, "has version 1, but");
+    assert_rejected(&longest(200_000).unwrap_err(), &path, "has version 1, but");
     let newer = today.replace("version 2", "version 3");
     fs::write(&path, &newer).unwrap();
-    assert_refused(&longest(200_000).unwrap_err(), &path, "has version 3, but");
+    assert_rejected(&longest(200_000).unwrap_err(), &path, "has version 3, but");
     assert_eq!(fs::read_to_string(&path).unwrap(), newer);
 }
 
@@ -494,13 +495,16 @@ fn settings_files_keep_their_format() {
     assert_eq!(node.security.clients, config::ClientSecurity::Auth);
     assert_eq!(node.behaviour.heartbeat_ms, 20);
     let newer = text.replace("schema = 1", "schema = 2");
-    let refused = |error: String, file: &str| {
+    let assert_schema_rejected = |error: String, file: &str| {
         for words in [file, "schema = 2 is newer than 1", "start the release that wrote this file"]
         {
             assert!(error.contains(words), "`{words}` is missing: {error}");
         }
     };
-    refused(NodeConfig::parse(&newer, "node.toml").unwrap_err().to_string(), "node.toml");
+    assert_schema_rejected(
+        NodeConfig::parse(&newer, "node.toml").unwrap_err().to_string(),
+        "node.toml",
+    );
 
     let text = golden::read("members-1.toml");
     let members = Members::parse(&text, "members-1.toml").unwrap_or_else(|found| panic!("{found}"));
@@ -510,7 +514,10 @@ fn settings_files_keep_their_format() {
     assert_eq!(members.members[2].peer, "10.0.0.3:7380");
     assert_eq!(members.members[2].role, config::Role::Learner);
     let newer = members.to_toml().replace("schema = 1", "schema = 2");
-    refused(Members::parse(&newer, "members.toml").unwrap_err().to_string(), "members.toml");
+    assert_schema_rejected(
+        Members::parse(&newer, "members.toml").unwrap_err().to_string(),
+        "members.toml",
+    );
     let again = Members::parse(&members.to_toml(), "written today");
     assert_eq!(again.unwrap_or_else(|found| panic!("{found}")), members);
 }

@@ -67,7 +67,7 @@ fn gateway_protocol_keeps_its_format() {
         ("position", Frame::Position(POSITION)),
         ("close", Frame::Close),
         ("status", Frame::Status(Box::new(status))),
-        ("refusal", Frame::Refusal(b"-ERR no\r\n")),
+        ("refusal", Frame::Rejection(b"-ERR no\r\n")),
     ] {
         let mut bytes = Vec::new();
         frame.put(&mut bytes);

@@ -8,7 +8,7 @@ use node::log::order::BatchName;
 use node::log::order::ProcessId;
 use node::wire::{
     FRAME_BYTES_MAX, FileId, Frame, FrameDecoder, Hello, Lane, LeaderChanges, Led, PACE_SINCE,
-    Pulse, Refusal, RefusalCode, Stats, TransferMessage, Versions, WIRE_VERSION,
+    Pulse, Rejection, RejectionCode, Stats, TransferMessage, Versions, WIRE_VERSION,
     WIRE_VERSION_OLDEST, WireError,
 };
 use paxos::{Heartbeat, Message, NodeId, Pace, Slot};
@@ -62,7 +62,10 @@ fn one_of_each_frame(version: u8) -> Vec<(&'static str, Frame)> {
         ("pulse", Frame::Pulse { own: pulse, heard: vec![heard] }),
         ("hello", Frame::Hello(hello())),
         ("welcome", Frame::Welcome(hello())),
-        ("refused", Frame::Refused(Refusal::new(RefusalCode::WrongIncarnation, "who are you?"))),
+        (
+            "refused",
+            Frame::Rejected(Rejection::new(RejectionCode::WrongIncarnation, "who are you?")),
+        ),
     ]);
     let leader_changes = LeaderChanges { ballot: ballot(7), count: 3 };
     frames.push(("figures", Frame::Stats(Stats { leader_changes, lag_slots: Some(12) })));
@@ -102,7 +105,7 @@ fn frames_keep_their_format() {
 /// A node rejects any frame whose version is too new, and the error names that version. The test
 /// also changes the version of handshake frames, which never changes in a real node.
 #[test]
-fn frame_with_the_next_version_is_refused() {
+fn frame_with_the_next_version_is_rejected() {
     for (name, bytes) in golden::read_lines(&format!("wire-{WIRE_VERSION}.hex")) {
         let mut bytes = bytes;
         bytes[8] += 1;

@@ -115,7 +115,7 @@ fn short_forwarded_batch_does_not_overtake_a_long_one() {
 
 /// The largest allowed value arrives over TLS. A larger one is rejected.
 #[test]
-fn largest_value_arrives_and_a_larger_one_is_refused() {
+fn largest_value_arrives_and_a_larger_one_is_rejected() {
     run(async {
         let (disks, configuration) = format_cluster::<2>();
         let [mut one, mut two] =
@@ -263,12 +263,12 @@ fn busy_node_slows_its_peers_down() {
         let mut end_two = two.start_as(two.begin_process(), &listed, settings);
         end_one.until(LinkEvent::Connected(NodeId(2))).await;
         end_two.until(LinkEvent::Connected(NodeId(1))).await;
-        let (mut queued, mut refused) = (0, 0);
+        let (mut queued, mut rejected) = (0, 0);
         // n2 does not handle its events, so all buffers between the two nodes fill up.
-        while refused < 50 {
+        while rejected < 50 {
             match end_one.send(NodeId(2), &accept(queued + 1, 30_000)) {
-                Sent::Queued => (queued, refused) = (queued + 1, 0),
-                Sent::Full => refused += 1,
+                Sent::Queued => (queued, rejected) = (queued + 1, 0),
+                Sent::Full => rejected += 1,
                 sent => panic!("{sent:?}"),
             }
             tokio::time::sleep(Duration::from_millis(1)).await;

@@ -3,7 +3,7 @@
 use node::peers::Fence;
 use node::wire::PeerDisk;
 
-use super::refusals::copy_of;
+use super::denials::copy_of;
 use super::*;
 
 /// Returns n1's fence in a five-node cluster, with a deadline at time 100.
@@ -11,8 +11,8 @@ fn fence() -> Fence {
     Fence::new((2..=5).map(NodeId).collect(), 100)
 }
 
-fn accusation() -> Refusal {
-    Refusal::new(RefusalCode::OlderCopy, "it is missing a vote")
+fn accusation() -> Rejection {
+    Rejection::new(RejectionCode::OlderCopy, "it is missing a vote")
 }
 
 #[test]
@@ -28,7 +28,7 @@ pub(crate) fn node_waits_for_the_last_member_until_its_deadline() {
 #[test]
 pub(crate) fn one_accusation_outweighs_all_welcomes() {
     let mut fence = fence();
-    fence.on_refusal(NodeId(5), &accusation());
+    fence.on_rejection(NodeId(5), &accusation());
     for id in 2..=5 {
         fence.on_welcome(NodeId(id));
     }
@@ -38,9 +38,9 @@ pub(crate) fn one_accusation_outweighs_all_welcomes() {
 #[test]
 pub(crate) fn restart_and_peer_with_a_wrong_memory_fence_nobody() {
     let mut fence = fence();
-    fence.on_refusal(NodeId(2), &Refusal::new(RefusalCode::SecondProcess, ""));
+    fence.on_rejection(NodeId(2), &Rejection::new(RejectionCode::SecondProcess, ""));
     fence.on_welcome(NodeId(3));
-    fence.on_refusal(NodeId(3), &accusation());
+    fence.on_rejection(NodeId(3), &accusation());
     assert_eq!(fence.reason(), None);
 }
 
@@ -67,8 +67,10 @@ fn accusation_fences_on_a_connection_of_either_node() {
             })
             .await;
             accused.end().await;
-            let (_, older_copy) =
-                accuser.links.refused(NodeId(1)).expect("the witness still reports the cause");
+            let (_, older_copy) = accuser
+                .links
+                .disk_rejection(NodeId(1))
+                .expect("the witness still reports the cause");
             assert_eq!(older_copy, Some(node::peers::OlderCopy::OfPeer));
         }
     });

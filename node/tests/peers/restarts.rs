@@ -1,13 +1,13 @@
 //! Tests that a node persists what it knows about its peers' disks in its journal, and uses it
 //! after a restart.
 
-use super::refusals::copy_of;
+use super::denials::copy_of;
 use super::*;
 
 /// PITFALLS 10: a stale copy of a node's data is restored, and all other nodes are restarted. They
 /// must detect the stale copy from what they stored on their own disks.
 #[test]
-fn older_copy_is_refused_after_all_other_nodes_restarted() {
+fn stale_disk_is_rejected_after_all_other_nodes_restarted() {
     run(async {
         let [one, two, three] = format_all::<3>();
         let [elsewhere] = addresses::<1>();
@@ -61,7 +61,7 @@ fn older_copy_is_refused_after_all_other_nodes_restarted() {
 /// after its own restart.
 #[test]
 #[ignore = "slow"]
-fn copy_that_lacks_reported_data_is_refused_after_a_restart() {
+fn copy_missing_reported_data_is_rejected_after_a_restart() {
     run(async {
         let ballot = |round| Ballot { round, node: NodeId(1), ..Ballot::ZERO };
         let stated =

@@ -1,7 +1,7 @@
 //! Tests a member that is running twice at one address. n2 reaches the first machine, n3 reaches
 //! the second, and n2 and n3 reach each other.
 
-use super::refusals::copy_of;
+use super::denials::copy_of;
 use super::*;
 
 /// Returns a configuration in which the member `moved` has the address `at`.
@@ -31,7 +31,7 @@ async fn while_beating(links: &[(&End, u32)], course: impl Future<Output = ()>) 
 /// single peer can tell them apart.
 #[test]
 #[ignore = "slow"]
-fn both_copies_of_a_machine_that_was_cloned_while_it_ran_are_refused() {
+fn both_copies_of_a_live_cloned_machine_are_rejected() {
     run(async {
         let [one, two, three] = format_all::<3>();
         let [at, nowhere] = addresses::<2>();
@@ -88,7 +88,7 @@ mod alone_on_machine {
     /// copy, because it hears from n2 that the original is still running.
     #[test]
     #[ignore = "needs an idle machine"]
-    fn a_copy_is_refused_while_another_peer_hears_the_original() {
+    fn a_copy_is_rejected_while_another_peer_is_connected_to_the_original() {
         run(async {
             let [one, two, three] = format_all::<3>();
             let [at, nowhere] = addresses::<2>();

@@ -145,7 +145,7 @@ impl Ours {
                     }
                 }
                 Err(error) => {
-                    self.node.data.clients.refuse_protocol(self.id, &error.reply());
+                    self.node.data.clients.reply_protocol_error(self.id, &error.reply());
                     self.close = true;
                 }
             }

@@ -35,7 +35,7 @@ fn flip_each_bit(path: &Path, mut check: impl FnMut()) {
 }
 
 #[test]
-pub(crate) fn snapshot_of_another_cluster_is_refused_at_receipt_scrub_and_load() {
+pub(crate) fn snapshot_from_another_cluster_is_rejected_on_receipt_scrub_and_load() {
     const NAME: &str = "snapshot-00000000000000000050";
     let (file, bytes) = file_of(b"foreign");
     let disk = FaultyDisk::new(1).owned_by(OF_OTHER_CLUSTER);
@@ -112,12 +112,13 @@ pub(crate) fn fenced_directory_never_starts_but_can_be_recovered() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("outvoted");
     retired::fence(dir.path(), "n1", "n2 has newer state");
-    let refuses_start = || assert!(retired::refuse_start(dir.path(), "n1").is_err());
-    flip_each_bit(&path, refuses_start);
+    let assert_refuses_to_start = || assert!(retired::ensure_may_start(dir.path(), "n1").is_err());
+    flip_each_bit(&path, assert_refuses_to_start);
     // On a full disk, the file may be created but left empty.
     for content in [fs::read(&path).unwrap(), Vec::new()] {
         fs::write(&path, content).unwrap();
-        refuses_start();
-        retired::refuse(dir.path(), "n1").expect("`recover` is allowed to read the directory");
+        assert_refuses_to_start();
+        retired::ensure_not_removed_or_diverged(dir.path(), "n1")
+            .expect("`recover` is allowed to read the directory");
     }
 }

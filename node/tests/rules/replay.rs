@@ -30,7 +30,7 @@ impl Follower {
 
     /// Starts a simulated release that skips the first command of `slot`, and returns the reason
     /// why it refuses to start.
-    fn refusal_without(&self, slot: u64) -> ReplayDiffers {
+    fn start_error_when_skipping(&self, slot: u64) -> ReplayDiffers {
         self.journal.kill();
         let skipped = vec![skip::position(slot, name(3, 1, slot - 1), 0)];
         let started =
@@ -48,14 +48,14 @@ impl Follower {
 
 /// The short log is in memory. The long log is read from the journal in pieces.
 #[test]
-pub(crate) fn replay_with_another_result_is_refused_and_changes_nothing() {
+pub(crate) fn replay_with_a_different_result_is_rejected_and_changes_nothing() {
     for end in [5, 40] {
         let mut follower = Follower::new();
         follower.learn(1..4);
         follower.confirm();
         follower.learn(4..end);
         let before = follower.state();
-        assert_eq!(follower.refusal_without(2).slot, Slot(3));
+        assert_eq!(follower.start_error_when_skipping(2).slot, Slot(3));
         assert_eq!(follower.restart().state(), before);
     }
 }
@@ -69,7 +69,7 @@ fn later_write_does_not_hide_a_difference() {
         follower.turn();
         follower.confirm();
     }
-    assert_eq!(follower.refusal_without(1).slot, Slot(1));
+    assert_eq!(follower.start_error_when_skipping(1).slot, Slot(1));
 }
 
 #[test]
@@ -89,7 +89,7 @@ pub(crate) fn last_accepted_slot_is_checked_without_peers() {
     follower.confirm();
     follower.node.announce_stop();
     follower.turn();
-    assert_eq!(follower.refusal_without(1).slot, Slot(1));
+    assert_eq!(follower.start_error_when_skipping(1).slot, Slot(1));
 }
 
 #[test]

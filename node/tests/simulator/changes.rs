@@ -46,10 +46,10 @@ impl Simulation {
             return;
         }
         self.trace(|| format!("---- requesting {change:?} from {leader}"));
-        let mut refused = false;
-        self.at(leader, |process, now| refused = process.node.change(now, change).is_err());
-        self.coverage.count(match (refused, change) {
-            (true, _) => Rare::ChangeRefused,
+        let mut rejected = false;
+        self.at(leader, |process, now| rejected = process.node.change(now, change).is_err());
+        self.coverage.count(match (rejected, change) {
+            (true, _) => Rare::ChangeRejected,
             (_, Change::Add { .. }) => Rare::MemberAdded,
             (_, Change::Promote(_)) => Rare::LearnerPromoted,
             (_, Change::Remove(node)) if *node == leader => Rare::LeaderRemoved,
@@ -58,7 +58,7 @@ impl Simulation {
             (_, Change::Settings(_)) => Rare::SettingsAsked,
             (_, Change::Move { .. }) => unreachable!("simulated peers have no addresses"),
         });
-        if let Some(next) = next.filter(|_| !refused) {
+        if let Some(next) = next.filter(|_| !rejected) {
             let worth = self.worth(&known, change);
             self.asked.push((next, worth));
         }
@@ -89,7 +89,7 @@ impl Simulation {
     /// Returns true if the node has lost its disk. Such a node never starts again, and its
     /// replacement gets a new id.
     fn has_lost_its_disk(&self, node: NodeId) -> bool {
-        self.machines[&node].refused.is_some()
+        self.machines[&node].refusal_reason.is_some()
     }
 
     // ---- how many disks may be lost -----------------------------------------------------------

@@ -261,7 +261,7 @@ impl Checker {
         let memory = &self.nodes.entry(node).or_default().memory;
         match memory.check(&hello, "its address") {
             Ok(()) => memory.met(&hello),
-            Err(refusal) => self.fail(format!("{node} is rejected by its peers: {refusal}")),
+            Err(rejection) => self.fail(format!("{node} is rejected by its peers: {rejection}")),
         }
     }
 

@@ -55,7 +55,7 @@ pub struct Client {
     /// For each counter: the last value that a command on this connection returned.
     seen: BTreeMap<Bytes, u64>,
     /// Whether a write in the current pipeline was rejected.
-    was_refused: bool,
+    was_rejected: bool,
 }
 
 /// A request that is awaiting its reply.
@@ -154,7 +154,7 @@ impl Clients {
             asked_us: 0,
             roams: plan.roaming && number % 2 == 1,
             seen: BTreeMap::new(),
-            was_refused: false,
+            was_rejected: false,
         };
         let drift_percent = if plan.drift { DRIFT_PERCENT } else { 0 };
         Clients {
@@ -222,9 +222,9 @@ impl Clients {
         let is_read = *action == Action::Get;
         let client = &mut self.all[index];
         match reply.error_word() {
-            Some("MOVED" | "TRYAGAIN" | "CLUSTERDOWN") => client.was_refused |= !is_read,
+            Some("MOVED" | "TRYAGAIN" | "CLUSTERDOWN") => client.was_rejected |= !is_read,
             Some(_) => {}
-            None if client.was_refused => {
+            None if client.was_rejected => {
                 self.violation = Some(format!("{what:?} got {reply:?} after a rejected write"));
             }
             None => {}
@@ -232,7 +232,7 @@ impl Clients {
         // After a transaction with `SELECT`, the node reads further commands only once it has
         // replied.
         let pauses = matches!(what, What::Varied { request, .. } if request.selects());
-        client.was_refused &= !client.asked.is_empty() && !pauses;
+        client.was_rejected &= !client.asked.is_empty() && !pauses;
     }
 
     /// The commands on one connection are executed in order, even if they are pipelined, so a
@@ -295,8 +295,8 @@ impl Clients {
                 }
                 ("MOVED", _) => Rare::Moved,
                 ("CLUSTERDOWN" | "TRYAGAIN" | "BUSY", _) => Rare::Overdue,
-                ("OOM", _) => Rare::FullRefused,
-                ("EXECABORT", What::Exec { .. } | What::Varied { .. }) => Rare::TransactionRefused,
+                ("OOM", _) => Rare::FullDiskRejected,
+                ("EXECABORT", What::Exec { .. } | What::Varied { .. }) => Rare::TransactionRejected,
                 (_, What::Varied { request, .. }) => {
                     self.check_varied(request, reply);
                     return None;
@@ -454,7 +454,7 @@ impl Clients {
         client.unread.clear();
         client.watched = None;
         client.watching = false;
-        client.was_refused = false;
+        client.was_rejected = false;
         client.seen.clear();
     }
 
@@ -489,8 +489,8 @@ impl Clients {
 /// Returns a violation message if `reply` is an error that a gateway's client must never see.
 pub fn forbidden_error(reply: &Reply) -> Option<String> {
     let Reply::Error(text) = reply else { return None };
-    let is_refusal = matches!(reply.error_word(), Some("MOVED" | "TRYAGAIN" | "CLUSTERDOWN"));
-    is_refusal.then(|| format!("a gateway client got an error: {text}"))
+    let is_rejection = matches!(reply.error_word(), Some("MOVED" | "TRYAGAIN" | "CLUSTERDOWN"));
+    is_rejection.then(|| format!("a gateway client got an error: {text}"))
 }
 
 /// Returns the name of the key's group. Each group is checked separately. Keys with the same number

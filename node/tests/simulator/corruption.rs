@@ -42,7 +42,7 @@ pub(super) enum Harm {
 
 /// What would happen if a node started on a corrupt disk.
 enum Forecast {
-    Refuses,
+    RefusesToStart,
     /// The node needs the slots below this one from a peer.
     Lacks(Slot),
     Starts,
@@ -156,11 +156,11 @@ impl Simulation {
     /// Whether the run can continue if `node` gets the disks of `copy`.
     fn can_bear(&mut self, node: NodeId, copy: Machine) -> bool {
         match self.forecast(copy) {
-            Forecast::Refuses if self.can_be_spoiled(node) => {
+            Forecast::RefusesToStart if self.can_be_spoiled(node) => {
                 self.spoiled.insert(node);
                 true
             }
-            Forecast::Refuses => false,
+            Forecast::RefusesToStart => false,
             // Most runs should continue, so that their other checks run too.
             Forecast::Lacks(below) => self.other_knows(node, below) || self.chance.one_in(8),
             Forecast::Starts => true,
@@ -265,7 +265,7 @@ impl Simulation {
 
     fn forecast(&self, mut copy: Machine) -> Forecast {
         if copy.start(self.time_us, 1, self.configuration.clone(), None).is_err() {
-            return Forecast::Refuses;
+            return Forecast::RefusesToStart;
         }
         let replica = &copy.listening().expect("the process was just started").node.replica;
         if replica.lacks_trimmed() {

@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use node::wire::{Refusal, RefusalCode};
+use node::wire::{Rejection, RejectionCode};
 use paxos::Note;
 
 use super::rare::{Counters, rare};
@@ -30,7 +30,7 @@ rare! {
     AppliedFromJournal: "a starting node applied entries that it did not keep in memory",
     HashRecorded: "a journal recorded a confirmed state hash",
     JournalTrimmed: "a journal was trimmed",
-    RotRefused: "a node refused to start on a corrupt journal",
+    RefusedCorruptJournal: "a node refused to start on a corrupt journal",
     SectorUnreadable: "a sector became unreadable",
     ForeignSegment: "a node got a segment from another node",
     ForeignSnapshot: "a node got a snapshot from another cluster",
@@ -49,10 +49,10 @@ rare! {
     NoWitness: "a node with a stale disk reached no witness",
     OnlyWitnessOfThree: "the only witness among three voters fenced a node",
     OnlyWitnessOfFive: "the only witness among five voters fenced a node",
-    OutsiderRefused: "a node was rejected because it is not a member",
+    NonMemberRejected: "a node was rejected because it is not a member",
     Introduced: "two processes completed a handshake",
     DiskFull: "a disk was full",
-    FullRefused: "a write was rejected because of a full disk",
+    FullDiskRejected: "a write was rejected because of a full disk",
     SyncFailed: "a node stopped after a failed fsync",
     GreyNode: "a node could not accept entries because of a slow disk",
     SlowDisk: "an fsync was slow because of a slow disk",
@@ -76,16 +76,16 @@ rare! {
     ClosedForSnapshot: "a connection was closed because a snapshot covered its write",
     HandedOver: "a leader transferred its leadership",
     HandoverGivenUp: "a leadership transfer timed out",
-    HandoverRefused: "a leadership transfer was rejected",
+    TransferRejected: "a leadership transfer was rejected",
     Leased: "a leader got a lease",
     LeasedRead: "a read was served under a lease",
-    LeaseRefused: "a read arrived while the leader had no lease",
+    LeaseRejected: "a read arrived while the leader had no lease",
     RoundRead: "a read was served after a quorum round, or in a batch",
     FollowerRead: "a follower served a read",
     Queued: "a higher ballot had to wait for a lease to expire",
     TransactionDone: "a transaction was executed",
     TransactionAborted: "a transaction was aborted because a watched key had changed",
-    TransactionRefused: "a transaction was discarded because one of its commands was rejected",
+    TransactionRejected: "a transaction was discarded because one of its commands was rejected",
     EncodedDone: "a checked command on a non-string type was executed",
     VariedDone: "a random command of any type, or a script, was executed",
     WokenBlpop: "a push woke a `BLPOP`",
@@ -133,7 +133,7 @@ rare! {
     MembersSwapped: "the replacement of members was requested",
     MemberRemoved: "the removal of a member was requested",
     LeaderRemoved: "the removal of the leader was requested",
-    ChangeRefused: "a configuration change was rejected",
+    ChangeRejected: "a configuration change was rejected",
     SettingsAsked: "new cluster settings were requested",
     LostReplaced: "a voter that had lost its disk was replaced",
     LeaseChanged: "new lease settings were chosen",
@@ -173,7 +173,8 @@ pub const LEFT_TO_PROTOCOL: &[Rare] = &[Rare::StaleTally];
 pub const OF_ACTORS: RangeInclusive<Rare> = Rare::WokenBlpop..=Rare::SubscriberClosedForSnapshot;
 
 /// Disk corruption events that a few runs must cover.
-pub const CORRUPTION_EVENTS: RangeInclusive<Rare> = Rare::RotRefused..=Rare::ScrubFoundCorruption;
+pub const CORRUPTION_EVENTS: RangeInclusive<Rare> =
+    Rare::RefusedCorruptJournal..=Rare::ScrubFoundCorruption;
 
 /// Stale-disk and fencing events that a few runs must cover.
 pub const OF_FENCING: RangeInclusive<Rare> = Rare::OlderCopy..=Rare::OnlyWitnessOfFive;
@@ -182,8 +183,8 @@ pub const OF_FENCING: RangeInclusive<Rare> = Rare::OlderCopy..=Rare::OnlyWitness
 pub const OF_GATEWAYS: RangeInclusive<Rare> = Rare::SingleFaultHidden..=Rare::MissedMessageResumed;
 
 impl Coverage {
-    pub fn refused(&mut self, refusal: &Refusal) {
-        self.add(Rare::OutsiderRefused, u64::from(refusal.code == RefusalCode::NotAMember));
+    pub fn refused(&mut self, rejection: &Rejection) {
+        self.add(Rare::NonMemberRejected, u64::from(rejection.code == RejectionCode::NotAMember));
     }
 
     pub fn note(&mut self, note: &Note) {

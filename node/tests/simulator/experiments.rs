@@ -128,7 +128,7 @@ impl Simulation {
             }
             Experiment::FullDisks => self.expect_deletion(&voters),
             Experiment::StopLeader => self.expect_stop(leader, &others),
-            Experiment::OlderCopy => self.expect_refusal(hub),
+            Experiment::OlderCopy => self.expect_rejection(hub),
             Experiment::LostDisk => self.expect_replacement(hub),
             Experiment::CorruptMajority => self.expect_other_leader(experiment, &voters),
             Experiment::QuorumLoss
@@ -337,7 +337,7 @@ impl Simulation {
 
     /// Makes the node lose its newest records while it can reach all its peers. `fencing.rs` checks
     /// the result.
-    fn expect_refusal(&mut self, node: NodeId) {
+    fn expect_rejection(&mut self, node: NodeId) {
         self.pass(TOLD_WITHIN_US);
         let before = self.coverage.of(Rare::Fenced);
         self.forget(node);

@@ -189,9 +189,9 @@ impl Simulation {
         if self.paused_until_us.contains_key(&leader) {
             return;
         }
-        let mut refused = false;
-        self.at(leader, |process, now| refused = process.node.hand_over(now, to).is_err());
-        self.coverage.add(Rare::HandoverRefused, u64::from(refused));
+        let mut rejected = false;
+        self.at(leader, |process, now| rejected = process.node.hand_over(now, to).is_err());
+        self.coverage.add(Rare::TransferRejected, u64::from(rejected));
     }
 
     fn wall_clock_jumps(&mut self) {

@@ -97,7 +97,7 @@ impl Simulation {
         }
         self.restore_current_dir(node);
         if is_fenced && self.chance.one_in(2) {
-            self.machines.get_mut(&node).expect("the machine exists").refused =
+            self.machines.get_mut(&node).expect("the machine exists").refusal_reason =
                 Some("it is fenced".to_owned());
         }
     }

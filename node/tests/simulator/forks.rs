@@ -74,12 +74,12 @@ impl Simulation {
 
     fn take_down(&mut self, node: NodeId) {
         self.power_cut(node);
-        self.machine(node).refused = Some("stopped by the script".to_owned());
+        self.machine(node).refusal_reason = Some("stopped by the script".to_owned());
     }
 
     fn bring_up(&mut self, nodes: &[NodeId]) {
         for node in nodes {
-            self.machine(*node).refused = None;
+            self.machine(*node).refusal_reason = None;
             self.start(*node);
         }
         self.until("the nodes are running", |it| {
@@ -267,7 +267,7 @@ fn witness_that_only_lags_saves_its_state_and_keeps_the_cluster_available() {
         // Otherwise the third node could fence the stale one before the witness sees it.
         simulation.set_cut(STALE, THIRD);
         for node in [WITNESS, STALE] {
-            simulation.machine(node).refused = None;
+            simulation.machine(node).refusal_reason = None;
             simulation.start(node);
         }
         simulation.until("the stale node is fenced", |it| it.current_dirs.is_empty());

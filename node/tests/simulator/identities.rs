@@ -56,13 +56,13 @@ impl Simulation {
             .map_err(|error| error.to_string())
     }
 
-    pub(super) fn refused_identity(&mut self, node: NodeId, text: String) {
+    pub(super) fn on_identity_mismatch(&mut self, node: NodeId, text: String) {
         self.trace(|| format!("{node} refuses to start: {text}"));
         if !self.spoiled.contains(&node) {
             return self.checker.fail(format!("{node} refuses to start: {text}"));
         }
         self.coverage.count(Rare::IdentityRefused);
-        self.machines.get_mut(&node).expect("the machine exists").refused = Some(text);
+        self.machines.get_mut(&node).expect("the machine exists").refusal_reason = Some(text);
     }
 
     // ---- disk faults --------------------------------------------------------------------------

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use node::consensus_thread::membership::Membership;
 use node::disk::stale_peers;
 use node::peers::{self, DiskHistory, Fence, KnownPeer, Remembered, admit};
-use node::wire::{Hello, PeerDisk, PeerDisks, Refusal, RefusalCode};
+use node::wire::{Hello, PeerDisk, PeerDisks, Rejection, RejectionCode};
 use paxos::{Configuration, Member, Message, NodeId, Now, Slot};
 
 use super::coverage::Rare;
@@ -108,7 +108,7 @@ impl Links {
         Some((incarnation, self.disks.entry((peer, incarnation)).or_default()))
     }
 
-    fn admits(&mut self, hello: &Hello) -> Result<(), Refusal> {
+    fn admits(&mut self, hello: &Hello) -> Result<(), Rejection> {
         let own = self.own.clone();
         let known = self.disk(hello.id).map(|(incarnation, disk)| KnownPeer {
             incarnation,
@@ -179,22 +179,27 @@ impl Simulation {
             Some(_) if self.machines[&from].nonce() != Some(nonce) => return false,
             Some(_) => {}
         }
-        if self.refused_until_us.get(&(from, to)).is_some_and(|until_us| *until_us > self.time_us) {
+        if self.rejected_until_us.get(&(from, to)).is_some_and(|until_us| *until_us > self.time_us)
+        {
             return false;
         }
         match self.introduce_each_other(from, to) {
             Ok(()) => true,
-            Err(refusal) => {
-                self.refused_until_us.insert((from, to), self.time_us + RETRY_US);
-                self.coverage.refused(&refusal);
-                self.trace(|| format!("{from} to {to} rejected: {refusal}"));
+            Err(rejection) => {
+                self.rejected_until_us.insert((from, to), self.time_us + RETRY_US);
+                self.coverage.refused(&rejection);
+                self.trace(|| format!("{from} to {to} rejected: {rejection}"));
                 false
             }
         }
     }
 
     /// Performs the handshake for a connection opened by `from`.
-    pub(super) fn introduce_each_other(&mut self, from: NodeId, to: NodeId) -> Result<(), Refusal> {
+    pub(super) fn introduce_each_other(
+        &mut self,
+        from: NodeId,
+        to: NodeId,
+    ) -> Result<(), Rejection> {
         if self.broken != Some(Broken::CopiesAdmitted) {
             self.judge_hello(from, to)?;
             self.judge_hello(to, from)?;
@@ -210,21 +215,21 @@ impl Simulation {
         Ok(())
     }
 
-    fn judge_hello(&mut self, from: NodeId, to: NodeId) -> Result<(), Refusal> {
+    fn judge_hello(&mut self, from: NodeId, to: NodeId) -> Result<(), Rejection> {
         let hello = self.listening(from).links.hello(to);
-        let Err(refusal) = self.listening(to).links.admits(&hello) else { return Ok(()) };
-        if refusal.code == RefusalCode::OlderCopy {
+        let Err(rejection) = self.listening(to).links.admits(&hello) else { return Ok(()) };
+        if rejection.code == RejectionCode::OlderCopy {
             self.listening(to).links.stale_peers.insert(from);
             // A real node only logs this error.
             let _ = stale_peers::record(&self.machines[&to].snapshots, from);
         }
         let fence = &mut self.listening(from).links.fence;
-        fence.on_refusal(to, &refusal);
+        fence.on_rejection(to, &rejection);
         if fence.reason().is_some() && !self.current_dirs.contains_key(&from) {
             self.checker
-                .fail(format!("{from} was fenced although its disk is not stale: {refusal}"));
+                .fail(format!("{from} was fenced although its disk is not stale: {rejection}"));
         }
-        Err(refusal)
+        Err(rejection)
     }
 
     fn listening(&mut self, node: NodeId) -> &mut super::machine::Process {

@@ -25,11 +25,14 @@ impl Simulation {
 
     pub(super) fn start(&mut self, node: NodeId) {
         let machine = self.machines.get_mut(&node).expect("the machine exists");
-        if machine.listening().is_some() || machine.refused.is_some() || machine.has_tombstone {
+        if machine.listening().is_some()
+            || machine.refusal_reason.is_some()
+            || machine.has_tombstone
+        {
             return;
         }
         if let Err(text) = self.check_identity(node) {
-            return self.refused_identity(node, text);
+            return self.on_identity_mismatch(node, text);
         }
         let nonce = self.chance.next() | 1;
         let machine = self.machines.get_mut(&node).expect("the machine exists");
@@ -76,7 +79,7 @@ impl Simulation {
                 self.checker.introduced(node, machine.started, remembered);
                 self.ask_witnesses(node, nonce);
             }
-            Err(error) => self.refused(node, &error),
+            Err(error) => self.on_start_refused(node, &error),
         }
     }
 
@@ -95,15 +98,15 @@ impl Simulation {
 
     /// A node may refuse to start only if its disk has lost fsynced data. The error must name the
     /// corrupt file.
-    fn refused(&mut self, node: NodeId, error: &anyhow::Error) {
+    fn on_start_refused(&mut self, node: NodeId, error: &anyhow::Error) {
         let text = format!("{error:#}");
         self.trace(|| format!("{node} refuses to start: {text}"));
         let names_file = text.contains("segment-") || text.contains("no journal file");
         if !error.is::<DataDirError>() || !self.spoiled.contains(&node) || !names_file {
             return self.checker.fail(format!("{node} refuses to start: {text}"));
         }
-        self.coverage.count(Rare::RotRefused);
-        self.machines.get_mut(&node).expect("the machine exists").refused = Some(text);
+        self.coverage.count(Rare::RefusedCorruptJournal);
+        self.machines.get_mut(&node).expect("the machine exists").refusal_reason = Some(text);
     }
 
     /// Shuts down a process that was told to stop. Half of the time, its machine loses power a

@@ -70,7 +70,7 @@ pub struct Machine {
     pub witness_wait_us: u64,
     /// Why the node refused to start, or `None` if it did not. A node refuses to start if its disk
     /// has lost fsynced data.
-    pub refused: Option<String>,
+    pub refusal_reason: Option<String>,
     /// Whether the node was removed from the cluster. A removed node never starts again.
     pub has_tombstone: bool,
     /// Whether one of the disks will stop during a write. A power failure follows.
@@ -262,7 +262,7 @@ impl Machine {
             process: None,
             asking: None,
             witness_wait_us: WITNESS_WAIT_US,
-            refused: None,
+            refusal_reason: None,
             has_tombstone: false,
             doomed: false,
             sync_fails: false,

@@ -138,7 +138,7 @@ fn long_script_of_the_clients_needs_more_than_brief_steps() {
     store.set_version(STORE_VERSION_NEWEST);
     store.set_limits(Limits { steps_max, ..Limits::default() });
     let reply = store.apply(Applying { slot: 1, time_ms: 1, seed: 0 }, &words);
-    assert_eq!(reply, store::resp::Reply::error(store.refusal(Limit::Steps)));
+    assert_eq!(reply, store::resp::Reply::error(store.limit_error(Limit::Steps)));
 }
 
 /// Returns short runs with blocked clients, subscribers and many snapshots, each with its seed.

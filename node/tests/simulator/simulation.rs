@@ -226,7 +226,7 @@ pub struct Simulation {
     pub(super) answers_from_us: BTreeMap<(NodeId, NodeId), u64>,
     /// For each pair of nodes: the time until which the first does not reconnect, because the
     /// second rejected it.
-    pub(super) refused_until_us: BTreeMap<(NodeId, NodeId), u64>,
+    pub(super) rejected_until_us: BTreeMap<(NodeId, NodeId), u64>,
     /// Whether the next node that installs a snapshot loses power.
     pub(super) cut_next_install: bool,
     /// Whether the next node that has dropped its store to install a snapshot loses power.
@@ -339,7 +339,7 @@ impl Simulation {
             asked: Vec::new(),
             current_dirs: BTreeMap::new(),
             answers_from_us: BTreeMap::new(),
-            refused_until_us: BTreeMap::new(),
+            rejected_until_us: BTreeMap::new(),
             cut_next_install: false,
             cut_next_storeless: false,
             rot_next_checked: false,

@@ -131,7 +131,7 @@ impl Simulation {
         }
         self.coverage.add(Rare::LeasedRead, turned.counts.reads_leased);
         self.coverage.add(Rare::RoundRead, turned.counts.reads_served);
-        self.coverage.add(Rare::LeaseRefused, turned.reads_without_lease);
+        self.coverage.add(Rare::LeaseRejected, turned.reads_without_lease);
         self.coverage.add(Rare::FollowerRead, turned.counts.reads_followed);
         self.watch_actors(node, turned.has_installed);
         for (connection, bytes) in turned.replies {

@@ -26,7 +26,7 @@ fn exchange(client: &mut TcpStream, command: &[u8]) -> String {
 /// files.
 #[test]
 #[ignore = "slow"]
-fn too_many_clients_are_refused_and_the_others_are_served() {
+fn too_many_clients_are_rejected_and_the_others_are_served() {
     let mut cluster =
         Cluster::start_with(Site::format(), |site, id| site.start_with_files(id, FILES));
     let addresses: [SocketAddr; 3] = [1, 2, 3].map(|id| cluster.client_address(id));
@@ -36,7 +36,7 @@ fn too_many_clients_are_refused_and_the_others_are_served() {
     let set =
         [format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${}\r\n", value.len()).as_bytes(), &value, b"\r\n"]
             .concat();
-    let (mut accepted, mut refused) = (Vec::new(), 0);
+    let (mut accepted, mut rejected) = (Vec::new(), 0);
     for _ in 0..ATTEMPTS / AT_ONCE {
         let crowd: Vec<TcpStream> =
             (0..AT_ONCE).map(|at| connect(addresses[at % addresses.len()])).collect();
@@ -47,7 +47,7 @@ fn too_many_clients_are_refused_and_the_others_are_served() {
                     let expected = "-ERR max number of clients reached: 200, because the node may \
                                     open only 584 files\r\n";
                     assert_eq!(error, expected);
-                    refused += 1;
+                    rejected += 1;
                 }
             }
         }
@@ -55,7 +55,7 @@ fn too_many_clients_are_refused_and_the_others_are_served() {
             assert_eq!(exchange(client, &set), "+OK\r\n");
         }
     }
-    assert_eq!(accepted.len() + served.len(), 3 * CLIENTS_MAX, "{refused} clients were rejected");
+    assert_eq!(accepted.len() + served.len(), 3 * CLIENTS_MAX, "{rejected} clients were rejected");
     for client in accepted.iter_mut().chain(&mut served) {
         assert_eq!(exchange(client, b"PING\r\n"), "+PONG\r\n");
     }
@@ -89,6 +89,6 @@ fn each_further_member_takes_places_from_the_clients() {
     }
     let address = cluster.client_address(wait_for_leader(&cluster.site));
     let mut clients = Vec::from_iter((0..CLIENTS_MAX).map(|_| connect(address)));
-    let refusal = exchange(clients.last_mut().unwrap(), b"PING\r\n");
-    assert!(refusal.starts_with("-ERR max number of clients reached: 190,"), "{refusal}");
+    let rejection = exchange(clients.last_mut().unwrap(), b"PING\r\n");
+    assert!(rejection.starts_with("-ERR max number of clients reached: 190,"), "{rejection}");
 }

@@ -93,8 +93,8 @@ fn half_closed_connection_does_not_stay_open() {
     let mut pipeline = connect(address);
     pipeline.write_all(b"INCR n\r\nPING\r\n").unwrap();
     pipeline.shutdown(Shutdown::Write).unwrap();
-    let refusal = read_line(&mut pipeline);
-    assert!(refusal.starts_with("-CLUSTERDOWN"), "{refusal}");
+    let rejection = read_line(&mut pipeline);
+    assert!(rejection.starts_with("-CLUSTERDOWN"), "{rejection}");
     assert_eq!(read_line(&mut pipeline), "+PONG\r\n");
     assert_eq!(read_line(&mut pipeline), "", "the connection is closed");
     until("no client but this one", || clients(address) == 1);

@@ -28,7 +28,7 @@ fn port_in_use_stops_the_start_before_the_disk_is_read() {
 }
 
 #[test]
-fn node_that_reads_its_disk_refuses_clients_and_says_why_on_its_pages() {
+fn loading_node_refuses_connections_and_its_health_checks_say_why() {
     let site = Site::format();
     let pipe = hold_loading(&site.configs[0]);
     let address = site.configs[0].listen.client;

@@ -189,8 +189,8 @@ fn application_switches_events_on_at_a_follower_and_learns_of_an_expired_key() {
     let leader = cluster.leader_address();
     text(leader, "SET session v PX 50");
     expect(&mut client, "*3 $7 message $22 __keyevent@0__:expired $7 session");
-    let refusal = text(leader, &format!("CONFIG SET slowlog-max-len 7 {name} KA"));
-    assert!(refusal.ends_with("so set it alone\r\n"), "{refusal}");
+    let rejection = text(leader, &format!("CONFIG SET slowlog-max-len 7 {name} KA"));
+    assert!(rejection.ends_with("so set it alone\r\n"), "{rejection}");
     let values = text(leader, "CONFIG GET notify-* slowlog-max-len");
     assert!(values.contains("\r\ngxE\r\n") && !values.contains("\r\n7\r\n"), "{values}");
 }

@@ -108,7 +108,7 @@ fn the_low48_of_a_hash_are_its_last_twelve_digits() {
 fn texts_of_a_node_add_no_line_and_no_command_to_a_hint() {
     let page = r#"{"version":"1\nhint: x","refused":[{"name":"n2","why":"run \u0060id`"}]}"#;
     let status: NodeStatus = serde_json::from_str(page).unwrap();
-    assert_eq!((&*status.version, &*status.refused[0].why), ("1 hint: x", "run 'id'"));
+    assert_eq!((&*status.version, &*status.rejected[0].why), ("1 hint: x", "run 'id'"));
 }
 
 /// Messages repeat some strings for each list item, so the two lengths would multiply.

@@ -35,7 +35,7 @@ fn load_on(cluster: &TestCluster, seed: u64, pipeline: usize) -> Load {
 }
 
 /// Waits until another `CLIENTS` operations have failed or ended with an unknown outcome.
-async fn refused_or_unanswered(load: &Load) {
+async fn wait_for_failures(load: &Load) {
     let failures = || {
         let total = load.stats().total();
         total.failed + total.unknown
@@ -145,9 +145,9 @@ async fn without_a_quorum_nothing_is_acknowledged() {
     }
     // Writes that were sent before the kill may still be acknowledged now. Wait until the clients
     // have sent new operations and these have failed. By then, all earlier replies have arrived.
-    refused_or_unanswered(&load).await;
+    wait_for_failures(&load).await;
     let before = load.stats().total().writes_ok;
-    refused_or_unanswered(&load).await;
+    wait_for_failures(&load).await;
     assert_eq!(load.stats().total().writes_ok, before, "a write was acknowledged without a quorum");
     for follower in followers {
         cluster.node(follower).start().unwrap();

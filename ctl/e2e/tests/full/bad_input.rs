@@ -214,7 +214,7 @@ async fn connection_beyond_the_limit_gets_an_error() {
 /// PITFALLS 66: the leader must accept a value at the size limit. It must reject a larger value
 /// without proposing it.
 #[tokio::test]
-async fn value_above_the_limit_is_refused_and_never_retried() {
+async fn value_above_the_limit_is_rejected_and_never_retried() {
     const MOST: usize = 1 << 20;
     let cluster = start(3, |spec| spec.behaviour.command_bytes_max = MOST as u64).await;
     let mut client = Client::new(cluster.target(), 0);
@@ -228,7 +228,7 @@ async fn value_above_the_limit_is_refused_and_never_retried() {
 }
 
 #[tokio::test]
-async fn commands_before_authentication_are_refused() {
+async fn commands_before_authentication_are_rejected() {
     let password = "c0ffee00c0ffee00c0ffee00c0ffee00c0ffee00c0ffee00c0ffee00c0ffee00";
     let mut cluster =
         start_with_users(3, &[APP, User { name: "reader", password, rules: "~* +@read" }]).await;
@@ -236,9 +236,9 @@ async fn commands_before_authentication_are_refused() {
     let address = cluster.node(leader).listen.client;
 
     let (answer, _) = exchange(address, b"SET k v\r\nGET k\r\nFLUSHALL\r\nCLUSTER NODES\r\n").await;
-    let refusals: Vec<&str> = answer.lines().collect();
-    assert!(refusals.iter().all(|line| line.starts_with("-NOAUTH")), "{answer}");
-    assert_eq!(refusals.len(), 4, "{answer}");
+    let rejections: Vec<&str> = answer.lines().collect();
+    assert!(rejections.iter().all(|line| line.starts_with("-NOAUTH")), "{answer}");
+    assert_eq!(rejections.len(), 4, "{answer}");
     let (answer, _) = exchange(address, b"AUTH app wrong\r\nGET k\r\n").await;
     assert!(answer.starts_with("-WRONGPASS") && answer.contains("\r\n-NOAUTH"), "{answer}");
     // DESIGN §7: a node accepts only short commands before authentication.
@@ -253,8 +253,8 @@ async fn commands_before_authentication_are_refused() {
     target.credentials = Some(("reader".into(), password.into()));
     let mut reader = Client::new(target, leader as usize - 1);
     assert_eq!(call(&mut reader, &[b"GET", b"k"]).await, Reply::Bulk("v".into()));
-    let refused = redis_client::CommandResult::Refused("NOPERM".into());
-    assert_eq!(reader.call(&[b"SET", b"k", b"w"]).await, refused);
+    let rejected = redis_client::CommandResult::Rejected("NOPERM".into());
+    assert_eq!(reader.call(&[b"SET", b"k", b"w"]).await, rejected);
     assert_eq!(call(&mut app, &[b"GET", b"k"]).await, Reply::Bulk("v".into()));
 }
 
@@ -276,7 +276,7 @@ async fn refuses_to_start(cluster: &mut TestCluster, id: u32) -> String {
 /// another node, while the other nodes keep running. Once its own data is restored, it must catch
 /// up.
 #[tokio::test]
-async fn wrong_data_directory_is_refused() {
+async fn wrong_data_directory_is_rejected() {
     let mut cluster = start(3, |_| ()).await;
     let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
     let victim = leader % 3 + 1;
@@ -324,7 +324,7 @@ async fn wrong_data_directory_is_refused() {
 /// PITFALLS 8 and 27: a node's disk was reformatted, so the node has forgotten its promises. It
 /// must not vote again, so its peers must reject it.
 #[tokio::test]
-async fn reformatted_node_is_refused_by_its_peers() {
+async fn reformatted_node_is_rejected_by_its_peers() {
     let mut cluster = start(3, |_| ()).await;
     let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
     others_are_served(&cluster, "before").await;
@@ -354,7 +354,7 @@ async fn reformatted_node_is_refused_by_its_peers() {
 /// PITFALLS 76: a node of another cluster runs at the address of a member. Both sides must reject
 /// the connection.
 #[tokio::test]
-async fn node_of_another_cluster_is_refused() {
+async fn node_of_another_cluster_is_rejected() {
     let mut cluster = start(3, |_| ()).await;
     let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
     let victim = leader % 3 + 1;
@@ -381,7 +381,7 @@ async fn node_of_another_cluster_is_refused() {
 
 /// `paxos-node` must reject an invalid settings file, and name the file in the error.
 #[test]
-fn wrong_settings_are_refused_with_their_file_name() {
+fn invalid_settings_are_rejected_with_their_file_name() {
     let dir = TempDir::new().unwrap();
     let path = dir.path().join("node.toml");
     for text in ["", "schema = 1\nnonsense = true\n", "not toml at all"] {

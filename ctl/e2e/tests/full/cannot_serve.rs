@@ -62,7 +62,7 @@ fn others(id: u32) -> [u32; 2] {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn node_that_is_cut_off_names_no_master_and_closes_refused_connections() {
+async fn partitioned_node_reports_no_master_and_closes_connections_after_a_rejection() {
     let mut cluster = start_with_faults().await;
     let old = cluster.wait_until_caught_up(SOON).await.unwrap();
     let (listen, mut client) = (cluster.node(old).listen.clone(), connect(&mut cluster, old).await);
@@ -74,8 +74,8 @@ async fn node_that_is_cut_off_names_no_master_and_closes_refused_connections() {
     assert_ne!(slots.split(' ').nth(3).unwrap(), listen.client.port().to_string(), "{slots}");
     assert!(flat(&ask(&mut client, "CLUSTER INFO").await).contains("cluster_state:fail"));
 
-    let refusal = flat(&ask(&mut client, "SET k v").await);
-    assert!(refusal.starts_with("CLUSTERDOWN This node reaches no leader"), "{refusal}");
+    let rejection = flat(&ask(&mut client, "SET k v").await);
+    assert!(rejection.starts_with("CLUSTERDOWN This node reaches no leader"), "{rejection}");
     assert!(matches!(client.receive().await, Err(Lost::Closed)));
     (1..=3).for_each(|id| drop(admin(&cluster, id, "chaos heal").unwrap()));
     until("a node that is ready again", async || is_ready(listen.http).await).await;

@@ -253,7 +253,7 @@ async fn transfer(cluster: &mut TestCluster, to: u32) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn faults_are_refused_without_permission_and_end_by_themselves() {
+async fn faults_are_rejected_unless_enabled_and_expire_automatically() {
     let sane = start(1, |_| ()).await;
     for words in ["chaos partition 2 60", "chaos disk 1000 60", "chaos clock 1000 60", "chaos heal"]
     {

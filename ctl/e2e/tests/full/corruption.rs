@@ -104,7 +104,7 @@ fn place_of(cluster: &TestCluster, id: u32, key: &str) -> (PathBuf, usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn snapshot_of_another_cluster_is_refused_by_name() {
+async fn snapshot_from_another_cluster_is_rejected_and_named_in_the_log() {
     let (_other, snapshot) = cluster_with_snapshot(&mut Keys::new("foreign"), 300).await;
     let name = snapshot.file_name().unwrap().to_str().unwrap();
     let mut cluster = start(3, |_| ()).await;

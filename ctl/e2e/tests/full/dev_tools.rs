@@ -23,29 +23,36 @@ fn tools_for_developers_are_not_shipped() {
 }
 
 #[test]
-fn invalid_compose_project_is_refused_before_anything_is_written() {
+fn invalid_compose_project_is_rejected_before_anything_is_written() {
     let directory = tempfile::tempdir().unwrap();
     let out = directory.path().join("compose");
-    let refuse = |args: &[&str]| {
+    let expect_usage_error = |args: &[&str]| {
         let answer = xtask(&[&["compose", "--out", out.to_str().unwrap()], args].concat());
         assert_eq!(answer.code, 2, "{}", answer.stderr);
         assert!(!out.exists());
         answer.stderr
     };
     assert!(
-        refuse(&["--servers", "0"]).contains("SERVERS is `0`, but must be a number from 1 to 9")
+        expect_usage_error(&["--servers", "0"])
+            .contains("SERVERS is `0`, but must be a number from 1 to 9")
     );
     assert!(
-        refuse(&["--clients", "x"]).contains("CLIENTS is `x`, but must be a number from 0 to 100")
+        expect_usage_error(&["--clients", "x"])
+            .contains("CLIENTS is `x`, but must be a number from 0 to 100")
     );
-    assert!(refuse(&["--config", "highestid"]).contains("did you mean `highest-id`?"));
-    assert!(refuse(&["--base-port", "65530"]).contains("BASE_PORT is 65530, but must be"));
-    assert!(refuse(&["--binary", "/nowhere/paxos-node"]).contains("make compile"));
+    assert!(expect_usage_error(&["--config", "highestid"]).contains("did you mean `highest-id`?"));
+    assert!(
+        expect_usage_error(&["--base-port", "65530"]).contains("BASE_PORT is 65530, but must be")
+    );
+    assert!(expect_usage_error(&["--binary", "/nowhere/paxos-node"]).contains("make compile"));
     if !cfg!(target_feature = "crt-static") {
         // The test binary is dynamically linked. `xtask compose` must reject it, because the
         // container image has no shared libraries.
         let own = std::env::current_exe().unwrap();
-        assert!(refuse(&["--binary", own.to_str().unwrap()]).contains("is not statically linked"));
+        assert!(
+            expect_usage_error(&["--binary", own.to_str().unwrap()])
+                .contains("is not statically linked")
+        );
     }
 }
 

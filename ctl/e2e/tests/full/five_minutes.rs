@@ -56,8 +56,8 @@ fn new_operator_has_a_cluster_within_five_minutes() {
 
     // `paxosctl check --trust` records the host keys. Before that, all commands refuse to connect to the
     // hosts.
-    let refused = site.ctl(inventory, &["logs"]).expect(3);
-    refused.says("error[SSH] n1, n2, n3:").says(" check --trust -n n1,n2,n3`");
+    let rejected = site.ctl(inventory, &["logs"]).expect(3);
+    rejected.says("error[SSH] n1, n2, n3:").says(" check --trust -n n1,n2,n3`");
     let said = site.ctl(inventory, &["check", "--trust"]).expect(2).says("--yes");
     for fingerprint in fingerprints(&site.lab) {
         assert!(said.stdout.contains(&fingerprint), "no {fingerprint} in {}", said.stdout);

@@ -161,7 +161,7 @@ async fn client_that_does_not_read_harms_no_other_and_its_memory_returns() {
 }
 
 #[tokio::test]
-async fn clients_beyond_the_limit_of_open_files_are_refused_and_the_others_get_links() {
+async fn clients_beyond_the_open_file_limit_are_rejected_and_the_others_are_served() {
     let cluster = start(1, |_| {}).await;
     let arguments = format!("{} --listen 127.0.0.1:0", cluster.client_addresses()[0]);
     let gateway = Gateway::start_with(&["--nofile=64:392"], &arguments);
@@ -169,9 +169,9 @@ async fn clients_beyond_the_limit_of_open_files_are_refused_and_the_others_get_l
     for (number, client) in (1..).zip(&mut clients[..100]) {
         client.call("INCR n", &format!(":{number}"));
     }
-    for mut refused in clients.split_off(100) {
-        refused.expect("-ERR max number of clients reached");
-        refused.expect_end();
+    for mut rejected in clients.split_off(100) {
+        rejected.expect("-ERR max number of clients reached");
+        rejected.expect_end();
     }
     drop(clients);
     gateway.until_metric("commands_total", |count| count == 100.0).await;

@@ -142,7 +142,7 @@ fn tests() -> String {
 
 /// Returns the error message if `paxosctl` rejects these arguments. The appended `--help` makes it
 /// exit after parsing them, so the command never runs.
-pub(crate) fn refusal(arguments: &str) -> Option<String> {
+pub(crate) fn parse_error(arguments: &str) -> Option<String> {
     // `exec` and `call` would pass on a `--help` after `--`.
     let own = arguments.split(" -- ").next().expect("split yields at least one part");
     let script = format!("exec \"$0\" {own} --help");
@@ -155,10 +155,10 @@ pub(crate) fn refusal(arguments: &str) -> Option<String> {
 fn paxosctl_accepts_every_command_of_the_guides() {
     for wrong in ["upp", "up --no-such-option", "member settings --lease-ms x", "member lead n1 n2"]
     {
-        assert!(refusal(wrong).is_some(), "`paxosctl {wrong}` must be rejected");
+        assert!(parse_error(wrong).is_some(), "`paxosctl {wrong}` must be rejected");
     }
     for call in calls_of("paxosctl") {
-        assert_eq!(refusal(&call), None, "a guide names `paxosctl {call}`");
+        assert_eq!(parse_error(&call), None, "a guide names `paxosctl {call}`");
     }
 }
 
@@ -187,7 +187,8 @@ fn messages_name_existing_commands() {
     let texts = places.iter().flat_map(|place| texts(&checkout().join(place)));
     let commands: BTreeSet<String> = texts.flat_map(|text| named_commands(&text)).collect();
     assert!(commands.len() > 25, "only {commands:?} were found");
-    let wrong: Vec<&String> = commands.iter().filter(|words| refusal(words).is_some()).collect();
+    let wrong: Vec<&String> =
+        commands.iter().filter(|words| parse_error(words).is_some()).collect();
     assert!(wrong.is_empty(), "these paxosctl commands are mentioned but do not exist: {wrong:?}");
 }
 

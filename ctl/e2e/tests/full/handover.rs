@@ -151,8 +151,8 @@ async fn rolling_restart_is_no_failover_but_a_crash_is() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transfer_during_a_membership_change_can_be_repeated() {
     let mut cluster = start(3, |_| ()).await;
-    let (mut refused, mut round) = (0, 0);
-    while refused == 0 || round < 5 {
+    let (mut rejected, mut round) = (0, 0);
+    while rejected == 0 || round < 5 {
         round += 1;
         assert!(round < 200, "no transfer was requested during a change");
         let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
@@ -174,7 +174,7 @@ async fn transfer_during_a_membership_change_can_be_repeated() {
         std::thread::sleep(Duration::from_micros(u64::from(round) * 137 % 12_000));
         match admin(&cluster, leader, "transfer") {
             Ok(text) => assert!(text.contains("took_us"), "{text}"),
-            Err(text) if text.contains("change is in progress: try again") => refused += 1,
+            Err(text) if text.contains("change is in progress: try again") => rejected += 1,
             // The leader may reject the transfer, but it must give a clear reason.
             Err(text) => {
                 let clear = ["is not the leader", "did not take over", "is unreachable"];
@@ -183,13 +183,13 @@ async fn transfer_during_a_membership_change_can_be_repeated() {
         }
         add.wait().expect("the process exits");
     }
-    show(&format!("{refused} of {round} transfers coincided with a membership change"));
+    show(&format!("{rejected} of {round} transfers coincided with a membership change"));
 }
 
 /// PITFALLS 79: a transfer to a node that cannot lead is rejected with a reason, and nothing
 /// changes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn transfer_to_a_node_that_cannot_lead_is_refused() {
+async fn transfer_to_a_node_that_cannot_lead_is_rejected() {
     let mut cluster = start(3, |_| ()).await;
     let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
     let follower = leader % 3 + 1;
@@ -199,8 +199,8 @@ async fn transfer_to_a_node_that_cannot_lead_is_refused() {
         (leader, "two", "no member is named `two`"),
         (follower, "1", "is not the leader: ask"),
     ] {
-        let refusal = admin(&cluster, at, &format!("transfer {to}")).expect_err(reason);
-        assert!(refusal.contains(reason), "{refusal}");
+        let rejection = admin(&cluster, at, &format!("transfer {to}")).expect_err(reason);
+        assert!(rejection.contains(reason), "{rejection}");
     }
     cluster.node(follower).kill();
     // Wait first: a transfer requested before the leader notices could end its ballot and get the
@@ -210,8 +210,8 @@ async fn transfer_to_a_node_that_cannot_lead_is_refused() {
         status.is_some_and(|status| status.peers.iter().any(|p| p.id == follower && !p.connected))
     })
     .await;
-    let refusal = admin(&cluster, leader, &format!("transfer {follower}")).unwrap_err();
-    assert!(refusal.contains("is unreachable"), "{refusal}");
+    let rejection = admin(&cluster, leader, &format!("transfer {follower}")).unwrap_err();
+    assert!(rejection.contains("is unreachable"), "{rejection}");
     tokio::time::sleep(Duration::from_millis(300)).await;
     assert_eq!(cluster.wait_for_leader(SOON, |_| true).await.unwrap(), leader);
 }

@@ -39,7 +39,7 @@ fn init_writes_an_inventory_for_a_closed_cluster() {
 }
 
 #[test]
-fn init_refuses_what_ssh_would_take_for_an_option() {
+fn init_rejects_what_ssh_would_take_for_an_option() {
     let answer = paxosctl(&["init", "--", "-oProxyCommand=touch owned"]);
     assert_eq!((answer.code, answer.stdout.as_str()), (2, ""));
     assert!(answer.stderr.contains("an address must not start with `-`"), "{}", answer.stderr);
@@ -128,7 +128,7 @@ fn paxosctl_without_a_node_binary_explains_how_to_build_it() {
 }
 
 #[test]
-fn passwords_are_refused_as_arguments() {
+fn passwords_are_rejected_as_arguments() {
     // All hosts of this inventory have loopback addresses.
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../hosts/inventories/loopback.toml");
     for (args, variable) in [

@@ -29,7 +29,7 @@ async fn take(cluster: &TestCluster, token: &str) -> Option<i64> {
     let mut results = Vec::new();
     until("a reply to EXEC", async || {
         results = client.run(&commands).await;
-        !matches!(results.last(), Some(CommandResult::Refused(_)))
+        !matches!(results.last(), Some(CommandResult::Rejected(_)))
     })
     .await;
     match results.pop() {
@@ -59,7 +59,7 @@ impl Guarded {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn paused_lock_holder_is_refused_after_expiry_pitfall_83() {
+async fn paused_lock_holder_is_rejected_after_expiry_pitfall_83() {
     let mut cluster = start(3, |_| ()).await;
     let mut guarded = Guarded::default();
     let first = take(&cluster, "first").await.expect("the lock is free");

@@ -155,12 +155,12 @@ async fn snapshots_a_join_and_restarts_of_a_large_store() {
 
 /// Asks the leader for a membership change, retrying if it is rejected.
 async fn tell(cluster: &mut TestCluster, words: &[String]) {
-    let mut refusal = String::new();
+    let mut rejection = String::new();
     until(&format!("{words:?}"), async || {
         let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
         let answer = member(cluster, leader, words);
-        refusal = answer.err().unwrap_or_default();
-        refusal.is_empty()
+        rejection = answer.err().unwrap_or_default();
+        rejection.is_empty()
     })
     .await;
 }

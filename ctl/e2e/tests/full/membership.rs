@@ -88,7 +88,7 @@ async fn one_change_replaces_all_three_voters() {
 
 /// PITFALLS 25, 27, 77: an unsafe change must be rejected with a reason, and must have no effect.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn harmful_change_is_refused_with_its_reason() {
+async fn unsafe_change_is_rejected_with_its_reason() {
     let mut cluster = start(3, |spec| {
         spec.peers = PeerSecurity::Tls;
         spec.behaviour.window_slots = 16;
@@ -109,7 +109,8 @@ async fn harmful_change_is_refused_with_its_reason() {
     cannot(&mut cluster, &["replace", "n1", "n9"], "n9 is not a member").await;
     until("a follower names the leader", async || {
         let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
-        refused(&cluster, leader % 3 + 1, &["promote", "n1"]).contains("is not the leader: ask")
+        rejection_of(&cluster, leader % 3 + 1, &["promote", "n1"])
+            .contains("is not the leader: ask")
     })
     .await;
     assert_eq!(configuration(&mut cluster).await, before, "a rejected change had an effect");
@@ -341,10 +342,10 @@ async fn make(cluster: &mut TestCluster, words: &[impl AsRef<str>]) {
         let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
         match member(cluster, leader, words) {
             Ok(answer) => answer["configuration"].as_u64().is_some(),
-            Err(refusal) => {
+            Err(rejection) => {
                 let passes =
                     ["slots behind", "no leader that can serve requests", "is not the leader: ask"];
-                assert!(passes.iter().any(|words| refusal.contains(words)), "{refusal}");
+                assert!(passes.iter().any(|words| rejection.contains(words)), "{rejection}");
                 false
             }
         }
@@ -363,16 +364,16 @@ async fn chaos(cluster: &LocalCluster, id: u32, fault: &str) {
 async fn cannot(cluster: &mut TestCluster, words: &[impl AsRef<str>], reason: &str) {
     until(reason, async || {
         let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
-        let refusal = refused(cluster, leader, words);
+        let rejection = rejection_of(cluster, leader, words);
         let passes = ["no leader that can serve requests", "is not the leader: ask"];
-        let is_early = passes.iter().any(|words| refusal.contains(words));
-        assert!(is_early || refusal.contains(reason), "{refusal}");
+        let is_early = passes.iter().any(|words| rejection.contains(words));
+        assert!(is_early || rejection.contains(reason), "{rejection}");
         !is_early
     })
     .await;
 }
 
-fn refused(cluster: &LocalCluster, at: u32, words: &[impl AsRef<str>]) -> String {
+fn rejection_of(cluster: &LocalCluster, at: u32, words: &[impl AsRef<str>]) -> String {
     member(cluster, at, words).expect_err("the change must be rejected")
 }
 

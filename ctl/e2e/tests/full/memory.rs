@@ -32,16 +32,16 @@ async fn the_data_stays_within_its_limit_on_all_nodes() {
     assert!(format!("{shown:?}").contains(&LIMIT.to_string()), "{shown:?}");
     call(&mut client, &[b"SET", b"long", &vec![b'v'; MIB - 200]]).await;
     let mut copied = 0;
-    let refused = loop {
+    let rejected = loop {
         let name = format!("copy{copied}");
         match client.call(&[b"COPY", b"long", name.as_bytes()]).await {
             CommandResult::Done(_) => copied += 1,
-            CommandResult::Refused(word) if word == "OOM" => break word,
-            CommandResult::Refused(_) | CommandResult::Unknown(_) => {}
+            CommandResult::Rejected(word) if word == "OOM" => break word,
+            CommandResult::Rejected(_) | CommandResult::Unknown(_) => {}
         }
         assert!(copied < 100, "the limit has no effect");
     };
-    assert_eq!(refused, "OOM");
+    assert_eq!(rejected, "OOM");
     assert!(copied > 40, "{copied} copies");
     for node in cluster.nodes.iter().map(|node| node.listen.http) {
         until("the node reports its store size", async || {
@@ -193,7 +193,7 @@ async fn overload_stays_within_the_memory_limits() {
         arrived.done as f64 > capacity * lasts.as_secs_f64() / 10.0,
         "throughput collapsed under overload"
     );
-    assert!(arrived.refused.keys().all(|word| word == "TRYAGAIN"), "{:?}", arrived.refused);
+    assert!(arrived.rejected.keys().all(|word| word == "TRYAGAIN"), "{:?}", arrived.rejected);
     assert_eq!(arrived.unanswered, 0, "every write that was sent must get a reply");
     cluster.wait_until_caught_up(SOON).await.unwrap();
 }

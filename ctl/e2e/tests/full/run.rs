@@ -24,7 +24,7 @@ fn paxosctl(args: &[impl AsRef<OsStr>], code: i32) -> Said {
 }
 
 /// Runs a command that must fail with a usage error, and returns the error message.
-fn refusal(args: &[impl AsRef<OsStr>]) -> String {
+fn usage_error(args: &[impl AsRef<OsStr>]) -> String {
     let said = paxosctl(args, 2);
     assert_eq!(said.stdout, "");
     said.stderr
@@ -33,16 +33,16 @@ fn refusal(args: &[impl AsRef<OsStr>]) -> String {
 #[test]
 fn bad_numbers_get_one_clear_line() {
     for servers in ["0", "10", "x", "-1", ""] {
-        let said = refusal(&["run", &format!("--servers={servers}")]);
+        let said = usage_error(&["run", &format!("--servers={servers}")]);
         let expected =
             format!("error[USAGE]: SERVERS is `{servers}`, but must be a number from 1 to 9\n");
         assert_eq!(said, expected);
     }
-    let said = refusal(&["run", "--clients", "x"]);
+    let said = usage_error(&["run", "--clients", "x"]);
     assert_eq!(said, "error[USAGE]: CLIENTS is `x`, but must be a number from 0 to 10000\n");
-    let said = refusal(&["run", "--base-port", "65530"]);
+    let said = usage_error(&["run", "--base-port", "65530"]);
     assert!(said.starts_with("error[USAGE]: BASE_PORT is 65530"), "{said}");
-    let said = refusal(&["run", "--config", "no-such-preset"]);
+    let said = usage_error(&["run", "--config", "no-such-preset"]);
     assert!(said.contains("no-such-preset") && said.contains("highest-id"), "{said}");
 }
 
@@ -53,7 +53,7 @@ fn a_taken_port_is_found_before_anything_starts() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path().join("run");
     let (port_text, dir_text) = (port.to_string(), dir.to_str().unwrap());
-    let said = refusal(&["run", "--base-port", &port_text, "--dir", dir_text]);
+    let said = usage_error(&["run", "--base-port", &port_text, "--dir", dir_text]);
     assert!(said.contains(&format!("127.0.0.1:{port} is used by")), "{said}");
     assert!(said.contains(&format!("(pid {})", std::process::id())), "{said}");
     assert!(said.contains("hint: "), "{said}");
@@ -124,7 +124,7 @@ fn runs_end_with_a_summary_and_a_verdict_and_can_go_on() {
     // The existing data belongs to a cluster with a different number of servers, so the command is
     // rejected.
     let others = args(dir.path(), port, &["--keep", "--servers", "5", "--duration", "1s"]);
-    let said = refusal(&others);
+    let said = usage_error(&others);
     assert!(said.contains("a cluster of 3") && said.contains("KEEP"), "{said}");
 
     let more = ["--servers", "2", "--config", "highest-id", "--duration", "2s", "-o", "json"];

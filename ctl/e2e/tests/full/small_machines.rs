@@ -125,7 +125,7 @@ async fn fill(target: &Target, value_bytes: usize) -> usize {
             .collect();
         let results = client.run(&commands).await;
         if let Some(done) =
-            results.iter().position(|result| *result == CommandResult::Refused("OOM".to_owned()))
+            results.iter().position(|result| *result == CommandResult::Rejected("OOM".to_owned()))
         {
             return first + done;
         }
@@ -142,7 +142,7 @@ async fn delete_and_go_on(target: &Target, count: usize, value_bytes: usize) {
     for some in deletions.chunks(500) {
         let results = client.run(some).await;
         assert!(
-            !results.contains(&CommandResult::Refused("OOM".to_owned())),
+            !results.contains(&CommandResult::Rejected("OOM".to_owned())),
             "a deletion was rejected"
         );
     }
@@ -228,7 +228,7 @@ mod long_runs {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "long run"]
-    async fn small_machines_refuse_data_before_the_kernel_kills_them() {
+    async fn small_machines_reject_data_before_the_kernel_kills_them() {
         let sizes = std::env::var("SMALL_MACHINES").unwrap_or_else(|_| "256".to_owned());
         for size in sizes.split(',') {
             holds(size.parse().expect("SMALL_MACHINES is a list of MiB, such as 512,1024")).await;

@@ -45,7 +45,7 @@ async fn overwrite(client: &mut Client, keys: usize, mebibytes: usize, round: u8
             match result {
                 CommandResult::Done(_) => done += 1,
                 // Retry the write. Writing the same value twice is safe.
-                CommandResult::Refused(_) | CommandResult::Unknown(_) => {
+                CommandResult::Rejected(_) | CommandResult::Unknown(_) => {
                     let words: Vec<&[u8]> = command.iter().map(|word| &word[..]).collect();
                     assert_eq!(call(client, &words).await, Reply::Simple("OK".into()));
                     done += 1;

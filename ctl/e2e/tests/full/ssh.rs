@@ -139,7 +139,7 @@ async fn scan_of_keys_leaves_no_connection() {
 }
 
 #[tokio::test]
-async fn endless_answer_of_a_host_is_refused() {
+async fn endless_response_from_a_host_is_rejected() {
     let Some(sshd) = Sshd::start() else { return };
     let session = Session::connect(&sshd.trusted()).await.unwrap();
     let error = exec(&session, "yes", 60).await.unwrap_err();
@@ -299,7 +299,7 @@ async fn pitfall_93_a_host_key_must_be_known() {
 }
 
 #[tokio::test]
-async fn refused_connections_suggest_a_solution() {
+async fn failed_connections_suggest_a_remedy() {
     let Some(sshd) = Sshd::start() else { return };
     let mut outsider = sshd.trusted();
     let key = sshd.directory.path().join("outsider");

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use api::messages::Verb;
 
-use crate::guides::refusal;
+use crate::guides::parse_error;
 use crate::make_target::checkout;
 use crate::sources::Package;
 
@@ -19,14 +19,14 @@ fn is_accepted(arguments: &str) -> bool {
         return SAMPLES.iter().any(|sample| is_accepted(&format!("{before}{sample}{after}")));
     }
     let Some(mut words) = shlex::split(arguments) else { return false };
-    // `call`, and `exec` without `--`, would treat the `--help` that `refusal` appends as an
+    // `call`, and `exec` without `--`, would treat the `--help` that `parse_error` appends as an
     // argument, and actually run.
     let passes_on = |word: &String| word == "call" || word == "exec" && !arguments.contains(" -- ");
     if let Some(verb) = words.iter().position(passes_on) {
         words.truncate(verb + 1);
     }
     let own = words.iter().map(String::as_str).take_while(|word| ![">", "|", "&&"].contains(word));
-    refusal(&shlex::try_join(own).expect("a command has no zero byte")).is_none()
+    parse_error(&shlex::try_join(own).expect("a command has no zero byte")).is_none()
 }
 
 fn assert_accepted(mut commands: BTreeSet<String>) {
@@ -74,7 +74,7 @@ fn paxosctl_accepts_every_verb_of_a_command_value() {
             | Verb::SkipUnchecked => verb.with("n1"),
             _ => verb.with("-l zone=a --allow undo-stop").on_all(&["n1", "n2"]),
         };
-        assert_eq!(refusal(&command.to_string()), None, "{command}");
+        assert_eq!(parse_error(&command.to_string()), None, "{command}");
     }
 }
 

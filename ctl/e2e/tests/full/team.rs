@@ -160,7 +160,7 @@ fn default_inventory_must_be_the_users_own_in_a_directory_that_is_not_world_writ
     fs::create_dir_all(shared.path(".run/ssh")).unwrap();
     fs::rename(shared.path(INVENTORY), default).unwrap();
     let render = "monitor render";
-    let is_refused = |account, why: &str| {
+    let assert_rejected = |account, why: &str| {
         let named = format!("-i {}", default.canonicalize().unwrap().display());
         shared.ctl(account, render).expect(2).says(why).says(&named);
         shared.works(account, &format!("{named} {render}"));
@@ -168,12 +168,12 @@ fn default_inventory_must_be_the_users_own_in_a_directory_that_is_not_world_writ
         Said::of(output.unwrap()).expect(0);
     };
     shared.works(ANN, render);
-    is_refused(BOB, "it belongs to another account");
-    is_refused(0, "it belongs to another account");
+    assert_rejected(BOB, "it belongs to another account");
+    assert_rejected(0, "it belongs to another account");
     Said::of(shared.command(0, render).env("SUDO_UID", ANN.to_string()).output().unwrap())
         .expect(0);
     chown(default, Some(0), None).unwrap();
     shared.works(BOB, render);
     fs::set_permissions(shared.path(".run/ssh"), Permissions::from_mode(0o1777)).unwrap();
-    is_refused(BOB, "is world-writable");
+    assert_rejected(BOB, "is world-writable");
 }

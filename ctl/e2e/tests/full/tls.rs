@@ -94,8 +94,11 @@ async fn port_serves_both_kinds_of_clients_until_tls_is_required() {
 
     site.reload(&pair, false).unwrap();
     assert!(!works(&mut plain).await && works(&mut encrypted).await);
-    let refusal = silent.call(&[b"AUTH", PASSWORD.as_bytes()]).await.unwrap();
-    assert!(matches!(&refusal, Reply::Error(text) if text.contains("rediss://")), "{refusal:?}");
+    let rejection = silent.call(&[b"AUTH", PASSWORD.as_bytes()]).await.unwrap();
+    assert!(
+        matches!(&rejection, Reply::Error(text) if text.contains("rediss://")),
+        "{rejection:?}"
+    );
     assert!(silent.call(&[b"PING"]).await.is_err());
 }
 
@@ -107,8 +110,8 @@ async fn reload_replaces_the_certificate_and_keeps_the_connections() {
     site.reload(&expired, false).unwrap();
     let expires = expired.chain.expires_ms() / 1_000;
     site.until_metric("paxos_certificate_expiry_time_seconds", expires).await;
-    let refused = Connection::open_with(&site.address(), Some(&site.tls), SOON).await;
-    assert!(matches!(refused, Err(Lost::Handshake(_))), "{refused:?}");
+    let rejected = Connection::open_with(&site.address(), Some(&site.tls), SOON).await;
+    assert!(matches!(rejected, Err(Lost::Handshake(_))), "{rejected:?}");
 
     site.reload(&site.issue(0), false).unwrap();
     let error = site.reload(&Pair { key: expired.key, ..site.issue(0) }, false).unwrap_err();

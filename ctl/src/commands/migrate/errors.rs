@@ -26,7 +26,7 @@ pub(super) fn explain(failure: Failure, plan: &Plan, cluster: Side) -> Error {
                 .because(login::explain(&lost))
                 .hint(if uses_tls { CLIENT_HINT } else { "if the server requires TLS, use `rediss://`" })
         }
-        Failure::Refused(side, reply) => refusal(name_of(side), side == cluster, &reply),
+        Failure::ErrorReply(side, reply) => rejection(name_of(side), side == cluster, &reply),
         Failure::Unfit(side, why) => {
             Error::usage(format!("cannot use {}", name_of(side))).because(harmless_text(&why))
         }
@@ -105,7 +105,7 @@ fn lost_connection(name: &str, is_cluster: bool, lost: &Lost) -> Error {
 
 /// Describes an error reply from the server `name`. The first word of the reply determines the
 /// hint.
-fn refusal(name: &str, is_cluster: bool, reply: &str) -> Error {
+fn rejection(name: &str, is_cluster: bool, reply: &str) -> Error {
     let error = Error::new(Kind::Remote, format!("{name} rejected a command"))
         .because(harmless_text(reply));
     error.clone().hint(match reply.split(' ').next().unwrap_or_default() {

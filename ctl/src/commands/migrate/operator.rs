@@ -26,7 +26,7 @@ pub(super) struct Terminal<'a> {
     /// For each server whose writes were blocked, a hint on how to unblock it.
     undo_hints: RefCell<Vec<String>>,
     /// The error from the last confirmation prompt, if it was declined.
-    refusal: RefCell<Option<Error>>,
+    prompt_error: RefCell<Option<Error>>,
     switched_at: Cell<Option<Instant>>,
 }
 
@@ -46,7 +46,7 @@ impl<'a> Terminal<'a> {
             last_line_at: Cell::new(Instant::now()),
             enter: RefCell::default(),
             undo_hints: RefCell::default(),
-            refusal: RefCell::default(),
+            prompt_error: RefCell::default(),
             switched_at: Cell::new(None),
         }
     }
@@ -55,8 +55,8 @@ impl<'a> Terminal<'a> {
         self.switched_at.get().is_some()
     }
 
-    pub(super) fn take_refusal(&self) -> Option<Error> {
-        self.refusal.take()
+    pub(super) fn take_prompt_error(&self) -> Option<Error> {
+        self.prompt_error.take()
     }
 
     /// Adds hints to `error` about the state in which the migration left the source and the target.
@@ -148,7 +148,7 @@ impl Operator for Terminal<'_> {
     }
 
     /// Asks whether keys on the target may be replaced and deleted. If the user declines, saves the
-    /// error for `take_refusal`.
+    /// error for `take_prompt_error`.
     fn allows_overwrite(
         &self,
         is_resumed: bool,
@@ -164,8 +164,8 @@ impl Operator for Terminal<'_> {
         let preface = if is_resumed { "This resumes an unfinished migration. " } else { "" };
         let question =
             format!("{preface}On the target, replace up to {replaced} and delete {deleted}?");
-        self.refusal.replace(self.context.ui.confirm(&question).err());
-        self.refusal.borrow().is_none()
+        self.prompt_error.replace(self.context.ui.confirm(&question).err());
+        self.prompt_error.borrow().is_none()
     }
 
     /// If only some keys are migrated, there is no prompt, and `--block-source` alone decides.

@@ -45,7 +45,7 @@ impl Owner<'_> {
     }
 
     /// Returns an error if the directory has the target list of another cluster with the same name.
-    pub(super) fn refuse_foreign_list(&self, directory: &Path) -> Result<()> {
+    pub(super) fn reject_foreign_list(&self, directory: &Path) -> Result<()> {
         let list = directory.join(self.list_path());
         if !list.exists() || self.has_list_in(directory) {
             return Ok(());

@@ -24,7 +24,7 @@ enum Access {
     Allowed,
     /// Holds this machine's address as the node sees it. Behind NAT, only the node knows that
     /// address.
-    Refused(IpAddr),
+    Forbidden(IpAddr),
     NoAnswer,
 }
 
@@ -47,7 +47,7 @@ pub async fn show(context: &Context, inventory: &Inventory, hosts: &[&Host]) {
         "  {}",
         deploy::reach::tunnel::command(host, local, (host.listen, host.http_port).into())
     ));
-    if let Access::Refused(own_ip) = access {
+    if let Access::Forbidden(own_ip) = access {
         let mut scrape_from = inventory.security.scrape_from.clone();
         scrape_from.retain(|it| inventory.monitor_host().is_none_or(|host| host.advertise != *it));
         scrape_from.push(own_ip.to_string());
@@ -95,7 +95,7 @@ async fn access(address: &str) -> Access {
     match http::get(address, "/status", ANSWER_WITHIN).await {
         Ok(answer) if answer.code == 403 => {
             let first_word = answer.text.split(' ').next().unwrap_or_default();
-            first_word.parse().map_or(Access::NoAnswer, Access::Refused)
+            first_word.parse().map_or(Access::NoAnswer, Access::Forbidden)
         }
         Ok(answer) if answer.code == 200 => Access::Allowed,
         _ => Access::NoAnswer,

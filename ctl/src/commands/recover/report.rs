@@ -10,7 +10,7 @@ pub(super) struct Report {
     /// The nodes that have data but are not listed in `--from`.
     pub(super) left_out: Vec<String>,
     /// The nodes in `from` that last refused to start because their data was corrupt or stale.
-    pub(super) refusing: Vec<String>,
+    pub(super) unstartable: Vec<String>,
     /// The name of each node with a corrupt disk, and what could not be read from it.
     pub(super) corrupt_disks: Vec<(String, String)>,
     /// The members whose disks were not read.
@@ -83,12 +83,12 @@ impl Report {
                 self.left_out.join(", ")
             );
         }
-        if !self.refusing.is_empty() && self.from.len() > 1 {
+        if !self.unstartable.is_empty() && self.from.len() > 1 {
             text += &format!(
                 "The data of {} may be stale. If clients wrote to a stale copy, this backup mixes \
                  two histories. In that case, do not continue; choose one history with \
                  `--from NODE` instead.\n",
-                self.refusing.join(", ")
+                self.unstartable.join(", ")
             );
         }
         if !self.unknown.is_empty() {

@@ -17,7 +17,7 @@ struct Finish;
 
 /// Enables the new behavior of the installed release on all nodes. Returns the plan.
 pub(super) async fn run(context: &Context, inventory: &Inventory, lock: &LockWait) -> Result<Plan> {
-    cluster::refuse_selection(context, "all nodes must finish an upgrade together")?;
+    cluster::ensure_no_selection(context, "all nodes must finish an upgrade together")?;
     let releases = deploy::artifacts::release::find(&inventory.cluster.binary)?;
     let desired = DesiredState { inventory, releases: &releases, fresh_uuid: "" };
     let request =

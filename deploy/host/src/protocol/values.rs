@@ -121,7 +121,8 @@ pub struct Survey {
     /// The output of `paxos-node diagnose`. `None` if it failed, as it does in release 0.3.
     pub diagnosis: Option<String>,
     /// True if `paxos-node` cannot load its settings.
-    pub refuses_settings: bool,
+    #[serde(rename = "refuses_settings")]
+    pub rejects_settings: bool,
     #[serde(rename = "service")]
     pub supervisor: SupervisorState,
     pub data: DataDirectory,
@@ -374,7 +375,8 @@ pub struct Probe {
     /// True if systemd kills an account's processes at logout.
     pub kills_user_processes: bool,
     /// True if cron is running, but the node's account is not allowed to have a crontab.
-    pub is_refused_by_cron: bool,
+    #[serde(rename = "is_refused_by_cron")]
+    pub is_denied_by_cron: bool,
     /// The directories on disks that would not be mounted at the next boot.
     pub mounted_by_hand: Vec<Directory>,
     /// True if the data directory's file system needs free space to overwrite a file.

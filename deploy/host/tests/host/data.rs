@@ -19,10 +19,10 @@ fn set_aside() -> SetAside {
 fn data_of_a_running_node_is_never_touched() {
     let host = Host::plain();
     let (mut serve, _) = host.up();
-    serve.refuses(wipe("1f"), "still running");
-    serve.refuses(set_aside(), "still running");
-    serve.refuses(Format, "still running");
-    serve.refuses(Retire { id: 1, configuration: 7 }, "still running");
+    serve.assert_rejected(wipe("1f"), "still running");
+    serve.assert_rejected(set_aside(), "still running");
+    serve.assert_rejected(Format, "still running");
+    serve.assert_rejected(Retire { id: 1, configuration: 7 }, "still running");
     assert_eq!(host.sh("ls disk/data"), "identity\nstarts\ntrace\n");
     assert!(!serve.ask(SURVEY).supervisor.is_stopped);
 }
@@ -37,8 +37,11 @@ fn wipe_removes_only_the_expected_data() {
          touch ../elsewhere/kept backup-0123456789ab && ln -s ../elsewhere link",
     );
     let before = host.sh("ls disk/data");
-    serve.refuses(wipe("2f"), "does not contain the data that the plan expects");
-    serve.refuses(Wipe { incarnation: None }, "does not contain the data that the plan expects");
+    serve.assert_rejected(wipe("2f"), "does not contain the data that the plan expects");
+    serve.assert_rejected(
+        Wipe { incarnation: None },
+        "does not contain the data that the plan expects",
+    );
     assert_eq!(host.sh("ls disk/data"), before);
     for _ in 0..2 {
         serve.ask(wipe("1f"));
@@ -65,7 +68,7 @@ fn set_aside_keeps_all_data_and_deletes_only_copies_of_backups() {
     assert_eq!(survey.data.missing_backup, set_aside().backup);
     assert_eq!(survey.data.replaced_by, set_aside().backup.as_slice());
     assert_eq!(survey.data.old_data, [directory]);
-    serve.refuses(START, "nothing is installed");
+    serve.assert_rejected(START, "nothing is installed");
 }
 
 #[test]
@@ -100,9 +103,9 @@ fn download_is_complete_or_fails_with_its_reason() {
     );
     assert_eq!(serve.ask(download(&["get"])).digest, "DIGEST");
     assert_eq!(serve.data, b"data");
-    serve.refuses(download(&["backup", "send", "old"]), "the file is damaged");
+    serve.assert_rejected(download(&["backup", "send", "old"]), "the file is damaged");
     serve.as_node(r#"printf '{"bytes":99}\ncut off' > ../data/status"#);
-    serve.refuses(download(&["get"]), "cannot read the file");
+    serve.assert_rejected(download(&["get"]), "cannot read the file");
 }
 
 #[test]
@@ -118,7 +121,7 @@ fn only_the_removed_node_is_retired_and_it_never_starts_again() {
     }
     let survey = serve.ask(SURVEY);
     assert!(survey.data.has_tombstone && matches!(survey.data.content, Data::Identity(_)));
-    serve.refuses(START, "not installed");
+    serve.assert_rejected(START, "not installed");
 }
 
 #[test]

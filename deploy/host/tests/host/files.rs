@@ -24,7 +24,7 @@ fn partial_or_corrupt_copy_replaces_no_file() {
 }
 
 #[test]
-fn bytes_of_a_refused_file_are_not_taken_for_requests() {
+fn payload_of_a_rejected_put_is_not_parsed_as_requests() {
     let host = Host::plain();
     let mut serve = host.connect();
     let request = br#"{"TakeLock":{"token":"","who":"","what":"","since":""}}"#;
@@ -75,5 +75,5 @@ fn old_releases_and_settings_are_removed_unless_they_are_in_use() {
     assert_eq!(survey.releases.len(), 6);
     assert_eq!(host.sh("ls disk/deploy/node-*").lines().count(), 6);
     assert_eq!(previous(survey), Some(second));
-    serve.refuses(Select(unused.remove(0)), "is missing");
+    serve.assert_rejected(Select(unused.remove(0)), "is missing");
 }

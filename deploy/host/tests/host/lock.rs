@@ -58,7 +58,7 @@ fn silent_holder_loses_the_lock() {
 }
 
 #[test]
-fn broken_lock_refuses_further_changes() {
+fn broken_lock_rejects_further_changes() {
     let host = Host::plain();
     let (mut ann, mut bob) = (host.locked(), host.connect());
     bob.ask(BreakLock);
@@ -71,15 +71,15 @@ fn broken_lock_refuses_further_changes() {
 }
 
 #[test]
-fn changes_without_the_lock_are_refused() {
+fn changes_without_the_lock_are_rejected() {
     let host = Host::plain();
     let (_ann, _) = host.up();
-    let (mut bob, refusal) = (host.connect(), "does not hold the operator lock");
-    bob.refuses(Stop, refusal);
-    bob.refuses(START, refusal);
-    bob.refuses(Format, refusal);
-    bob.refuses(mark(), refusal);
-    bob.refuses(Wipe { incarnation: Some("1f".to_owned()) }, refusal);
+    let (mut bob, rejection) = (host.connect(), "does not hold the operator lock");
+    bob.assert_rejected(Stop, rejection);
+    bob.assert_rejected(START, rejection);
+    bob.assert_rejected(Format, rejection);
+    bob.assert_rejected(mark(), rejection);
+    bob.assert_rejected(Wipe { incarnation: Some("1f".to_owned()) }, rejection);
     assert_eq!(bob.put(Place::Release, &binary("second")), Err(Failure::LockLost));
     let survey = bob.ask(SURVEY);
     assert!(survey.process.is_some() && survey.releases.len() == 1, "{survey:?}");
@@ -93,7 +93,7 @@ fn test_of_the_lock_creates_nothing_and_no_lock_is_written_through_a_link() {
     serve.ask(SURVEY);
     assert_eq!(host.sh("ls -A disk"), "");
     serve.as_node("cd $HOME && mkdir deploy && echo kept > other && ln -s ../other deploy/lock");
-    serve.refuses(TestLock, "deploy/lock");
+    serve.assert_rejected(TestLock, "deploy/lock");
     serve.lock("ann").unwrap_err();
     assert_eq!(host.read("disk/other"), "kept\n");
 }

@@ -95,7 +95,10 @@ fn watcher_that_never_answers_is_killed() {
     fs::write(binary, hangs).unwrap();
     serve.as_node(&format!("mv watchers/{watcher} watchers/{}", name(hangs)));
     let deployment = Deployment { watcher: name(hangs), ..first.clone() };
-    serve.refuses(on_trial(&Trial { deployment, is_rollback: false }, 600), "is not responding");
+    serve.assert_rejected(
+        on_trial(&Trial { deployment, is_rollback: false }, 600),
+        "is not responding",
+    );
     await_confirmed(&host, &first);
 }
 

@@ -9,15 +9,15 @@ use crate::host::{Host, SURVEY};
 fn node_runs_again_if_the_host_does_not_shut_down() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
-    serve.refuses(TestReboot, "not allowed to reboot the host");
+    serve.assert_rejected(TestReboot, "not allowed to reboot the host");
     for (sudo, says) in [("echo inhibited; exit 1", "inhibited"), ("exit 0", "did not shut down")] {
         host.add_tool("sudo", sudo);
         let before = host.await_node(&mut serve, &first).pid;
-        serve.refuses(Reboot { seconds: 0 }, says);
+        serve.assert_rejected(Reboot { seconds: 0 }, says);
         assert_ne!(host.await_node(&mut serve, &first).pid, before);
     }
     serve.ask(TestReboot);
     serve.ask(Stop);
-    serve.refuses(Reboot { seconds: 0 }, "did not shut down");
+    serve.assert_rejected(Reboot { seconds: 0 }, "did not shut down");
     assert_eq!(serve.ask(SURVEY).process, None);
 }

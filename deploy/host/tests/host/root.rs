@@ -148,7 +148,7 @@ fn forged_report_of_the_watcher_names_no_other_file() {
         "pid": 1, "deployment": deployment, "trial": trial, "uptime_seconds": 1, "is_ending": false
     });
     pose_as_watcher(&host, PAXOS, json!({ "node": node }));
-    host.connect().refuses(SURVEY, "12 hex digits");
+    host.connect().assert_rejected(SURVEY, "12 hex digits");
 }
 
 #[test]
@@ -182,7 +182,7 @@ fn root_can_survey_and_stop_under_a_writable_parent_but_rejects_foreign_files() 
     assert_eq!(serve.ask(SURVEY).troubles[0].cause, Cause::Open);
     assert!(serve.ask(Stop).was_running);
     host.sh("chown outsider disk/deploy/state.json");
-    serve.refuses(START, "belongs to another account");
+    serve.assert_rejected(START, "belongs to another account");
     // Another account replaces the directory with a symlink to a root-owned directory.
     host.sh("mkdir vault; mv disk/deploy disk/old; ln -s ../vault disk/deploy; chown -h ops disk/deploy");
     for prepare in ["true", "chmod 755 disk; chown ops disk"] {
@@ -199,8 +199,8 @@ fn login_rejects_a_deploy_directory_owned_by_another_account() {
     host.sh("mkdir -m 777 disk/deploy; chown outsider disk/deploy");
     let mut login = host.command();
     login.uid(OPS).gid(OPS).args(["serve", "owner"]).args([&host.deploy, &host.data]);
-    let refused = Serve::start(&mut login).try_ask(SURVEY).unwrap_err();
-    assert!(matches!(refused, Failure::Trouble(Trouble { cause: Cause::NotOfLogin, .. })));
+    let rejected = Serve::start(&mut login).try_ask(SURVEY).unwrap_err();
+    assert!(matches!(rejected, Failure::Trouble(Trouble { cause: Cause::NotOfLogin, .. })));
 }
 
 #[test]
@@ -227,8 +227,8 @@ fn another_account_can_neither_give_orders_nor_pose_as_the_watcher() {
     assert!(serve.ask(Stop).was_running);
     eventually("the agent exits", || host.watchers().is_empty().then_some(()));
     pose_as_watcher(&host, OUTSIDER, json!({}));
-    serve.refuses(SURVEY, "under another account");
-    serve.refuses(START, "under another account");
+    serve.assert_rejected(SURVEY, "under another account");
+    serve.assert_rejected(START, "under another account");
 }
 
 #[test]
@@ -288,10 +288,10 @@ fn root_does_not_chown_a_data_directory_that_is_in_use_or_replaceable() {
         host.data = host.path("other/data");
         host.sh(&format!("mkdir -m 711 vault; {prepare}"));
         let before = snapshot(&host, "other vault");
-        let refused = host.locked().try_ask(Format);
+        let rejected = host.locked().try_ask(Format);
         assert_eq!(snapshot(&host, "other vault"), before, "{prepare}");
-        let is_expected = matches!(&refused, Err(Failure::Trouble(it)) if it.cause == cause);
-        assert!(is_expected, "{prepare}: {refused:?}");
+        let is_expected = matches!(&rejected, Err(Failure::Trouble(it)) if it.cause == cause);
+        assert!(is_expected, "{prepare}: {rejected:?}");
     }
 }
 

@@ -56,7 +56,7 @@ impl Serve {
 
     /// Asserts that the request fails with an error that contains `words`.
     #[track_caller]
-    pub(crate) fn refuses(&mut self, request: impl Request, words: &str) {
+    pub(crate) fn assert_rejected(&mut self, request: impl Request, words: &str) {
         let Err(failure) = self.try_ask(request) else {
             panic!("expected an error containing: {words}")
         };

@@ -181,7 +181,10 @@ fn changed_files_get_no_trial_and_the_node_continues() {
         let file =
             file.replace("RELEASE", &deployment.release).replace("SETTINGS", &deployment.settings);
         serve.as_node(&format!("echo >> {file}"));
-        serve.refuses(on_trial(&Trial { deployment, is_rollback: false }, 600), "was changed");
+        serve.assert_rejected(
+            on_trial(&Trial { deployment, is_rollback: false }, 600),
+            "was changed",
+        );
     }
     assert_eq!(serve.ask(SURVEY).process.unwrap().pid, before);
 }
@@ -198,10 +201,13 @@ fn failed_deployment_does_not_revert_access_settings() {
 }
 
 #[test]
-fn refused_reload_restores_the_access_file() {
+fn rejected_reload_restores_the_access_file() {
     let host = Host::plain();
     let (mut serve, _) = host.up();
-    serve.refuses(WriteAccess { text: "invalid".to_owned(), reloads: true }, "the file is invalid");
+    serve.assert_rejected(
+        WriteAccess { text: "invalid".to_owned(), reloads: true },
+        "the file is invalid",
+    );
     assert_eq!(serve.ask(SURVEY).access.unwrap(), "first key");
     assert_eq!(host.sh("stat -c %a disk/deploy/access.toml"), "600\n");
 }

@@ -24,7 +24,7 @@ fn crashed_node_is_started_again_and_a_running_one_is_left_alone() {
     let started = serve.ask(START);
     assert_eq!((started.pid, started.is_new), (node.pid, false));
     assert!(host.boot().wait().unwrap().success(), "a second agent must exit");
-    serve.refuses(KeepStopped, "still running");
+    serve.assert_rejected(KeepStopped, "still running");
     assert!(host.read("disk/data/trace/node.out.1").contains("killed by signal 9"));
 }
 
@@ -75,11 +75,11 @@ fn host_is_set_up_without_cron_if_the_inventory_or_cron_forbids_it() {
         Boot::None
     );
     assert_eq!(serve.ask(SetUp(Setup { forbids_cron: true, ..host.setup() })), Boot::None);
-    let refusal = "You (ops) are not allowed to use this program (crontab)";
-    host.add_tool("crontab", &format!("echo '{refusal}' >&2; exit 1"));
+    let denial = "You (ops) are not allowed to use this program (crontab)";
+    host.add_tool("crontab", &format!("echo '{denial}' >&2; exit 1"));
     // No machine has this address, because it is reserved for documentation.
     let probe = serve.ask(RunProbe { listen: [192, 0, 2, 77].into(), ports: Vec::new(), syncs: 0 });
-    assert!(probe.is_refused_by_cron && probe.lacks_listen_address, "{probe:?}");
+    assert!(probe.is_denied_by_cron && probe.lacks_listen_address, "{probe:?}");
     assert_eq!(serve.ask(SetUp(host.setup())), Boot::None);
     cron.wait().unwrap();
 }
@@ -104,7 +104,7 @@ fn node_starts_only_after_its_disk_was_mounted() {
     let (mut serve, first) = host.up();
     serve.ask(Stop);
     serve.as_node("mv ../data ../unmounted && mkdir ../data");
-    serve.refuses(START, "waiting for the disk");
+    serve.assert_rejected(START, "waiting for the disk");
     assert_eq!(host.sh("ls disk/data"), "", "the mount point must stay empty");
     serve.as_node("mv -T ../unmounted ../data");
     host.await_node(&mut serve, &first);
@@ -117,7 +117,7 @@ fn watcher_that_waits_for_a_lost_disk_does_not_start_a_new_node() {
     let (mut serve, _) = host.up();
     serve.ask(Stop);
     serve.as_node("rm -r ../data");
-    serve.refuses(START, "waiting for the disk");
+    serve.assert_rejected(START, "waiting for the disk");
     serve.ask(Format);
     let supervisor = serve.ask(SURVEY).supervisor;
     assert!(supervisor.is_stopped && !supervisor.is_watched, "{supervisor:?}");
@@ -139,7 +139,7 @@ fn node_is_found_and_replaced_after_the_deploy_directory_is_lost() {
     let (mut serve, first) = host.up();
     let node = host.await_node(&mut serve, &first);
     host.sh("rm -r disk/deploy");
-    serve.refuses(Stop, "does not hold the operator lock");
+    serve.assert_rejected(Stop, "does not hold the operator lock");
     let survey = serve.ask(SURVEY);
     let found = survey.process.unwrap();
     assert_eq!((found.pid, &found.release, survey.current), (node.pid, &first.release, None));
@@ -208,9 +208,9 @@ fn node_from_another_deploy_directory_does_not_count_as_stopped() {
     let words = format!("process {} uses the data", host.await_node(&mut serve, &first).pid);
     host.deploy = host.path("disk/deploy-2");
     let mut moved = host.locked();
-    moved.refuses(SURVEY, &words);
-    moved.refuses(Stop, &words);
-    moved.refuses(Wipe { incarnation: Some("1f".to_owned()) }, &words);
+    moved.assert_rejected(SURVEY, &words);
+    moved.assert_rejected(Stop, &words);
+    moved.assert_rejected(Wipe { incarnation: Some("1f".to_owned()) }, &words);
     assert!(host.data.join("identity").exists());
     serve.ask(Stop);
     assert!(moved.ask(SURVEY).process.is_none());

@@ -73,18 +73,18 @@ impl Trust {
     /// Returns an error if a client that connects to any of `names` would reject the chain.
     pub fn verify(&self, chain: &Chain, names: &[&str], now: SystemTime) -> Result<()> {
         let error = || Error::usage("clients would reject the certificate");
-        let refusal = |cause| error().because(explain(&cause)).hint(remedy(&cause, names));
+        let rejection = |cause| error().because(explain(&cause)).hint(remedy(&cause, names));
         let leaf = ParsedCertificate::try_from(chain.own()).expect("`Chain` already parsed it");
         let now = UnixTime::since_unix_epoch(now.duration_since(UNIX_EPOCH).unwrap_or_default());
         let algorithms = default_provider().signature_verification_algorithms.all;
         let intermediates = chain.intermediates();
         verify_server_cert_signed_by_trust_anchor(&leaf, &self.0, intermediates, now, algorithms)
-            .map_err(refusal)?;
+            .map_err(rejection)?;
         for name in names {
             let invalid =
                 |_| error().because(format!("{name} is not a valid name for a certificate"));
             verify_server_name(&leaf, &ServerName::try_from(*name).map_err(invalid)?)
-                .map_err(refusal)?;
+                .map_err(rejection)?;
         }
         Ok(())
     }

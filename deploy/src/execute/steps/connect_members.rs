@@ -84,7 +84,9 @@ pub(super) async fn announce_addresses(run: &Run<'_>, moved: &BTreeMap<u32, Stri
                 let Some(peer) = its_members.iter().find(|peer| peer.id == *id) else { continue };
                 let text = match introduce(member, peer, address).await? {
                     Ok(()) => format!("now knows the new address of {}: {address}", peer.name),
-                    Err(refusal) => format!("rejected the new address of {}: {refusal}", peer.name),
+                    Err(rejection) => {
+                        format!("rejected the new address of {}: {rejection}", peer.name)
+                    }
                 };
                 run.progress.step(&member.host.name, text);
             }
@@ -108,7 +110,7 @@ async fn introduce(to: &Member, peer: &MemberConfig, address: &str) -> Result<Re
         public_key: peer.public_key.clone(),
         addresses: Addresses::new(address, &peer.client, &peer.http),
     });
-    Ok(admin::request(to, &meet).await?.map(drop).map_err(|refusal| refusal.said))
+    Ok(admin::request(to, &meet).await?.map(drop).map_err(|rejection| rejection.said))
 }
 
 #[cfg(test)]

@@ -71,7 +71,7 @@ fn first_list(
     identities: &BTreeMap<u32, Identity>,
     written: &[(String, String)],
 ) -> Result<String> {
-    let refusal = |name: &str, cause: &str| {
+    let rejection = |name: &str, cause: &str| {
         Error::new(Kind::Guard, "cannot write the initial member list").on(name).because(cause).hint(
             "if the first `up` was interrupted, run it again with the same hosts and addresses, or \
              start over after `paxosctl destroy`. If the cluster has run before, start its other \
@@ -86,7 +86,7 @@ fn first_list(
             }
             Some(_) => continue,
         };
-        return Err(refusal(&host.name, cause));
+        return Err(rejection(&host.name, cause));
     }
     let text = render::members_toml(inventory, cluster_uuid, identities)?;
     let members = config::Members::parse(&text, FILE).map_err(|problems| {
@@ -94,7 +94,7 @@ fn first_list(
     })?;
     let differs = |list: &str| config::Members::parse(list, FILE).ok().as_ref() != Some(&members);
     match written.iter().find(|(_, list)| differs(list)) {
-        Some((name, _)) => Err(refusal(
+        Some((name, _)) => Err(rejection(
             name,
             "members.toml on this host does not match the inventory and the nodes' disks",
         )),

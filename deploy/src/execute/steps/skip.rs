@@ -23,14 +23,14 @@ pub(crate) async fn check(
         |error: Error| error.and_hint("`paxosctl start` starts the stopped nodes");
     let (facts, _) = facts::survey(run.fleet).await;
     let stopped = run.plan.stopped_hosts(run.inventory);
-    crashes::refuse_applied(&stopped, position, unchecked, &facts).map_err(with_start_hint)?;
+    crashes::ensure_not_applied(&stopped, position, unchecked, &facts).map_err(with_start_hint)?;
 
     // A member may be missing from the inventory. With no node running, the membership is known
     // only from the disks.
     let ids = Vec::from_iter(hosts.iter().map(|host| host.id));
     let disks = survivors::survey(run.fleet, &ids, &[]).await.into_iter().map(|(_, disk)| disk);
     let disks = disks.collect::<Result<Vec<_>>>().map_err(with_start_hint)?;
-    crashes::refuse_confirmed(&disks, position).map_err(with_start_hint)?;
+    crashes::ensure_not_confirmed(&disks, position).map_err(with_start_hint)?;
     let newest = disks.iter().max_by_key(|disk| disk.configuration).expect("a step has a host");
     for member in &newest.members {
         let name = harmless(&member.name);

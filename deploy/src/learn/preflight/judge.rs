@@ -212,7 +212,7 @@ fn storage(host: &Host, examined: &Examined, allows_volatile: bool) -> Vec<Judge
 fn boot(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
     let role = host.role();
     let wants_autostart = host.supervisor != hosts::Supervisor::None;
-    if wants_autostart && facts.supervisor.offered == Boot::None && probe.is_refused_by_cron {
+    if wants_autostart && facts.supervisor.offered == Boot::None && probe.is_denied_by_cron {
         let account = if facts.user == "root" { NODE_ACCOUNT } else { &facts.user };
         return fail(format!(
             "the {role} cannot be started at boot, because the account {account} is not allowed to \
@@ -514,11 +514,11 @@ mod tests {
             ),
             (Boot::User, &[]),
         ] {
-            let refused = |it: &mut Examined| {
-                it.probe.is_refused_by_cron = true;
+            let denied = |it: &mut Examined| {
+                it.probe.is_denied_by_cron = true;
                 it.facts.supervisor.offered = offered;
             };
-            check(refused, expect);
+            check(denied, expect);
         }
     }
 

@@ -51,7 +51,7 @@ fn applies_to_service(check: &str, host: &Host, facts: &Facts) -> bool {
 ///
 /// Call this before starting the service. Otherwise the agent would retry forever and grab the port
 /// when its current owner restarts, and that process's clients would then write to this cluster.
-pub async fn refuse_taken_ports(member: &Member) -> Result<()> {
+pub async fn ensure_ports_available(member: &Member) -> Result<()> {
     let host = &member.host;
     let ports = host.ports().into_iter().map(|(_, port)| port).collect();
     let probe =

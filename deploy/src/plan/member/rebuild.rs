@@ -62,9 +62,9 @@ pub fn rebuild(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Resu
     let Some(found) = facts.get(&host.id).filter(|found| !is_formatted_for_new_id(found)) else {
         return replacement(&planner, name, name);
     };
-    replaced_data::refuse_inaccessible(&format!("cannot rebuild {name}"), &[host], facts)?;
-    refuse_other_data(&planner, host, found, previous)?;
-    refuse_without_quorum(&planner, name, previous)?;
+    replaced_data::ensure_accessible(&format!("cannot rebuild {name}"), &[host], facts)?;
+    ensure_no_foreign_data(&planner, host, found, previous)?;
+    ensure_quorum_without(&planner, name, previous)?;
     let mut after_set_aside = facts.clone();
     after_set_aside.insert(host.id, without_node(found));
     let mut plan =
@@ -108,7 +108,7 @@ fn previous_id(planner: &MembershipPlanner<'_>, host: &Host) -> Option<u32> {
 
 /// Fails if the directories may belong to a node other than the one being replaced. A wrong address
 /// in the inventory must not destroy another node's data.
-fn refuse_other_data(
+fn ensure_no_foreign_data(
     planner: &MembershipPlanner<'_>,
     host: &Host,
     found: &Facts,
@@ -135,7 +135,7 @@ fn refuse_other_data(
 
 /// Fails unless the healthy voters form a quorum without the node being replaced, because they have
 /// to add the new node.
-fn refuse_without_quorum(planner: &MembershipPlanner<'_>, name: &str, previous: u32) -> Result<()> {
+fn ensure_quorum_without(planner: &MembershipPlanner<'_>, name: &str, previous: u32) -> Result<()> {
     let voters = guard::voters_in_facts(planner.desired.inventory, planner.facts);
     let count =
         voters.iter().filter(|it| it.id != previous && it.state == NodeState::CaughtUp).count();

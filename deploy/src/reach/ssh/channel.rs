@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn invalid_answer_is_refused_without_its_control_characters() {
+    async fn invalid_response_is_rejected_with_a_sanitized_error() {
         for (text, says) in [
             ("{\"done\":\"cut off", "connection was lost"),
             ("{\"data\":{\"bytes\":9,\"total_bytes\":9}}\ncut", "connection was lost"),
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn endless_line_is_refused() {
+    async fn endless_line_is_rejected() {
         let endless = exchange(ReadFile(TextFile::History), tokio::io::repeat(b'{')).await;
         assert_eq!(endless.unwrap_err().to_string(), "the host's response exceeds 384 KiB");
     }

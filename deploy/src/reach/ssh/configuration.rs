@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 
 use hosts::{HostKeys, Ssh};
 
-use super::destination::{Destination, fits_in_config, refuse_option_like};
+use super::destination::{Destination, fits_in_config, validate_destination};
 use super::login_errors::{cannot_run, explain};
 use crate::error::Result;
 
@@ -89,7 +89,7 @@ impl Options {
     /// Reads the options for a host with `ssh -G`, which does not connect. Rejects a `destination`
     /// that could inject options.
     pub(super) async fn of(destination: &Destination) -> Result<Options> {
-        refuse_option_like(destination)?;
+        validate_destination(destination)?;
         let Ssh { user, port, jump, .. } = &destination.ssh;
         let mut ssh = tokio::process::Command::new("ssh");
         if let Some(user) = user {

@@ -43,8 +43,8 @@ impl Destination {
 
 /// Fails if ssh could interpret an address, user or path in `destination` as an option or a
 /// command.
-pub(super) fn refuse_option_like(destination: &Destination) -> Result<()> {
-    let refusal =
+pub(super) fn validate_destination(destination: &Destination) -> Result<()> {
+    let error =
         |what: String, cause: &str| Error::usage(what).on(&*destination.name).because(cause);
     let words = [Some(&destination.address), destination.ssh.user.as_ref()];
     for word in words.into_iter().flatten().chain(&destination.ssh.jump) {
@@ -53,7 +53,7 @@ pub(super) fn refuse_option_like(destination: &Destination) -> Result<()> {
         if word.is_empty() || word.starts_with('-') || word.contains(is_forbidden) {
             let cause = "an address, user or jump host must not be empty, start with `-`, or \
                          contain spaces, quotes or shell metacharacters";
-            return Err(refusal(format!("cannot connect to `{word}`"), cause));
+            return Err(error(format!("cannot connect to `{word}`"), cause));
         }
     }
     let files = [Some(&destination.ssh.known_hosts), destination.ssh.identity_file.as_ref()];
@@ -61,7 +61,7 @@ pub(super) fn refuse_option_like(destination: &Destination) -> Result<()> {
         if !fits_in_config(path) {
             let cause =
                 "a path must be UTF-8, without quotes, backslashes, `${` or control characters";
-            return Err(refusal(format!("cannot use the file {path:?} for ssh"), cause));
+            return Err(error(format!("cannot use the file {path:?} for ssh"), cause));
         }
     }
     Ok(())

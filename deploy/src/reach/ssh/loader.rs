@@ -16,7 +16,7 @@ use tokio::io::{AsyncBufRead, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::destination::Destination;
-use super::sudo::{Refusal, Turn};
+use super::sudo::{SudoFailure, Turn};
 use super::text::{last_lines, quote, quote_path, read_line};
 use crate::artifacts::release;
 use crate::error::{Error, Kind, Result};
@@ -143,11 +143,11 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
 
     /// Lets the shell retry sudo, if sudo only needs a password and the user has typed one.
     async fn take_turn(&mut self) -> Result<()> {
-        let turn = match Refusal::of(&std::mem::take(&mut self.said)) {
-            Refusal::NeedsPassword => Turn::take(self.destination).await,
-            refusal => Err(refusal),
+        let turn = match SudoFailure::of(&std::mem::take(&mut self.said)) {
+            SudoFailure::NeedsPassword => Turn::take(self.destination).await,
+            failure => Err(failure),
         };
-        self.turn = Some(turn.map_err(|refusal| refusal.explain(self.destination))?);
+        self.turn = Some(turn.map_err(|failure| failure.explain(self.destination))?);
         self.send(b"\n").await
     }
 
@@ -242,11 +242,11 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
     }
 
     fn sudo_error(&mut self) -> Error {
-        let refusal = Refusal::of(&self.said);
-        if let (Refusal::WrongPassword, Some(turn)) = (&refusal, &mut self.turn) {
-            turn.record_refusal();
+        let failure = SudoFailure::of(&self.said);
+        if let (SudoFailure::WrongPassword, Some(turn)) = (&failure, &mut self.turn) {
+            turn.record_rejection();
         }
-        refusal.explain(self.destination)
+        failure.explain(self.destination)
     }
 
     fn other_protocol(&self, version: &str) -> Error {

@@ -61,7 +61,7 @@ fn classify(said: &str) -> LoginFailure {
     } else if says(&["Host key verification failed", "host key is known"]) {
         LoginFailure::UnknownKey
     } else if says(&["Permission denied", "Too many authentication"]) {
-        LoginFailure::Refused
+        LoginFailure::Rejected
     } else if says(&["timed out during banner exchange"]) {
         LoginFailure::Slow
     } else {
@@ -85,7 +85,7 @@ pub(super) fn explain(destination: &Destination, said: &str) -> Error {
                  /etc/ssh/ssh_host_ed25519_key.pub` on the host"
             ))
         }
-        LoginFailure::Refused => error.because("the host did not accept any of your ssh keys").hint(
+        LoginFailure::Rejected => error.because("the host did not accept any of your ssh keys").hint(
             "`paxosctl` cannot prompt for a key's passphrase: load the key into ssh-agent with \
              `ssh-add`. To use another account or key, set `ssh.user` and `ssh.identity_file` in \
              the inventory",
@@ -127,9 +127,9 @@ mod tests {
     /// These messages are copied from OpenSSH's output.
     #[test]
     fn log_of_ssh_gives_the_reason_for_a_failed_login() {
-        use LoginFailure::{ChangedKey, Refused, Slow, UnknownKey, Unreachable};
+        use LoginFailure::{ChangedKey, Rejected, Slow, UnknownKey, Unreachable};
         for (said, failure) in [
-            ("ops@10.0.0.1: Permission denied (publickey).", Refused),
+            ("ops@10.0.0.1: Permission denied (publickey).", Rejected),
             ("Host key verification failed.", UnknownKey),
             ("No ED25519 host key is known for 10.0.0.1", UnknownKey),
             ("REMOTE HOST IDENTIFICATION HAS CHANGED!\nHost key verification failed.", ChangedKey),

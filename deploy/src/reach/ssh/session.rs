@@ -58,7 +58,7 @@ pub(crate) struct Absence<'a> {
 impl Absence<'_> {
     pub(crate) async fn ask<R: Request>(&mut self, doing: &str, request: R) -> Result<R::Answer> {
         self.session
-            .exchange_on(&mut self.link, doing, request, None, &mut Collector::refusing_data())
+            .exchange_on(&mut self.link, doing, request, None, &mut Collector::expecting_no_data())
             .await
     }
 
@@ -117,7 +117,7 @@ impl Session {
 
     /// Sends a request and returns its response. `doing` describes the action in errors.
     pub async fn ask<R: Request>(&self, doing: &str, request: R) -> Result<R::Answer> {
-        self.exchange(doing, request, None, &mut Collector::refusing_data()).await
+        self.exchange(doing, request, None, &mut Collector::expecting_no_data()).await
     }
 
     /// Returns the data that the host sends for a request.
@@ -153,7 +153,7 @@ impl Session {
         let bytes = file.metadata().await.map_err(unreadable)?.len();
         let put = Put { place, bytes, digest: digest.to_owned() };
         let payload: Payload<'_> = (&mut file.take(bytes), &|sent| progress(sent, bytes));
-        self.exchange(doing, put, Some(payload), &mut Collector::refusing_data()).await
+        self.exchange(doing, put, Some(payload), &mut Collector::expecting_no_data()).await
     }
 
     /// Runs the node binary with these arguments, and writes the file that it outputs to `out`.
@@ -294,7 +294,7 @@ struct Collector {
 
 impl Collector {
     /// For a request whose response must not contain data frames.
-    fn refusing_data() -> Collector {
+    fn expecting_no_data() -> Collector {
         Collector::new(0)
     }
 

@@ -26,7 +26,7 @@ struct Passwords {
     /// The password that sudo accepted, by host name.
     accepted: BTreeMap<String, String>,
     /// The hosts that rejected their last password. No further passwords are sent to them.
-    refusing: BTreeSet<String>,
+    rejected_by: BTreeSet<String>,
     /// True once the user has left a prompt unanswered.
     is_user_silent: bool,
 }
@@ -72,48 +72,48 @@ impl<'a> Turn<'a> {
     /// Waits for the other hosts, then chooses the first password to try: a known one, or one
     /// entered by the user. Fails if this host has rejected a password, or if another host has and
     /// none has accepted one, because further attempts could lock the account.
-    pub(super) async fn take(destination: &'a Destination) -> Result<Turn<'a>, Refusal> {
+    pub(super) async fn take(destination: &'a Destination) -> Result<Turn<'a>, SudoFailure> {
         let mut all = PASSWORDS.lock().await;
-        if all.refusing.contains(&destination.name) {
-            return Err(Refusal::WrongPassword);
+        if all.rejected_by.contains(&destination.name) {
+            return Err(SudoFailure::WrongPassword);
         }
-        if all.accepted.is_empty() && !all.refusing.is_empty() {
-            return Err(Refusal::NotTried);
+        if all.accepted.is_empty() && !all.rejected_by.is_empty() {
+            return Err(SudoFailure::NotTried);
         }
         let question = format!("sudo password for {} (and the other hosts)", destination.login());
         let password = match all.accepted.get(&destination.name).or(all.usual.as_ref()) {
             Some(known) => known.clone(),
-            None => all.ask(question).await.ok_or(Refusal::NeedsPassword)?,
+            None => all.ask(question).await.ok_or(SudoFailure::NeedsPassword)?,
         };
         Ok(Turn { destination, all, password, is_sent: false })
     }
 
     /// Returns the password for sudo's next prompt. A second prompt means that the previous
     /// password was wrong.
-    pub(super) async fn answer(&mut self) -> Result<String, Refusal> {
+    pub(super) async fn answer(&mut self) -> Result<String, SudoFailure> {
         if self.is_sent {
-            self.record_refusal();
+            self.record_rejection();
             let question =
                 format!("wrong password; sudo password for {}", self.destination.login());
-            self.password = self.all.ask(question).await.ok_or(Refusal::WrongPassword)?;
+            self.password = self.all.ask(question).await.ok_or(SudoFailure::WrongPassword)?;
         }
         self.is_sent = true;
         Ok(self.password.clone())
     }
 
-    pub(super) fn record_refusal(&mut self) {
-        self.all.refusing.insert(self.destination.name.clone());
+    pub(super) fn record_rejection(&mut self) {
+        self.all.rejected_by.insert(self.destination.name.clone());
     }
 
     pub(super) fn record_success(mut self) {
-        self.all.refusing.remove(&self.destination.name);
+        self.all.rejected_by.remove(&self.destination.name);
         self.all.accepted.insert(self.destination.name.clone(), self.password);
     }
 }
 
 /// Why sudo did not run a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub(super) enum SudoFailure {
     NeedsPassword,
     WrongPassword,
     NotTried,
@@ -122,18 +122,18 @@ pub(super) enum Refusal {
     Other(String),
 }
 
-impl Refusal {
+impl SudoFailure {
     /// Classifies the message from sudo or sudo-rs, because their exit code is the same for all
     /// causes.
-    pub(super) fn of(said: &str) -> Refusal {
+    pub(super) fn of(said: &str) -> SudoFailure {
         if said.contains("must have a tty") {
-            Refusal::NeedsTerminal
+            SudoFailure::NeedsTerminal
         } else if said.contains(" is required") {
-            Refusal::NeedsPassword
+            SudoFailure::NeedsPassword
         } else if said.contains(" incorrect ") {
-            Refusal::WrongPassword
+            SudoFailure::WrongPassword
         } else {
-            Refusal::Other(said.to_owned())
+            SudoFailure::Other(said.to_owned())
         }
     }
 
@@ -143,17 +143,17 @@ impl Refusal {
         let login = ssh.user.as_deref().unwrap_or("ACCOUNT");
         let error = Error::new(Kind::Remote, "cannot use sudo").on(&**name);
         match self {
-            Refusal::NeedsPassword => error
+            SudoFailure::NeedsPassword => error
                 .because("sudo needs a password, but none was entered on a terminal")
                 .hint("run the command on a terminal, or allow sudo without a password (NOPASSWD)"),
-            Refusal::WrongPassword => error.because("sudo rejected the password").hint(format!(
+            SudoFailure::WrongPassword => error.because("sudo rejected the password").hint(format!(
                 "run the command again. If the password was correct, the account may be locked: \
                  check with `faillock --user {login}` as root on the host"
             )),
-            Refusal::NotTried => {
+            SudoFailure::NotTried => {
                 error.because("sudo was not attempted, because another host rejected the password")
             }
-            Refusal::NeedsTerminal => error
+            SudoFailure::NeedsTerminal => error
                 .because(
                     "sudo is configured with `requiretty`, but paxosctl does not allocate a \
                      terminal on the host",
@@ -161,13 +161,11 @@ impl Refusal {
                 .hint(format!(
                     "add the line `Defaults:{login} !requiretty` with `visudo` on the host"
                 )),
-            Refusal::Other(said) => {
+            SudoFailure::Other(said) => {
                 let (deploy_dir, data_dir) = (deploy_dir.display(), data_dir.display());
                 let need = match ssh.sudo {
                     Some(_) => "the ssh user is not root and must use sudo".to_owned(),
-                    None => {
-                        format!("the ssh user needs sudo to write to {deploy_dir} and {data_dir}")
-                    }
+                    None => format!("the ssh user needs sudo to write to {deploy_dir} and {data_dir}"),
                 };
                 error.because(need).because(said).hint(message!(
                     "allow the ssh user to run all commands with sudo, or prepare the host once \

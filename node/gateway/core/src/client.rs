@@ -320,10 +320,10 @@ impl Client {
             }
             (_, Frame::Position(position)) => self.state.note_position(position, 0),
             (_, Frame::Close) => self.leave(shared),
-            (_, Frame::Reply(error) | Frame::Refusal(error)) if is_error(error) => {
-                self.try_other_node(error, Reason::Refused, shared);
+            (_, Frame::Reply(error) | Frame::Rejection(error)) if is_error(error) => {
+                self.try_other_node(error, Reason::Rejected, shared);
             }
-            _ => self.try_other_node(b"", Reason::Refused, shared),
+            _ => self.try_other_node(b"", Reason::Rejected, shared),
         }
     }
 

@@ -40,7 +40,7 @@ pub enum Condition {
     Unreachable(String),
     /// The server is not a node, or it rejects this gateway. The reason may come from the network
     /// and is untrusted.
-    Refuses(String),
+    Rejects(String),
     OtherCluster {
         name: String,
     },
@@ -53,7 +53,7 @@ pub enum Reason {
     MissedMessages,
     NoService,
     CannotMove,
-    Refused,
+    Rejected,
     Memory,
     ClusterReplaced,
 }
@@ -77,7 +77,7 @@ impl fmt::Display for Condition {
             Condition::CannotServe => write!(f, "is running but cannot serve"),
             Condition::Silent => write!(f, "is not responding"),
             Condition::Unreachable(why) => write!(f, "is not reachable: {why}"),
-            Condition::Refuses(why) => write!(f, "rejects the gateway: {why}"),
+            Condition::Rejects(why) => write!(f, "rejects the gateway: {why}"),
             Condition::OtherCluster { name } => write!(f, "belongs to another cluster, {name:?}"),
         }
     }
@@ -89,7 +89,7 @@ impl Reason {
         Reason::MissedMessages,
         Reason::NoService,
         Reason::CannotMove,
-        Reason::Refused,
+        Reason::Rejected,
         Reason::Memory,
         Reason::ClusterReplaced,
     ];
@@ -100,7 +100,7 @@ impl Reason {
             Reason::MissedMessages => "missed_messages",
             Reason::NoService => "no_service",
             Reason::CannotMove => "cannot_move",
-            Reason::Refused => "refused",
+            Reason::Rejected => "refused",
             Reason::Memory => "memory",
             Reason::ClusterReplaced => "cluster_replaced",
         }
@@ -116,7 +116,7 @@ impl fmt::Display for Reason {
             Reason::CannotMove => {
                 "connections that use MONITOR, CLIENT REPLY or REDIRECT cannot be rerouted"
             }
-            Reason::Refused => "a node rejected its connection, credentials or settings",
+            Reason::Rejected => "a node rejected its connection, credentials or settings",
             Reason::Memory => {
                 "the memory limit for clients was reached and it used the most memory"
             }

@@ -195,7 +195,7 @@ impl Gateway {
         });
         let Shared { nodes, sockets, .. } = &mut self.shared;
         if result.is_err() || sockets.memory_bytes(socket) > STATUS_BYTES_MAX {
-            nodes.disconnect(socket, Condition::Refuses(InvalidFrame.to_string()), sockets);
+            nodes.disconnect(socket, Condition::Rejects(InvalidFrame.to_string()), sockets);
         }
         if nodes.suspect_deposed_leader(sockets) {
             for socket in self.clients.sockets_where(Client::is_urgent) {

@@ -193,10 +193,10 @@ impl Nodes {
     pub(crate) fn on_frame(&mut self, socket: Socket, frame: Frame<'_>, sockets: &mut Sockets) {
         let why = match frame {
             Frame::Status(status) => return self.on_status(socket, *status, sockets),
-            Frame::Refusal(line) => line[1..].trim_ascii().escape_ascii().to_string(),
+            Frame::Rejection(line) => line[1..].trim_ascii().escape_ascii().to_string(),
             _ => InvalidFrame.to_string(),
         };
-        self.disconnect(socket, Condition::Refuses(why), sockets);
+        self.disconnect(socket, Condition::Rejects(why), sockets);
     }
 
     fn on_status(&mut self, socket: Socket, mut status: Status, sockets: &mut Sockets) {

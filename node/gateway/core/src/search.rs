@@ -73,7 +73,7 @@ impl Search {
         if nodes.any_answers_except(&self.useless) {
             return true;
         }
-        let may_wait = reason != Reason::Refused && nodes.any_may_return_except(&self.useless);
+        let may_wait = reason != Reason::Rejected && nodes.any_may_return_except(&self.useless);
         if may_wait {
             // Retry this node after the next tick, and reevaluate then.
             self.useless.pop();

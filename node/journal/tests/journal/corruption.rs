@@ -5,7 +5,7 @@
 use faulty_disk::FaultyDisk;
 use journal::{Disk, Error};
 
-use crate::support::{Replayed, append, create, everything, open, refusal};
+use crate::support::{Replayed, append, create, everything, open, open_error};
 
 /// A disk with a journal of two segments. The first segment is full and closed, the second is
 /// active.
@@ -54,9 +54,9 @@ fn sample() -> Sample {
 
 /// Asserts that opening the journal fails with a `Corrupt` error that names this file, and that no
 /// file is modified. Returns the offset reported in the error.
-fn assert_refused(disk: &FaultyDisk, name: &str, why: &str) -> u64 {
+fn assert_rejected(disk: &FaultyDisk, name: &str, why: &str) -> u64 {
     let before = everything(disk);
-    let error = refusal(disk, why);
+    let error = open_error(disk, why);
     let Error::Corrupt { file, offset, .. } = &error else { panic!("{why}: {error}") };
     assert!(file.ends_with(name), "{why}: {error}");
     assert!(before == everything(disk), "{why}: something was written after {error}");
@@ -82,7 +82,7 @@ pub(crate) fn corrupt_synced_group_is_an_error_and_corrupt_last_group_is_discard
                 assert_eq!(open(&disk).unwrap().1.next_id(), first_id + 4, "{why}");
                 continue;
             }
-            assert_eq!(assert_refused(&disk, active, &why), group.copied().unwrap_or(0), "{why}");
+            assert_eq!(assert_rejected(&disk, active, &why), group.copied().unwrap_or(0), "{why}");
         } else {
             let (_, replayed, summary) =
                 open(&disk).unwrap_or_else(|error| panic!("{why}: {error}"));
@@ -97,7 +97,7 @@ pub(crate) fn corrupt_synced_group_is_an_error_and_corrupt_last_group_is_discard
 fn salvage_returns_all_undamaged_groups() {
     let Sample { disk, active, starts, first_id, .. } = sample();
     disk.flip(active, starts[2] + 60, 0xff);
-    refusal(&disk, "a synced group is corrupt");
+    open_error(&disk, "a synced group is corrupt");
     let mut found = Replayed::default();
     journal::salvage(&disk, &mut |entry| found.see(entry)).unwrap();
     let intact: Vec<u64> = (1..first_id + 4).filter(|id| *id != first_id + 1).collect();
@@ -105,7 +105,7 @@ fn salvage_returns_all_undamaged_groups() {
 }
 
 #[test]
-fn zeroed_end_loses_only_its_groups_and_truncated_file_is_refused() {
+fn zeroed_end_loses_only_its_groups_and_truncated_file_is_rejected() {
     let Sample { disk, active, starts, first_id, .. } = sample();
     let end = *starts.last().unwrap();
     let len = disk.contents(active).len();
@@ -114,7 +114,7 @@ fn zeroed_end_loses_only_its_groups_and_truncated_file_is_refused() {
         let zeroed = disk.fork();
         zeroed.overwrite(active, at, &vec![0; len - at as usize]);
         if at < starts[1] - 8 {
-            assert_refused(&zeroed, active, &format!("all zero from {at} on"));
+            assert_rejected(&zeroed, active, &format!("all zero from {at} on"));
         } else if at >= starts[1] {
             let (_, replayed, _) = open(&zeroed).unwrap();
             let intact = starts[2..].iter().filter(|end| **end <= at).count() as u64;
@@ -130,7 +130,7 @@ fn zeroed_end_loses_only_its_groups_and_truncated_file_is_refused() {
         // file is therefore an error.
         let short = disk.fork();
         short.truncate(active, at);
-        assert_refused(&short, active, &format!("truncated to {at} bytes"));
+        assert_rejected(&short, active, &format!("truncated to {at} bytes"));
     }
 }
 
@@ -142,7 +142,7 @@ fn zeroes_before_a_synced_group_are_reported_as_corruption() {
             let disk = disk.fork();
             disk.overwrite(active, at, &vec![0; (pair[1] - at) as usize]);
             let why = format!("zeroes in {at}..{}", pair[1]);
-            assert_eq!(assert_refused(&disk, active, &why), pair[0], "{why}");
+            assert_eq!(assert_rejected(&disk, active, &why), pair[0], "{why}");
         }
     }
 }
@@ -152,7 +152,7 @@ pub(crate) fn corruption_anywhere_in_a_closed_segment_is_an_error() {
     let Sample { disk, closed, .. } = sample();
     let contents = disk.contents(closed);
     let end = contents.iter().rposition(|byte| *byte != 0).unwrap() as u64;
-    let mut refused = 0;
+    let mut rejected = 0;
     for at in (0..60).chain((4096..end).step_by(7)) {
         let disk = disk.fork();
         disk.flip(closed, at, 0x10);
@@ -160,10 +160,10 @@ pub(crate) fn corruption_anywhere_in_a_closed_segment_is_an_error() {
         if contents[at as usize] == 0 && open(&disk).is_ok() {
             continue;
         }
-        assert_refused(&disk, closed, &format!("byte {at} of {closed} flipped"));
-        refused += 1;
+        assert_rejected(&disk, closed, &format!("byte {at} of {closed} flipped"));
+        rejected += 1;
     }
-    assert!(refused > 1000, "{refused}");
+    assert!(rejected > 1000, "{rejected}");
 }
 
 // A seal proves that the last group was synced. The journal writes one when it is opened and when
@@ -181,7 +181,7 @@ fn corrupt_last_group_is_an_error_after_a_seal() {
     disk.crash_keeping_nothing();
     let reopened = disk.fork();
     reopened.flip(active, last + 60, 1);
-    assert_eq!(assert_refused(&reopened, active, "corruption after a seal"), last);
+    assert_eq!(assert_rejected(&reopened, active, "corruption after a seal"), last);
 
     let (mut journal, replayed, _) = open(&disk).unwrap();
     append(&mut journal, replayed.next_id(), 1, 5).unwrap();
@@ -192,7 +192,7 @@ fn corrupt_last_group_is_an_error_after_a_seal() {
     let contents = disk.contents(active);
     let rotten = contents.iter().rposition(|byte| *byte == 4).unwrap() as u64;
     disk.flip(active, rotten.min(last + 200), 1);
-    assert_refused(&disk, active, "corruption after an idle seal");
+    assert_rejected(&disk, active, "corruption after an idle seal");
 }
 
 #[test]
@@ -215,34 +215,34 @@ fn restarts_without_new_groups_write_nothing() {
 }
 
 #[test]
-fn missing_and_renamed_segments_are_refused() {
+fn missing_and_renamed_segments_are_rejected() {
     use journal::Disk;
     let Sample { disk, closed, active, .. } = sample();
     let lost = disk.fork();
     lost.remove(closed).unwrap();
-    let message = refusal(&lost, "without its first segment").to_string();
+    let message = open_error(&lost, "without its first segment").to_string();
     assert!(message.contains(closed) && message.contains("is missing"), "{message}");
     assert!(message.contains(active), "{message}");
 
     let lost = disk.fork();
     lost.remove(active).unwrap();
-    let message = refusal(&lost, "without its newest segment").to_string();
+    let message = open_error(&lost, "without its newest segment").to_string();
     assert!(message.contains(active) && message.contains("is missing"), "{message}");
 
     let swapped = disk.fork();
     swapped.remove(active).unwrap();
     swapped.rename(closed, active).unwrap();
-    let message = refusal(&swapped, "a segment under another name").to_string();
+    let message = open_error(&swapped, "a segment under another name").to_string();
     assert!(message.ends_with("the header belongs to segment 1"), "{message}");
 
     let gone = disk.fork();
     gone.remove(active).unwrap();
     gone.remove(closed).unwrap();
-    assert!(matches!(refusal(&gone, "without any segment"), Error::NotCreated { .. }));
+    assert!(matches!(open_error(&gone, "without any segment"), Error::NotCreated { .. }));
 }
 
 #[test]
-fn newer_format_is_refused_and_nothing_is_changed() {
+fn newer_format_is_rejected_and_nothing_is_changed() {
     let Sample { disk, active, .. } = sample();
     let mut page = disk.contents(active)[..60].to_vec();
     page[8] = 9;
@@ -250,7 +250,7 @@ fn newer_format_is_refused_and_nothing_is_changed() {
     page[56..60].copy_from_slice(&crc.to_le_bytes());
     disk.overwrite(active, 0, &page);
     let before = everything(&disk);
-    let message = refusal(&disk, "format 9").to_string();
+    let message = open_error(&disk, "format 9").to_string();
     assert!(
         message.contains("format version 9, but this release reads only version 2"),
         "{message}"
@@ -270,7 +270,7 @@ fn impossible_oldest_segment_in_a_header_deletes_nothing() {
         page[56..60].copy_from_slice(&crc.to_le_bytes());
         disk.overwrite(active, 0, &page);
         let before = everything(&disk);
-        let message = refusal(&disk, "the header needs only later segments").to_string();
+        let message = open_error(&disk, "the header needs only later segments").to_string();
         assert!(message.contains(&format!("lists {first} as the oldest segment")), "{message}");
         assert!(before == everything(&disk));
     }
@@ -285,7 +285,7 @@ fn unreadable_byte_is_an_error() {
     for (name, at) in active_places.into_iter().chain([(closed, 9_000)]) {
         let disk = disk.fork();
         disk.fail_reads_at(name, at);
-        let error = refusal(&disk, "an unreadable byte");
+        let error = open_error(&disk, "an unreadable byte");
         assert!(error.corrupt_file().is_some_and(|path| path.ends_with(name)), "{error}");
     }
 }

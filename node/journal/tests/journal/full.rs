@@ -253,7 +253,7 @@ fn full_disk_keeps_no_incomplete_segment_file() {
 
 // PITFALLS 66: a group may be larger than a segment, but not larger than `group_bytes_max`.
 #[test]
-fn large_group_gets_its_own_segment_and_too_large_one_is_refused() {
+fn large_group_gets_its_own_segment_and_too_large_one_is_rejected() {
     let disk = FaultyDisk::new(7);
     let mut journal = create(&disk);
     append(&mut journal, 1, 1, 10).unwrap();

@@ -85,7 +85,7 @@ fn opening_creates_no_journal_and_creating_replaces_no_records() {
 // PITFALLS 9 and 67: a journal that is already open cannot be opened again. If the caller rejects a
 // record, the error names the file and the offset.
 #[test]
-fn locked_journal_and_invalid_record_are_refused() {
+fn locked_journal_and_invalid_record_are_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let disk = Arc::new(RealDisk::open(directory.path()).unwrap());
     let mut journal = Journal::create(disk, OPTIONS, b"").unwrap();
@@ -96,11 +96,11 @@ fn locked_journal_and_invalid_record_are_refused() {
     };
     drop(journal);
     let disk = Arc::new(RealDisk::open(directory.path()).unwrap());
-    let refuse = &mut |entry: Entry<'_>| match entry {
+    let reject = &mut |entry: Entry<'_>| match entry {
         Entry::Record { .. } => Err("gibberish".into()),
         Entry::Checkpoint(_) => Ok(()),
     };
-    let Err(error) = Journal::open(disk, OPTIONS, refuse) else {
+    let Err(error) = Journal::open(disk, OPTIONS, reject) else {
         panic!("the invalid record was accepted")
     };
     let message = error.to_string();

@@ -2,7 +2,7 @@
 //! journal and replay what follows the corrupt part.
 
 use faulty_disk::FaultyDisk;
-use journal::{Disk, Entry, Error, Group, Journal, Owner, Refusal, Replayer};
+use journal::{Disk, Entry, Error, Group, Journal, Owner, Rejection, Replayer};
 
 use crate::support::{SMALL, create, everything, shared};
 
@@ -15,7 +15,7 @@ struct Lenient {
 }
 
 impl Replayer for Lenient {
-    fn visit(&mut self, entry: Entry<'_>) -> Result<(), Refusal> {
+    fn visit(&mut self, entry: Entry<'_>) -> Result<(), Rejection> {
         if let Entry::Record { label, .. } = entry {
             self.labels.push(label);
         }

@@ -123,7 +123,7 @@ pub(crate) fn open_with(
 }
 
 /// Asserts that the journal cannot be opened, and returns the error.
-pub(crate) fn refusal(disk: &FaultyDisk, why: &str) -> Error {
+pub(crate) fn open_error(disk: &FaultyDisk, why: &str) -> Error {
     match open(disk) {
         Err(error) => error,
         Ok((_, replayed, _)) => panic!("{why}: opened, with groups {:?}", replayed.ids),

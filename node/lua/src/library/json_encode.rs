@@ -83,17 +83,17 @@ impl<'a> Encoder<'a> {
                 None => self.object(table, depth + 1),
                 Some(length) => self.array(table, length, depth + 1),
             },
-            Value::Other(_) => self.refuse(value, "type not supported"),
+            Value::Other(_) => self.reject(value, "type not supported"),
         }
     }
 
-    fn refuse(&self, value: Value, reason: &str) -> ! {
+    fn reject(&self, value: Value, reason: &str) -> ! {
         self.lua.fail(format_args!("Cannot serialise {}: {reason}", value.type_name()))
     }
 
     fn number(&mut self, number: f64) {
         if !number.is_finite() && !self.settings.encodes_invalid_numbers {
-            self.refuse(Value::Number(number), "must not be NaN or Inf");
+            self.reject(Value::Number(number), "must not be NaN or Inf");
         }
         if number.is_nan() {
             self.output.extend(b"nan");
@@ -147,7 +147,7 @@ impl<'a> Encoder<'a> {
             return (highest > 0).then_some(highest);
         }
         if !self.settings.encodes_sparse_arrays {
-            self.refuse(Value::Table(table), "excessively sparse array");
+            self.reject(Value::Table(table), "excessively sparse array");
         }
         None
     }
@@ -183,7 +183,7 @@ impl<'a> Encoder<'a> {
                 self.number(number);
                 self.output.push(b'"');
             }
-            _ => self.refuse(key, "table key must be a number or string"),
+            _ => self.reject(key, "table key must be a number or string"),
         }
         self.output.push(b':');
     }

@@ -325,7 +325,7 @@ mod tests {
         let mut random = SmallRng::seed_from_u64(1);
         // Each object is filled with its index.
         let mut objects = [None::<(*mut u8, usize)>; 200];
-        let mut refusals = 0;
+        let mut failures = 0;
         // SAFETY: The block outlives the heap, and `objects` only contains allocated objects.
         unsafe {
             let mut heap = Heap::new(block.as_mut_ptr().cast(), 64, END);
@@ -353,7 +353,7 @@ mod tests {
                         "allocation failed at {} bytes",
                         heap.used_bytes
                     );
-                    refusals += 1;
+                    failures += 1;
                     continue;
                 };
                 object.write_bytes(index as u8, bytes);
@@ -366,6 +366,6 @@ mod tests {
             assert!(heap.touched_bytes() <= END);
             assert_eq!(heap.allocate(usize::MAX), None);
         }
-        assert!(refusals > 0, "the heap was never full");
+        assert!(failures > 0, "the heap was never full");
     }
 }

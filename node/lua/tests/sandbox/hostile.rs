@@ -45,7 +45,7 @@ fn budget_can_end_at_every_step() {
 }
 
 #[test]
-fn text_that_is_bytecode_or_too_slow_to_compile_is_refused() {
+fn bytecode_and_slow_to_compile_source_are_rejected() {
     assert!(run(b"\x1bLuaQ\0", 1000).contains("unexpected symbol"));
     let quadratic = format!("local a if a then {} end", "elseif a then ".repeat(50_000));
     assert_eq!(run(quadratic.as_bytes(), 1000), "TooLarge");

@@ -150,7 +150,7 @@ impl Replica {
                     return;
                 }
             }
-            PrepareAnswer::Refuse => return self.refuse(from, ballot),
+            PrepareAnswer::Reject => return self.reject(from, ballot),
             PrepareAnswer::Behind => return self.answer_behind(from, ballot),
         }
         let wall_ms = self.now.wall_ms;
@@ -231,7 +231,7 @@ impl Replica {
         }
         let mut repeated = false;
         match answer {
-            AcceptAnswer::Refuse => return self.refuse(from, ballot),
+            AcceptAnswer::Reject => return self.reject(from, ballot),
             AcceptAnswer::Behind => return self.answer_behind(from, ballot),
             AcceptAnswer::ChosenOtherwise(chosen) => {
                 let message = Message::Chosen { first: slot, values: vec![chosen] };
@@ -341,7 +341,7 @@ impl Replica {
 
     pub(super) fn on_confirm(&mut self, from: NodeId, ballot: Ballot, round: u64) {
         if ballot < self.acceptor.promised {
-            return self.refuse(from, ballot);
+            return self.reject(from, ballot);
         }
         // This may be the first message for `ballot`. Promising a higher ballot is always safe.
         if self.acceptor.raise(ballot) {

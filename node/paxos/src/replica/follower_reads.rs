@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use rules::rule;
 
-use super::{Refusal, Replica};
+use super::{Rejection, Replica};
 use crate::ballot::{NodeId, Slot};
 use crate::message::Message;
 use crate::output::{Output, ReadId};
@@ -41,19 +41,19 @@ impl FollowerReads {
 
 impl Replica {
     /// Asks the leader for the read index: the slot that this follower must apply before serving
-    /// the read. The read later appears in `Output::reads` or `Output::reads_refused`. `id` must be
-    /// unique even across restarts, because the reply to an old read may arrive late.
+    /// the read. The read later appears in `Output::reads` or `Output::reads_rejected`. `id` must
+    /// be unique even across restarts, because the reply to an old read may arrive late.
     pub fn read_at_follower(
         &mut self,
         now: Now,
         id: ReadId,
         output: &mut Output,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         self.call(now, output, |replica| {
             let leader =
                 replica.happy_with(replica.now).filter(|leader| *leader != replica.settings.id);
             let Some(leader) = leader else {
-                return Err(Refusal::NotLeading { leader: replica.leader() });
+                return Err(Rejection::NotLeading { leader: replica.leader() });
             };
             let now_us = replica.now.mono_us;
             let request = IndexRequest { leader, first_sent_us: now_us, sent_us: now_us };
@@ -100,7 +100,7 @@ impl Replica {
         reads.requested.remove(&id);
         match slot {
             Some(slot) => reads.indexed.push((id, slot)),
-            None => self.output.reads_refused.push(id),
+            None => self.output.reads_rejected.push(id),
         }
     }
 
@@ -116,7 +116,7 @@ impl Replica {
     pub(super) fn answer_read(&mut self, requester: Requester, slot: Option<Slot>) {
         match (requester, slot) {
             (Requester::Own(id), Some(slot)) => self.output.reads.push((id, slot)),
-            (Requester::Own(id), None) => self.output.reads_refused.push(id),
+            (Requester::Own(id), None) => self.output.reads_rejected.push(id),
             (Requester::Peer(to, read), slot) => {
                 self.send(to, Message::ReadFrom { read, slot, clock_ms: 0 });
             }
@@ -133,7 +133,7 @@ impl Replica {
             let waited_us = now_us.saturating_sub(request.first_sent_us);
             let is_over = leader != Some(request.leader) || waited_us >= 2 * resend_us;
             if is_over {
-                self.output.reads_refused.push(*id);
+                self.output.reads_rejected.push(*id);
             } else if now_us.saturating_sub(request.sent_us) >= resend_us / 2 {
                 request.sent_us = now_us;
                 due.push((*id, request.leader));

@@ -29,7 +29,7 @@ const OUTREACHED_US_MAX: u64 = 3_000_000;
 
 /// Why a leadership transfer was rejected. A rejected transfer has no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HandoverRefusal {
+pub enum TransferRejection {
     /// `leader` is the leader that this node follows, if any.
     NotLeading { leader: Option<NodeId> },
     /// A leadership transfer to `to` is already in progress.
@@ -52,10 +52,10 @@ pub enum HandoverRefusal {
     NobodyCould,
 }
 
-impl HandoverRefusal {
+impl TransferRejection {
     /// True if retrying the same transfer later may succeed.
     pub fn passes(self) -> bool {
-        !matches!(self, HandoverRefusal::LeadsAlready | HandoverRefusal::NotAVoter { .. })
+        !matches!(self, TransferRejection::LeadsAlready | TransferRejection::NotAVoter { .. })
     }
 }
 
@@ -80,7 +80,7 @@ impl Replica {
         now: Now,
         to: Option<NodeId>,
         output: &mut Output,
-    ) -> Result<NodeId, HandoverRefusal> {
+    ) -> Result<NodeId, TransferRejection> {
         self.call(now, output, |replica| {
             let to = replica.begin_transfer(to)?;
             replica.after_step();
@@ -164,21 +164,23 @@ impl Replica {
         self.leading().is_none() && self.election.slowness.pace(now.mono_us) == Pace::Resigned
     }
 
-    fn begin_transfer(&mut self, to: Option<NodeId>) -> Result<NodeId, HandoverRefusal> {
+    fn begin_transfer(&mut self, to: Option<NodeId>) -> Result<NodeId, TransferRejection> {
         let Some(leading) = self.proposer.leading() else {
             let leader = self.leader();
-            let refusal = HandoverRefusal::NotLeading { leader };
-            return Err(self.successor().map_or(refusal, |to| HandoverRefusal::UnderWay { to }));
+            let rejection = TransferRejection::NotLeading { leader };
+            return Err(self
+                .successor()
+                .map_or(rejection, |to| TransferRejection::UnderWay { to }));
         };
         if let Some(Transfer { to, .. }) = leading.transfer {
-            return Err(HandoverRefusal::UnderWay { to });
+            return Err(TransferRejection::UnderWay { to });
         }
         if leading.change_is_under_way() {
-            return Err(HandoverRefusal::ChangeUnderWay);
+            return Err(TransferRejection::ChangeUnderWay);
         }
         let to = match to {
             Some(to) => self.could_lead(to).map(|_| to)?,
-            None => self.best_successor().ok_or(HandoverRefusal::NobodyCould)?,
+            None => self.best_successor().ok_or(TransferRejection::NobodyCould)?,
         };
         let deadline_us = self.now.mono_us + self.settings.timing.phase1_us;
         if let Some(leading) = self.proposer.leading_mut() {
@@ -198,32 +200,32 @@ impl Replica {
     }
 
     /// Returns how many slots `to` is missing, or the reason why it cannot become leader now.
-    fn could_lead(&self, to: NodeId) -> Result<u64, HandoverRefusal> {
+    fn could_lead(&self, to: NodeId) -> Result<u64, TransferRejection> {
         if to == self.settings.id {
-            return Err(HandoverRefusal::LeadsAlready);
+            return Err(TransferRejection::LeadsAlready);
         }
         if !self.configuration.is_voter(to) {
-            return Err(HandoverRefusal::NotAVoter { to });
+            return Err(TransferRejection::NotAVoter { to });
         }
         Ok(rule!(SuccessorCanLead, self.missing_slots(to)?))
     }
 
-    fn missing_slots(&self, to: NodeId) -> Result<u64, HandoverRefusal> {
+    fn missing_slots(&self, to: NodeId) -> Result<u64, TransferRejection> {
         let mut connected = self.election.connected(self.now.mono_us);
         let Some((_, peer)) = connected.find(|(node, _)| *node == to) else {
-            return Err(HandoverRefusal::Unreachable { to });
+            return Err(TransferRejection::Unreachable { to });
         };
         if !peer.heartbeat.can_accept {
-            return Err(HandoverRefusal::CannotAccept { to });
+            return Err(TransferRejection::CannotAccept { to });
         }
         let first_unchosen = peer.first_unchosen;
         let slots = self.learner.first_unchosen.0.saturating_sub(first_unchosen.0);
         let lacks_few = slots <= self.settings.limits.window_slots;
         if !lacks_few && !self.fits_one_message(first_unchosen) {
-            return Err(HandoverRefusal::Behind { to, slots });
+            return Err(TransferRejection::Behind { to, slots });
         }
         if !peer.heartbeat.quorum_connected {
-            return Err(HandoverRefusal::CouldNotBegin { to });
+            return Err(TransferRejection::CouldNotBegin { to });
         }
         Ok(slots)
     }

@@ -13,7 +13,7 @@ use rules::{required, rule};
 use super::Replica;
 use super::removal::Removal;
 use crate::ballot::{Ballot, NodeId, Slot};
-use crate::configuration::{Change, ChangeRefusal, Configuration, Role};
+use crate::configuration::{Change, ChangeRejection, Configuration, Role};
 use crate::lease::MARGIN_US;
 use crate::message::{BatchId, Heartbeat, Message, Value};
 use crate::output::{Deposed, Note, Output, Record};
@@ -55,20 +55,20 @@ impl Replica {
         now: Now,
         change: &Change,
         output: &mut Output,
-    ) -> Result<BatchId, ChangeRefusal> {
+    ) -> Result<BatchId, ChangeRejection> {
         self.call(now, output, |replica| {
             let leader = replica.leader().filter(|leader| *leader != replica.settings.id);
             let Proposer::Leading(leading) = &replica.proposer else {
-                return Err(ChangeRefusal::NotLeading { leader });
+                return Err(ChangeRejection::NotLeading { leader });
             };
             if leading.change_is_under_way() {
-                return Err(ChangeRefusal::UnderWay);
+                return Err(ChangeRejection::UnderWay);
             }
             if let Some(Transfer { to, .. }) = leading.transfer {
-                return Err(ChangeRefusal::HandingOver { to });
+                return Err(ChangeRejection::HandingOver { to });
             }
             if rule!(ConfigurationWaitsForLowerSlots, !replica.is_ready_to_serve()) {
-                return Err(ChangeRefusal::NotLeading { leader: None });
+                return Err(ChangeRejection::NotLeading { leader: None });
             }
             let next = match change {
                 // The change may specify only one of the lease terms, and the configuration may
@@ -93,12 +93,12 @@ impl Replica {
 
     /// Validates a change to the cluster settings. A new lease length must be compatible with this
     /// node's election timeouts. (Timeouts are not part of the configuration.)
-    fn check_settings(&self, change: &Change, next: &Configuration) -> Result<(), ChangeRefusal> {
+    fn check_settings(&self, change: &Change, next: &Configuration) -> Result<(), ChangeRejection> {
         let Change::Settings(settings) = change else { return Ok(()) };
         let store_version = next.store_version;
         let in_effect = &self.configuration;
         if (next.lease_terms, store_version) == (in_effect.lease_terms, in_effect.store_version) {
-            return Err(ChangeRefusal::NothingToChange);
+            return Err(ChangeRejection::NothingToChange);
         }
         for &node in next.members.keys() {
             let newest = match node == self.settings.id {
@@ -107,7 +107,7 @@ impl Replica {
             };
             let supports = newest.is_some_and(|newest| newest >= store_version);
             if rule!(MembersSupportStoreVersion, !supports) {
-                return Err(ChangeRefusal::CannotDo { node, newest, store_version });
+                return Err(ChangeRejection::CannotDo { node, newest, store_version });
             }
         }
         let Some(terms) = next.lease_terms else { return Ok(()) };
@@ -123,14 +123,14 @@ impl Replica {
         let most_us = (timing.phase1_us / 2).min(timing.silence_us);
         let lease_us = terms.lease_us;
         if self.settings.has_leases() && !(least_us..=most_us).contains(&lease_us) {
-            return Err(ChangeRefusal::LeaseOutOfBounds { lease_us, least_us, most_us });
+            return Err(ChangeRejection::LeaseOutOfBounds { lease_us, least_us, most_us });
         }
         Ok(())
     }
 
     /// Checks that every new voter is reachable and caught up, and that a quorum of the new
     /// configuration could make progress immediately (PITFALLS 25).
-    fn check_answerable(&self, next: &Configuration) -> Result<(), ChangeRefusal> {
+    fn check_answerable(&self, next: &Configuration) -> Result<(), ChangeRejection> {
         let able: BTreeSet<NodeId> = self
             .election
             .connected(self.now.mono_us)
@@ -140,14 +140,14 @@ impl Replica {
             .collect();
         for node in next.voters().filter(|node| !self.configuration.is_voter(*node)) {
             if rule!(NewQuorumCanAnswer, !able.contains(&node)) {
-                return Err(ChangeRefusal::Unreachable(node));
+                return Err(ChangeRejection::Unreachable(node));
             }
             next.check_can_do(node, self.membership.store_version(node))?;
             let behind_slots = self.behind_slots(node);
             let is_behind =
                 behind_slots > self.settings.limits.window_slots || self.waits_for_snapshot(node);
             if rule!(PromotedLearnerIsCaughtUp, is_behind) {
-                return Err(ChangeRefusal::NotCaughtUp { node, behind_slots });
+                return Err(ChangeRejection::NotCaughtUp { node, behind_slots });
             }
         }
         let missing: Vec<NodeId> = next.voters().filter(|node| !able.contains(node)).collect();
@@ -161,13 +161,13 @@ impl Replica {
         able.sort();
         if rule!(NewQuorumCanAnswer, able.len() < needed) {
             let able = able.len();
-            return Err(ChangeRefusal::CouldNotAnswer { able, needed, missing });
+            return Err(ChangeRejection::CouldNotAnswer { able, needed, missing });
         }
         if let Some(&(behind_slots, node)) = able.get(needed - 1) {
             let behind_slots_max = BEHIND_WINDOWS_MAX * self.settings.limits.window_slots;
             let is_behind = behind_slots > behind_slots_max || self.waits_for_snapshot(node);
             if rule!(NewQuorumIsCaughtUp, is_behind) {
-                return Err(ChangeRefusal::NotCaughtUp { node, behind_slots });
+                return Err(ChangeRejection::NotCaughtUp { node, behind_slots });
             }
         }
         Ok(())
@@ -302,7 +302,7 @@ impl Replica {
             return true;
         }
         if rule!(ConfigurationOutranksRound, ballot.configuration < known) {
-            self.refuse(from, ballot);
+            self.reject(from, ballot);
             self.election.peer_or_new(from).asks_from(sender_lacks.max(Slot::FIRST));
             self.send_missing(from);
             return true;

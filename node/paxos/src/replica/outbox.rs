@@ -69,9 +69,9 @@ impl Replica {
         self.election.on_promised(ballot, self.now.mono_us);
     }
 
-    pub(super) fn refuse(&mut self, to: NodeId, ballot: Ballot) {
+    pub(super) fn reject(&mut self, to: NodeId, ballot: Ballot) {
         let promised = self.acceptor.promised;
-        self.output.notes.push(Note::Refused { ballot, promised });
+        self.output.notes.push(Note::Rejected { ballot, promised });
         if to != self.settings.id {
             self.send(to, Message::Nack { ballot, promised });
         }

@@ -242,7 +242,7 @@ impl Replica {
         // A configuration change that has not been proposed yet is lost. Batches in flight may
         // still be chosen under another leader.
         self.output.lost.extend(rule!(
-            BatchesInFlightAreNotRefused,
+            BatchesInFlightAreNotRejected,
             self.proposer
                 .leading()
                 .and_then(|leading| leading.next_configuration.as_ref())

@@ -12,9 +12,9 @@ mod shell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use paxos::{
-    Ballot, BatchId, Change, ChangeRefusal, Configuration, Deposed, Envelope, HandoverRefusal,
-    Member, Message, NodeId, Note, Now, OnDisk, Output, ReadId, Record, Refusal, Replica, Role,
-    Settings, Slot, Value,
+    Ballot, BatchId, Change, ChangeRejection, Configuration, Deposed, Envelope, Member, Message,
+    NodeId, Note, Now, OnDisk, Output, ReadId, Record, Rejection, Replica, Role, Settings, Slot,
+    TransferRejection, Value,
 };
 
 use super::checker::Checker;
@@ -27,7 +27,7 @@ use super::store::Store;
 
 pub use self::reading::Look;
 
-pub type HandoverAnswer = Result<NodeId, HandoverRefusal>;
+pub type HandoverAnswer = Result<NodeId, TransferRejection>;
 
 /// A node's running process. All of this state is lost in a crash.
 #[derive(Debug)]
@@ -414,7 +414,7 @@ impl Cluster {
     }
 
     /// Proposes a client's write. Returns `None` if the node is down.
-    pub fn propose(&mut self, id: NodeId, payload: &str) -> Option<Result<BatchId, Refusal>> {
+    pub fn propose(&mut self, id: NodeId, payload: &str) -> Option<Result<BatchId, Rejection>> {
         let now = self.now(id);
         let process = self.node(id).process.as_mut()?;
         let mut output = Output::default();
@@ -426,8 +426,8 @@ impl Cluster {
                     self.checker.fail(format!("{id} used the same batch id twice"));
                 }
             }
-            Err(Refusal::WindowFull) => self.coverage.count(Rare::WindowFull),
-            Err(Refusal::NotLeading { .. }) => {}
+            Err(Rejection::WindowFull) => self.coverage.count(Rare::WindowFull),
+            Err(Rejection::NotLeading { .. }) => {}
         }
         self.absorb(id, output);
         Some(answer)
@@ -443,7 +443,7 @@ impl Cluster {
         &mut self,
         id: NodeId,
         change: &Change,
-    ) -> Option<Result<BatchId, ChangeRefusal>> {
+    ) -> Option<Result<BatchId, ChangeRejection>> {
         let now = self.now(id);
         let process = self.node(id).process.as_mut()?;
         let mut output = Output::default();
@@ -453,7 +453,7 @@ impl Cluster {
                 let ballot = process.replica.leading().unwrap_or_default();
                 process.pending.insert(*batch, ballot);
             }
-            Err(_) => self.coverage.count(Rare::ChangeRefused),
+            Err(_) => self.coverage.count(Rare::ChangeRejected),
         }
         self.absorb(id, output);
         Some(answer)

@@ -147,7 +147,7 @@ pub fn note(note: &Note) -> String {
             format!("follows {leader} under {ballot}")
         }
         Note::Following { leader: None, .. } => "follows nobody".to_owned(),
-        Note::Refused { ballot, promised } => format!("refuses {ballot}, promised {promised}"),
+        Note::Rejected { ballot, promised } => format!("refuses {ballot}, promised {promised}"),
         Note::AnsweredBehind { to } => format!("tells {to} that it is behind"),
         Note::MarkedChosen { count } => format!("marks {count} chosen by hint"),
         Note::Tallied { slot, .. } => format!("tallies {slot}"),

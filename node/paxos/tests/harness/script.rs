@@ -69,7 +69,7 @@ mod world;
 use std::collections::{BTreeMap, BTreeSet};
 
 use paxos::{
-    Change, ClusterSettings, ElectionStrategy, Envelope, Member, Message, NodeId, Refusal,
+    Change, ClusterSettings, ElectionStrategy, Envelope, Member, Message, NodeId, Rejection,
     Settings, Timing, Value, Work,
 };
 
@@ -256,7 +256,7 @@ impl Stage {
                     self.say(format!("{} begins read {}", node(1), read.0));
                 }
                 Some(Ok(_)) => {}
-                Some(Err(refusal)) => self.refused(node(1), refusal),
+                Some(Err(rejection)) => self.print_rejection(node(1), rejection),
                 None => self.say(format!("{} is down", node(1))),
             },
             "deliver" => self.deliver(words, true),
@@ -352,15 +352,15 @@ impl Stage {
             }
             "follow" => match self.cluster().read_at_follower(node(1)) {
                 Some(Ok(read)) => self.say(format!("{} asks for read {}", node(1), read.0)),
-                Some(Err(refusal)) => self.refused(node(1), refusal),
+                Some(Err(rejection)) => self.print_rejection(node(1), rejection),
                 None => self.say(format!("{} is down", node(1))),
             },
             "transfer" => {
                 let to = words.get(2).map(|_| node(2));
                 match self.cluster().hand_over(node(1), to) {
                     Some(Ok(to)) => self.say(format!("{} hands over to {to}", node(1))),
-                    Some(Err(refusal)) => {
-                        self.say(format!("{} does not hand over: {refusal:?}", node(1)));
+                    Some(Err(rejection)) => {
+                        self.say(format!("{} does not hand over: {rejection:?}", node(1)));
                     }
                     None => self.say(format!("{} is down", node(1))),
                 }
@@ -443,7 +443,7 @@ impl Stage {
     fn propose(&mut self, id: NodeId, payload: &str) {
         match self.cluster().propose(id, payload) {
             Some(Ok(_)) => {}
-            Some(Err(refusal)) => self.refused(id, refusal),
+            Some(Err(rejection)) => self.print_rejection(id, rejection),
             None => self.say(format!("{id} is down")),
         }
     }
@@ -482,16 +482,16 @@ impl Stage {
         };
         match self.cluster().change(id, &change) {
             Some(Ok(_)) => {}
-            Some(Err(refusal)) => self.say(format!("{id} refuses the change: {refusal}")),
+            Some(Err(rejection)) => self.say(format!("{id} refuses the change: {rejection}")),
             None => self.say(format!("{id} is down")),
         }
     }
 
-    fn refused(&mut self, id: NodeId, refusal: Refusal) {
-        let why = match refusal {
-            Refusal::NotLeading { leader: Some(leader) } => format!("ask {leader}"),
-            Refusal::NotLeading { leader: None } => "no leader known".to_owned(),
-            Refusal::WindowFull => "the window is full".to_owned(),
+    fn print_rejection(&mut self, id: NodeId, rejection: Rejection) {
+        let why = match rejection {
+            Rejection::NotLeading { leader: Some(leader) } => format!("ask {leader}"),
+            Rejection::NotLeading { leader: None } => "no leader known".to_owned(),
+            Rejection::WindowFull => "the window is full".to_owned(),
         };
         self.say(format!("{id} takes nothing: {why}"));
     }

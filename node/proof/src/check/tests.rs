@@ -154,7 +154,7 @@ fn an_unknown_write_happens_once_and_not_before_it_was_sent() {
 /// PITFALLS 34: an error says that a write was not executed, but a later read returns its value.
 /// The checker must report a violation.
 #[test]
-fn a_refused_write_that_is_seen_is_rejected() {
+fn an_observed_failed_write_is_rejected() {
     holds(vec![failed(set(1, "a", 0, 1)), get(2, None, 2, 3)]);
     violated(vec![failed(set(1, "a", 0, 1)), get(2, Some("a"), 2, 3)]);
     violated(vec![failed(incr(1, 0, 0, 1)), incr(2, 2, 2, 3)]);

@@ -192,7 +192,7 @@ impl Record {
 impl Round {
     /// Whether more elements may have entered a queue than clients have popped from it.
     fn may_be_filled(&self, queue: Queue) -> bool {
-        let pushes = self.pushes.iter().filter(|it| it.queue == queue && !it.request.is_refused());
+        let pushes = self.pushes.iter().filter(|it| it.queue == queue && !it.request.is_rejected());
         let moved = if queue == Queue::First { self.taken_from(Queue::Source).count() } else { 0 };
         pushes.count() + moved > self.taken_from(queue).count()
     }
@@ -314,7 +314,7 @@ impl Actor {
             record.strange.get_or_insert(format!("a client got {reply:?} without a request"));
             return;
         };
-        if refusal(reply).is_some() {
+        if rejection(reply).is_some() {
             self.has_failed = true;
             record.fail(asked, now_ns, true);
         } else if record.answer(asked, now_ns, reply).is_none() {
@@ -336,9 +336,9 @@ impl Actor {
 }
 
 impl<T> Attempt<T> {
-    fn fail(&mut self, now_ns: u64, is_refused: bool) {
+    fn fail(&mut self, now_ns: u64, is_rejected: bool) {
         if self.is_waiting() {
-            self.end(now_ns, if is_refused { Outcome::Refused } else { Outcome::Unknown });
+            self.end(now_ns, if is_rejected { Outcome::Rejected } else { Outcome::Unknown });
         }
     }
 }
@@ -388,17 +388,17 @@ impl Record {
         }
     }
 
-    fn fail(&mut self, asked: Asked, now_ns: u64, is_refused: bool) {
+    fn fail(&mut self, asked: Asked, now_ns: u64, is_rejected: bool) {
         match asked {
             Asked::Push { round, index } => {
-                self.rounds[round].pushes[index].request.fail(now_ns, is_refused);
+                self.rounds[round].pushes[index].request.fail(now_ns, is_rejected);
             }
             Asked::Pop { round, index } => {
-                self.rounds[round].pops[index].request.fail(now_ns, is_refused);
+                self.rounds[round].pops[index].request.fail(now_ns, is_rejected);
             }
-            Asked::Publish(index) => self.publishes[index].request.fail(now_ns, is_refused),
+            Asked::Publish(index) => self.publishes[index].request.fail(now_ns, is_rejected),
             Asked::Subscribe(index) => {
-                self.subscribers[index].request.fail(now_ns, is_refused);
+                self.subscribers[index].request.fail(now_ns, is_rejected);
                 self.subscribers[index].is_connected = false;
             }
             Asked::Queueing | Asked::CreateGroup | Asked::Read => {}
@@ -457,7 +457,7 @@ impl Record {
 }
 
 /// Returns the error code if `reply` is an error that a fault can cause.
-pub(super) fn refusal(reply: &Reply) -> Option<&str> {
+pub(super) fn rejection(reply: &Reply) -> Option<&str> {
     word_of(reply).filter(|word| may_pass(word) || *word == "EXECABORT")
 }
 

@@ -64,7 +64,7 @@ impl Record {
             if !seen.insert(message) {
                 return Err(Wrong(format!("a message was delivered twice: {}", got())));
             }
-            if request.is_refused() {
+            if request.is_rejected() {
                 return Err(Wrong(format!("a rejected message was delivered: {}", got())));
             }
             newest = newest.max(message);
@@ -213,7 +213,7 @@ impl Round {
             let mut entered = if queue == Queue::First { moved.clone() } else { BTreeSet::new() };
             gone.extend(entered.difference(&seen).copied());
             for (element, push) in self.pushes.iter().enumerate() {
-                if push.queue != queue || push.request.is_refused() {
+                if push.queue != queue || push.request.is_rejected() {
                     continue;
                 }
                 entered.insert(element);

@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::actor::refusal;
+use super::actor::rejection;
 use super::{Actor, Finding, GATEWAY, Record, route_to};
 use crate::check::Verdict;
 use crate::routes::{Route, Routes, Trouble};
@@ -150,7 +150,7 @@ impl Shared {
                 match timeout_at(leaves_at, connection.receive()).await {
                     Ok(Ok(reply)) => {
                         actor.receive(&mut self.record(), self.routes.now_ns(), &reply);
-                        match refusal(&reply) {
+                        match rejection(&reply) {
                             Some(word) => {
                                 self.routes.note_trouble(route, Trouble::Error, word, *since_ns)
                             }
@@ -207,8 +207,8 @@ async fn read_queues(client: &mut Client, record: &Record) -> Option<Vec<Reply>>
             replies.push(match result {
                 CommandResult::Done(reply) => reply,
                 // No worker has reached this stream.
-                CommandResult::Refused(word) if word == "NOGROUP" => Reply::Error(word),
-                CommandResult::Refused(_) | CommandResult::Unknown(_) => return None,
+                CommandResult::Rejected(word) if word == "NOGROUP" => Reply::Error(word),
+                CommandResult::Rejected(_) | CommandResult::Unknown(_) => return None,
             });
         }
     }

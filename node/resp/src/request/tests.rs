@@ -94,8 +94,8 @@ fn the_limit_is_exact() {
     for length in [1023, 1024] {
         assert!(parse(bytes(length).as_bytes(), &LIMITS).unwrap().is_some(), "{length}");
     }
-    let refused = parse(bytes(1025).as_bytes(), &LIMITS);
-    assert!(refused.unwrap_err().to_string().contains("longer than 1024 bytes"));
+    let rejected = parse(bytes(1025).as_bytes(), &LIMITS);
+    assert!(rejected.unwrap_err().to_string().contains("longer than 1024 bytes"));
 }
 
 #[test]

@@ -87,7 +87,7 @@ async fn follow(
     }
     let before = deliveries::of_alertmanager(&page);
     own_alerts::send(alertmanager, alert, within + SETTLES_IN).await?;
-    refuse_muted(alertmanager, alert).await?;
+    ensure_not_muted(alertmanager, alert).await?;
     let mut deadline = Instant::now() + within;
     let mut attempts = BTreeMap::new();
     while Instant::now() < deadline {
@@ -113,7 +113,7 @@ async fn follow(
 
 /// Fails if the alert is silenced or inhibited. Otherwise the delivery of a different alert could
 /// be counted as a success.
-async fn refuse_muted(alertmanager: &Alertmanager, alert: &Value) -> Result<()> {
+async fn ensure_not_muted(alertmanager: &Alertmanager, alert: &Value) -> Result<()> {
     let path = format!("{}?silenced=false&inhibited=false", own_alerts::PATH);
     let active: Vec<Value> = serde_json::from_str(&web::get(alertmanager.url(&path)).await?)?;
     let is_active = active.iter().any(|it| it["labels"] == alert["labels"]);

@@ -47,8 +47,8 @@ fn a_request_is_answered() {
         assert_eq!(ask(dir, "status", &[]).expect("a reply"), json!(["status", []]));
         let filter = ask(dir, "log-level", &["info,node=debug"]).expect("a reply");
         assert_eq!(filter, json!(["log-level", ["info,node=debug"]]));
-        let refused = ask(dir, "log-level", &["bad"]).expect_err("rejected");
-        assert_eq!(refused.to_string(), "no filter");
+        let rejected = ask(dir, "log-level", &["bad"]).expect_err("rejected");
+        assert_eq!(rejected.to_string(), "no filter");
         let stopping = ask(dir, "stop", &[]).expect_err("no reply").to_string();
         assert_eq!(stopping, "the node is stopping");
     });
@@ -88,8 +88,8 @@ fn error_says_whether_a_retry_can_succeed() {
             ("stop", &[], false),
         ] {
             let error = ask(dir, verb, args).expect_err("rejected");
-            let refusal: Refusal = error.downcast().expect("the error came from the node");
-            assert_eq!(matches!(refusal, Refusal::Final(_)), is_final, "{verb}: {refusal}");
+            let rejection: Rejection = error.downcast().expect("the error came from the node");
+            assert_eq!(matches!(rejection, Rejection::Final(_)), is_final, "{verb}: {rejection}");
         }
     });
 }
@@ -162,5 +162,5 @@ fn socket_works_in_a_directory_with_a_long_path() {
 
 #[test]
 fn errors_keep_their_json_format() {
-    test_support::samples::assert_round_trip::<Refusal>("admin_error");
+    test_support::samples::assert_round_trip::<Rejection>("admin_error");
 }

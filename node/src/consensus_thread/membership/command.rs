@@ -56,8 +56,8 @@ impl ConsensusThread {
         };
         let id = match self.consensus.change(now, &change) {
             Ok(id) => id,
-            Err(refusal) if refusal.passes() => return Err(try_again(refusal.to_string())),
-            Err(refusal) => bail!(refusal),
+            Err(rejection) if rejection.passes() => return Err(try_again(rejection.to_string())),
+            Err(rejection) => bail!(rejection),
         };
         self.membership.waiting.insert(id, reply.clone());
         Ok(())

@@ -86,7 +86,7 @@ impl ClientTable {
     /// Closes an upstream connection after the frames that are ready. Call this before rejecting a
     /// request that another node might accept. Does nothing for other connections.
     pub fn end_link(&mut self, id: ClientId) {
-        if rule!(LinkEndsInsteadOfRefusal, self.is_link(id)) {
+        if rule!(UpstreamClosesInsteadOfRejecting, self.is_link(id)) {
             self.change(id, |client| client.close_behind(b""));
             self.progressed(id);
         }

@@ -116,7 +116,7 @@ impl Clients {
         seed: u64,
     ) -> bool {
         let state = self.table.get(id.client_id).and_then(|it| it.postponement_of(id.sequence));
-        if rule!(SecondPostponementIsRefused, matches!(state, Some(Postponement::Passed(_)))) {
+        if rule!(SecondPostponementIsRejected, matches!(state, Some(Postponement::Passed(_)))) {
             self.complete(id, &Reply::error(HAS_GROWN));
             return false;
         }
@@ -132,7 +132,7 @@ impl Clients {
         }
     }
 
-    pub(in crate::data) fn refuse_postponed(&mut self, id: RequestId, text: &str) {
+    pub(in crate::data) fn reject_postponed(&mut self, id: RequestId, text: &str) {
         match self.remove_first_held(id.client_id) {
             Some(ClientRequest::Exec(_)) => self.complete(id, &Transaction::discarded(text)),
             _ => self.complete(id, &Reply::error(text.to_owned())),
@@ -163,7 +163,7 @@ impl Clients {
         } else if required!(DryRunNeedsVisibleClient, self.table.has_room(id.client_id)) {
             return true;
         } else if client.is_ending() && has_waited && !client.has_pipeline() {
-            self.refuse_postponed(id, IS_CLOSING);
+            self.reject_postponed(id, IS_CLOSING);
         } else {
             self.set_postponement(id, Postponement::Waived);
         }

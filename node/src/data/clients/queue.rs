@@ -23,7 +23,7 @@ pub struct Queue {
     pub selected_db: Option<u8>,
     pub bytes: usize,
     pub growth: Growth,
-    pub refused: bool,
+    pub rejected: bool,
 }
 
 impl Queue {

@@ -21,15 +21,15 @@ pub struct Statistics {
 }
 
 impl Statistics {
-    pub fn count_refusal(&self, limit: Limit) {
+    pub fn count_rejection(&self, limit: Limit) {
         if let Some(metrics) = &self.metrics {
-            metrics.refusals(limit).inc();
+            metrics.rejections(limit).inc();
         }
     }
 
-    pub fn note_refused_session(&self, link: &ConnectionState, user: &str) {
+    pub fn note_rejected_session(&self, link: &ConnectionState, user: &str) {
         let Some(metrics) = &self.metrics else { return };
-        metrics.refused_sessions().inc();
+        metrics.rejected_sessions().inc();
         self.warnings.log(user.to_owned(), |more| {
             tracing::warn!(
                 user,

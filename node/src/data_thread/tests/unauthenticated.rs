@@ -243,8 +243,8 @@ fn unauthenticated_clients_never_take_the_places_of_users() {
                 "it should have been displaced by a user"
             );
         }
-        let refused = ask(&mut connect(address).await, "").await;
-        assert!(refused.starts_with("-ERR max number of clients reached: 3"), "{refused}");
+        let rejected = ask(&mut connect(address).await, "").await;
+        assert!(rejected.starts_with("-ERR max number of clients reached: 3"), "{rejected}");
         for user in &mut users {
             assert_eq!(ask(user, "PING\r\n").await, "+PONG\r\n");
         }

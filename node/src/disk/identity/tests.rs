@@ -85,7 +85,7 @@ fn a_directory_is_formatted_once() {
 
 /// `format` must reject a directory that contains even a single file from a previous node.
 #[test]
-fn directory_with_files_of_an_earlier_node_is_refused() {
+fn directory_with_files_of_an_earlier_node_is_rejected() {
     for name in ["journal", "00000001.segment", "snapshots", STARTS, "identity", "unknown"] {
         let (_dir, config) = fresh();
         fs::create_dir_all(&config.data_dir).expect("create");
@@ -121,7 +121,7 @@ fn a_corrupt_identity_is_rejected_and_kept() {
     format(&config).expect("format");
     let path = config.data_dir.join(IDENTITY);
     let good = fs::read(&path).expect("read");
-    let refused = |bytes: &[u8], what: String| {
+    let rejected = |bytes: &[u8], what: String| {
         // Write in place instead of truncating the file first, because some file systems are slow
         // to flush a truncated file.
         let file = OpenOptions::new().write(true).open(&path).expect("open");
@@ -133,21 +133,21 @@ fn a_corrupt_identity_is_rejected_and_kept() {
         assert_eq!(fs::read(&path).expect("read"), bytes, "the corrupt file was modified");
     };
     for len in 0..good.len() {
-        refused(&good[..len], format!("truncated at {len}"));
+        rejected(&good[..len], format!("truncated at {len}"));
     }
     for bit in 0..good.len() * 8 {
         let mut bytes = good.clone();
         bytes[bit / 8] ^= 1 << (bit % 8);
-        refused(&bytes, format!("bit {bit} flipped"));
+        rejected(&bytes, format!("bit {bit} flipped"));
     }
-    refused(&[&good[..], &good[..]].concat(), "twice".to_owned());
-    refused(&vec![b'x'; 1 << 20], "a megabyte".to_owned());
+    rejected(&[&good[..], &good[..]].concat(), "twice".to_owned());
+    rejected(&vec![b'x'; 1 << 20], "a megabyte".to_owned());
     fs::write(&path, &good).expect("write");
     load(&config).expect("the intact file loads again");
 }
 
 #[test]
-fn another_nodes_data_is_refused() {
+fn another_nodes_data_is_rejected() {
     let (_dir, config) = fresh();
     format(&config).expect("format");
     let foreign = NodeConfig { cluster_uuid: "ff".repeat(16), ..config.clone() };
@@ -168,7 +168,7 @@ fn another_nodes_data_is_refused() {
 }
 
 #[test]
-fn a_key_that_others_may_read_is_refused() {
+fn key_readable_by_others_is_rejected() {
     let (_dir, config) = fresh();
     format(&config).expect("format");
     let path = config.data_dir.join(IDENTITY);
@@ -195,7 +195,7 @@ fn an_identity_of_a_newer_release_is_named() {
 /// A newer release wrote one of the two entries in the `starts` file. This release must refuse to
 /// start, because the entry that it can still read is out of date.
 #[test]
-fn starts_file_of_a_newer_release_is_refused_and_not_changed() {
+fn starts_file_of_a_newer_release_is_rejected_and_not_changed() {
     let (_dir, config) = fresh();
     format(&config).expect("format");
     begin_process(&config.data_dir).expect("a first start");

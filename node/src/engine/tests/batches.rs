@@ -114,7 +114,7 @@ fn batches_in_flight_stay_within_both_windows() {
 }
 
 #[test]
-fn write_behind_a_full_batch_is_refused_in_time_but_one_behind_large_writes_waits() {
+fn write_times_out_behind_a_full_batch_but_not_behind_large_writes() {
     let (mut node, filler) = TestNode::single();
     let [small, large] = [(); 2].map(|()| node.connect());
     let large_write: [&[u8]; 3] = [b"SET", b"k", &[b'v'; 100_000]];

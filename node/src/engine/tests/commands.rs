@@ -40,13 +40,13 @@ fn invalid_write_does_not_get_into_the_log() {
 }
 
 #[test]
-fn command_of_a_later_store_version_is_refused_on_arrival() {
+fn command_of_a_later_store_version_is_rejected_on_arrival() {
     let (mut node, client) = TestNode::single();
     let lines = ["SETNEXT k", "MULTI; SET j v; SETNEXT k; EXEC"];
-    let refusal = format!("-ERR 'setnext' needs store version {}", STORE_VERSION_NEWEST + 1);
+    let rejection = format!("-ERR 'setnext' needs store version {}", STORE_VERSION_NEWEST + 1);
     for line in lines {
         let (replies, is_logged) = node.run(client, line);
-        assert!(replies.contains(&refusal) && !is_logged, "{line}: {replies}");
+        assert!(replies.contains(&rejection) && !is_logged, "{line}: {replies}");
     }
     node.engine.data.store.set_version(STORE_VERSION_NEWEST + 1);
     for line in lines {

@@ -89,7 +89,7 @@ fn follower(seed: u64) -> (TestNode, ClientId) {
 /// The leader does not reply with a read index, or the follower cannot apply all slots up to the
 /// read index in time.
 #[test]
-fn overdue_read_at_follower_is_refused() {
+fn overdue_read_at_follower_is_rejected() {
     for answer in [None, Some(Slot(99))] {
         let (mut node, client) = follower(0);
         let read = node.get(client);
@@ -133,7 +133,7 @@ fn reads_of_a_connection_stay_in_order_if_answers_are_reordered() {
 /// The leader rejects the first of two reads. The second read must not be served before the first
 /// one, and a later write must wait for both.
 #[test]
-fn reads_of_a_connection_stay_in_order_if_an_answer_is_a_refusal() {
+fn reads_of_a_connection_stay_in_order_if_the_leader_rejects_one() {
     let (mut node, client) = follower(0);
     let [first, second] = [node.get(client), node.get(client)];
     node.ask(client, &[b"SET", b"k", b"own"]);
@@ -160,7 +160,7 @@ fn read_does_not_use_the_index_of_an_earlier_round() {
 
 /// The leader would execute this follower's writes, but the follower could not reply to them.
 #[test]
-fn follower_that_is_far_behind_refuses_requests() {
+fn follower_that_is_far_behind_rejects_requests() {
     // With a full disk, one missing slot is enough, even if the leader needs this follower.
     for (is_full, of_leader) in [(false, Slot(5_000)), (true, Slot(3))] {
         let (mut node, client) = follower(0);
@@ -177,7 +177,7 @@ fn follower_that_is_far_behind_refuses_requests() {
 
 /// A single missing slot can hold megabytes, which take a long time on a slow link.
 #[test]
-fn follower_that_lacks_one_slot_for_long_refuses_new_requests_but_leaves_no_write_in_doubt() {
+fn follower_stuck_on_one_slot_rejects_new_requests_but_leaves_no_write_in_doubt() {
     let (mut node, writer) = follower(0);
     node.ask(writer, &[b"DEL", b"k"]);
     node.follow_at(1_100_000, Slot(3));

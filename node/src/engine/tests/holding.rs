@@ -12,7 +12,7 @@ const HOLD_US: u64 = 1_000_000;
 /// be rejected once it has itself waited for the full timeout, regardless of how long the first one
 /// waited.
 #[test]
-fn second_request_is_refused_after_its_own_waiting_time() {
+fn second_request_is_rejected_after_its_own_timeout() {
     let mut node = TestNode::new(3);
     let client = node.connect();
     // There is no leader, so both requests wait.
@@ -90,7 +90,7 @@ fn writers_keep_the_pace_they_are_given() {
     node.ask(reader, &[b"GET", b"k0"]);
     node.turn();
     assert_eq!(node.read(reader), b"$-1\r\n", "nothing was written, and a read does not wait");
-    let (mut done, mut refused) = (0, 0);
+    let (mut done, mut rejected) = (0, 0);
     for _ in 0..400 {
         // 500 bytes per 5 ms tick is 100,000 bytes per second.
         node.engine.throttle_writers(Some((500, 4 << 10)));
@@ -99,14 +99,14 @@ fn writers_keep_the_pace_they_are_given() {
             match &node.read(*client)[..] {
                 b"" => {}
                 b"+OK\r\n" => done += 1,
-                refusal => {
-                    assert!(refusal.starts_with(b"-TRYAGAIN"), "{refusal:?}");
-                    refused += 1;
+                rejection => {
+                    assert!(rejection.starts_with(b"-TRYAGAIN"), "{rejection:?}");
+                    rejected += 1;
                 }
             }
         }
     }
-    assert_eq!(done + refused, 300);
+    assert_eq!(done + rejected, 300);
     // The four sent batches and the open batch hold 25 writes, which are not rejected.
     assert!((100..140).contains(&done), "{done} writes completed within the one-second timeout");
 

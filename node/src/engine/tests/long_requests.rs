@@ -210,9 +210,9 @@ fn number_of_watched_keys_is_limited() {
     node.ask(client, &[b"SET", b"k", b"v"]);
     node.ask(client, &[b"EXEC"]);
     node.turn();
-    let refused =
+    let rejected =
         "-ERR the watched keys are longer than 8388608 bytes (command_bytes_max in node.toml)";
-    let expected = format!("+OK\r\n{refused}\r\n+OK\r\n+QUEUED\r\n*-1\r\n");
+    let expected = format!("+OK\r\n{rejected}\r\n+OK\r\n+QUEUED\r\n*-1\r\n");
     assert_eq!(node.read_text(client), expected);
 }
 
@@ -331,9 +331,9 @@ fn unread_replies_cost_an_iteration_nothing() {
 fn commands_without_the_store_have_few_arguments() {
     let (mut node, client) = TestNode::single();
     node.ask(client, &[&[&b"COMMAND"[..], b"INFO"][..], &[&b"client"[..]; 2_000]].concat());
-    let refused =
+    let rejected =
         "-ERR too many arguments for 'command|info' command: at most 1024 are allowed\r\n";
-    assert_eq!(node.read_text(client), refused);
+    assert_eq!(node.read_text(client), rejected);
 }
 
 #[test]

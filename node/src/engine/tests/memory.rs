@@ -38,13 +38,13 @@ impl TestNode {
         }
         let answers = self.answers(client);
         assert_eq!(answers.len(), commands.len());
-        let refused = answers.iter().filter(|answer| answer.starts_with('-'));
-        for answer in refused.clone() {
+        let rejected = answers.iter().filter(|answer| answer.starts_with('-'));
+        for answer in rejected.clone() {
             assert!(answer.starts_with("-OOM command not allowed when used memory > 'maxmemory'."));
         }
         let limit = self.engine.own_bytes_max().unwrap_or(u64::MAX);
         assert!(self.engine.data.store.memory_bytes() as u64 <= limit, "{limit}");
-        commands.len() - refused.count()
+        commands.len() - rejected.count()
     }
 }
 
@@ -90,7 +90,7 @@ fn many(line: impl Fn(usize) -> String) -> Vec<Vec<Vec<u8>>> {
 /// PITFALLS 45: a short command can add a lot of data. A client pipelines many such commands. The
 /// node must execute only as many as fit into its memory.
 #[test]
-fn a_store_that_is_full_refuses_what_grows_however_little_asks_for_much() {
+fn full_store_rejects_short_commands_that_add_a_lot_of_data() {
     // A record with a value of this length fills one allocator block.
     const LENGTH: usize = 4 * MIB - 4096;
     let mut node = TestNode::with_store_room(32 * MIB);
@@ -121,8 +121,8 @@ fn a_store_that_is_full_refuses_what_grows_however_little_asks_for_much() {
     node.ask(client, &[b"SETRANGE", b"b", b"4000000", b"x"]);
     node.ask(client, &[b"EXEC"]);
     let answers = node.answers(client);
-    let refused = "-EXECABORT Transaction discarded because of: OOM command not allowed";
-    assert!(answers[3].starts_with(refused), "{answers:?}");
+    let rejected = "-EXECABORT Transaction discarded because of: OOM command not allowed";
+    assert!(answers[3].starts_with(rejected), "{answers:?}");
     node.ask(client, &[b"FLUSHALL"]);
     assert_eq!(node.answers(client), ["+OK"]);
     (0..10).for_each(|_| node.pass(5_000));
@@ -167,7 +167,7 @@ fn memory_limit_counts_all_digits_of_a_float() {
 /// batches. If that limit is already reached, the leader immediately rejects writes that add data,
 /// but still accepts deletions.
 #[test]
-fn leader_refuses_data_that_a_follower_has_no_memory_for() {
+fn leader_rejects_data_that_a_follower_has_no_memory_for() {
     let mut node = TestNode::new(3);
     node.lead_under_a_lease();
     let client = node.connect();

@@ -139,7 +139,7 @@ impl Record {
             applied_slot: self.applied_slot,
             uncertain_before_ms: self.uncertain_before_ms,
             skipped,
-            refusal: None,
+            rejection: None,
         }
     }
 }

@@ -61,12 +61,12 @@ pub(super) fn set(e: &Exposition, status: &NodeStatus) {
     // A member and its replacement may share a name. The replacement comes later in the list, so it
     // wins.
     for peer in &status.peers {
-        let is_refused = status.refused.iter().any(|refused| refused.name == peer.name);
+        let is_rejected = status.rejected.iter().any(|rejected| rejected.name == peer.name);
         let is_older_copy =
-            status.refused.iter().any(|refused| refused.older_copy.as_ref() == Some(&peer.name));
+            status.rejected.iter().any(|rejected| rejected.older_copy.as_ref() == Some(&peer.name));
         for (metric, value) in [
             (&table::PEER_CONNECTED, peer.connected.into()),
-            (&table::PEER_REFUSED, is_refused.into()),
+            (&table::PEER_REJECTED, is_rejected.into()),
             (&table::PEER_OLDER_COPY, is_older_copy.into()),
             (&table::PEER_ACKED_SLOT, peer.acked_slot as f64),
             (&table::WRITERS_SLOWED, peer.slows_writers.into()),

@@ -57,7 +57,7 @@ pub struct CallLog {
     calls: RefCell<Calls>,
     /// The keys accessed by read commands. `None` unless the client has `CLIENT TRACKING` enabled.
     read_keys: Option<Box<RefCell<KeyList>>>,
-    refusal: Cell<Option<Limit>>,
+    rejection: Cell<Option<Limit>>,
 }
 
 #[derive(Default)]
@@ -119,17 +119,17 @@ impl CallLog {
             keeps_from_us,
             calls: RefCell::default(),
             read_keys: None,
-            refusal: None.into(),
+            rejection: None.into(),
         }
     }
 
-    pub fn note_refusal(&self, limit: Limit) {
-        self.refusal.set(Some(limit));
+    pub fn note_rejection(&self, limit: Limit) {
+        self.rejection.set(Some(limit));
     }
 
     /// The limit that aborted the request, if any.
-    pub fn refusal(&self) -> Option<Limit> {
-        self.refusal.get()
+    pub fn rejection(&self) -> Option<Limit> {
+        self.rejection.get()
     }
 
     #[inline]
@@ -146,7 +146,7 @@ impl CallLog {
     #[inline]
     pub fn flushed(&self) -> Option<Databases> {
         let bits = self.calls.borrow().flushed;
-        (bits != 0 && self.refusal().is_none()).then_some(Databases(bits))
+        (bits != 0 && self.rejection().is_none()).then_some(Databases(bits))
     }
 
     /// Starts collecting keys for [`CallLog::take_read_keys`].

@@ -21,7 +21,7 @@ pub enum LogCommand<'a> {
     /// See [`SessionAction::Postponable`].
     Postponable(Command<'a>, Option<DryRun>),
     /// The leader stripped this command's arguments because disks are full.
-    Refused,
+    Rejected,
     /// A [`Part::command`].
     Part(Command<'a>),
     /// A [`UsersRequest::command`].
@@ -98,7 +98,7 @@ impl<'a> LogCommand<'a> {
     #[inline]
     pub fn decode(command: Command<'a>) -> LogCommand<'a> {
         match command.name() {
-            _ if command.is_empty() => LogCommand::Refused,
+            _ if command.is_empty() => LogCommand::Rejected,
             Part::NAME => LogCommand::Part(command),
             UsersRequest::NAME => LogCommand::Users(command),
             SubscriberUpdate::NAME => LogCommand::Subscribers(command),

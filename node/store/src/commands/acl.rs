@@ -17,18 +17,18 @@ use crate::state::{LoginId, Outcome, Users, View, error};
 
 const FLAGS: &str = "noscript loading stale";
 const ADMIN_FLAGS: &str = "admin noscript loading stale";
-const REFUSED_FLAGS: &str = "admin noscript loading stale unsupported";
+const UNSUPPORTED_FLAGS: &str = "admin noscript loading stale unsupported";
 
 pub(super) const COMMANDS: &[Spec] = &[container("acl", SUBCOMMANDS)];
 
 const SUBCOMMANDS: &[Spec] = &[
     answer("acl|cat", -2, FLAGS, introspect::acl_cat),
-    answer("acl|deluser", -3, REFUSED_FLAGS, refuse_change).tips(TO_ALL_NODES),
+    answer("acl|deluser", -3, UNSUPPORTED_FLAGS, reject_change).tips(TO_ALL_NODES),
     answer("acl|dryrun", -4, ADMIN_FLAGS, dryrun),
     answer("acl|getuser", 3, ADMIN_FLAGS, getuser),
     help("acl|help", "loading stale"),
     answer("acl|list", 2, ADMIN_FLAGS, list),
-    answer("acl|setuser", -3, REFUSED_FLAGS, refuse_change).tips(TO_ALL_NODES).with_secrets(),
+    answer("acl|setuser", -3, UNSUPPORTED_FLAGS, reject_change).tips(TO_ALL_NODES).with_secrets(),
     answer("acl|users", 2, ADMIN_FLAGS, users),
     answer("acl|whoami", 2, FLAGS, |context, _| Ok(Reply::bulk(context.connection.user_name()))),
 ];
@@ -280,6 +280,6 @@ fn dryrun(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Rep
     Ok(denial.map_or(Reply::OK, |denial| Reply::bulk(denial.detailed_text(&shown(argv[2])))))
 }
 
-fn refuse_change(_: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
+fn reject_change(_: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
     Err(Reply::error("ERR clients cannot change users: run `paxosctl user`"))
 }

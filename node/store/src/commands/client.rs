@@ -266,7 +266,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_client_name_is_refused() {
+    fn long_client_name_is_rejected() {
         let name = [b'n'; TEXT_BYTES_MAX + 1];
         assert_eq!(printable("Client names", &name[1..]).map(|name| name.len()), Ok(256));
         let error = Reply::error("ERR Client names cannot be longer than 256 bytes");

@@ -16,7 +16,7 @@ const NO_CLUSTER: &str =
 const MODE_FLAGS: &str = "loading stale fast @connection";
 
 pub(super) const COMMANDS: &[Spec] = &[
-    container("cluster", SUBCOMMANDS).refused_on_links(NO_CLUSTER),
+    container("cluster", SUBCOMMANDS).rejected_via_gateway(NO_CLUSTER),
     // `ASKING` has no effect, because hash slots are never migrated.
     answer("asking", 1, "fast @connection", |_, _| Ok(Reply::OK)),
     // These two commands have no effect, because every node serves reads and writes.

@@ -70,7 +70,7 @@ impl Store {
                 self.exhausted_count += u32::from(limit == Limit::Steps);
                 let is_busy = limit == Limit::Steps && steps_max < self.steps_max();
                 reply.truncate(start);
-                self.refuse(command, if is_busy { Limit::Busy } else { limit }, log, reply);
+                self.reject(command, if is_busy { Limit::Busy } else { limit }, log, reply);
             }
             Err(stop) => unreachable!("a write stopped with {stop:?}"),
         }
@@ -100,13 +100,13 @@ impl Store {
         check_reply(self, reply.len_bytes() - start)
     }
 
-    fn refuse(&self, command: Command<'_>, limit: Limit, log: &CallLog, reply: &mut ReplyWriter) {
-        log.note_refusal(limit);
+    fn reject(&self, command: Command<'_>, limit: Limit, log: &CallLog, reply: &mut ReplyWriter) {
+        log.note_rejection(limit);
         // Client libraries recognize a `BUSY` error by its first word.
         if command.name() == Transaction::NAME && limit != Limit::Busy {
-            Transaction::discarded(&self.refusal(limit)).write(reply);
+            Transaction::discarded(&self.limit_error(limit)).write(reply);
         } else {
-            reply.error(&self.refusal(limit));
+            reply.error(&self.limit_error(limit));
         }
     }
 
@@ -130,8 +130,8 @@ impl Store {
         self.begin_command(Applying { slot, time_ms: self.time_ms(), seed });
         let (log, mut reply) = (CallLog::default(), ReplyWriter::new(Protocol::Resp2, 0));
         let cost = self.apply_or_postpone(seed, request, usize::MAX, &[], &log, &mut reply);
-        match log.refusal() {
-            Some(limit) if rule!(AnyLimitRefusesDryRun, true) => Err(limit),
+        match log.rejection() {
+            Some(limit) if rule!(AnyLimitRejectsDryRun, true) => Err(limit),
             _ => {
                 Ok(cost.expect("a request with the full step budget is never postponed").steps
                     as u64)
@@ -152,7 +152,7 @@ impl Store {
         let mut reply = ReplyWriter::new(protocol, bytes_max);
         self.read_command(reading, read, usize::MAX, log, &mut reply).map_err(|_| PastDeadline)?;
         if !reply.is_complete() {
-            log.note_refusal(Limit::Reply);
+            log.note_rejection(Limit::Reply);
             reply.truncate(0);
             execute::reply_is_too_long(bytes_max).write(&mut reply);
         }
@@ -184,7 +184,7 @@ impl Store {
             }
             Err(Stop::Limit(limit)) => {
                 reply.truncate(start);
-                self.refuse(command, limit, log, reply);
+                self.reject(command, limit, log, reply);
             }
             Err(Stop::PastDeadline) => return Err(Unfinished::PastDeadline),
             Err(stop) => unreachable!("a read stopped with {stop:?}"),

@@ -9,7 +9,7 @@ use crate::resp::Reply;
 use crate::spec::{ClusterView, CommandContext, MemberView, Spec, answer, container, help};
 
 pub(super) const COMMANDS: &[Spec] =
-    &[container("sentinel", SUBCOMMANDS).refused_on_links(NO_SENTINEL)];
+    &[container("sentinel", SUBCOMMANDS).rejected_via_gateway(NO_SENTINEL)];
 
 const NO_SENTINEL: &str = "ERR a gateway is no Sentinel: use it like a single Redis";
 const FLAGS: &str = "admin only_sentinel";

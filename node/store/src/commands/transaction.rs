@@ -168,7 +168,7 @@ pub(super) fn execute(
         let continues = outcome.is_ok() || rule!(TransactionContinuesAfterError, true);
         match write_error(outcome, reply) {
             Err(Stop::Limit(limit)) if !rule!(LimitAbortsEntireRequest, true) => {
-                reply.error(&store.refusal(limit))
+                reply.error(&store.limit_error(limit))
             }
             outcome => outcome?,
         }
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn it_reads_back_and_invalid_input_is_refused() {
+    fn encoding_round_trips_and_invalid_input_is_rejected() {
         let watches = [
             Watch { db: 0, key: b"k".to_vec(), slot: 7 },
             Watch { db: 0, key: Vec::new(), slot: 0 },

@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn bucket_outside_of_the_table_is_refused() {
+    fn out_of_range_bucket_is_rejected() {
         for bucket in [ALL_KEYS + 1, SECTION_BUCKETS] {
             assert!(KeyVersions::default().load(vec![(bucket as u32, 1)]).is_none());
         }

@@ -183,7 +183,7 @@ impl Store {
     }
 
     /// Returns the error reply for a request that was aborted by `limit`.
-    pub fn refusal(&self, limit: Limit) -> String {
+    pub fn limit_error(&self, limit: Limit) -> String {
         const BECAUSE: &str = "the request was not executed, because";
         match limit {
             // The first sentence matches Redis, because client libraries recognize it.

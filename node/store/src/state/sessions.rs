@@ -309,19 +309,19 @@ mod tests {
     fn new_session_replaces_only_one_that_was_idle_for_a_minute() {
         let mut store = Store::new();
         pass_time(&mut store, 1);
-        let refused =
+        let rejected =
             (0..).find(|id| store.open_session(SessionId(*id), LoginId::OPEN).is_err()).unwrap();
-        assert!((50_000..=65_536).contains(&refused), "{refused}");
+        assert!((50_000..=65_536).contains(&rejected), "{rejected}");
         pass_time(&mut store, IDLE_MS_MIN);
-        assert_eq!(store.open_session(SessionId(refused), LoginId::OPEN), Err(TooManySessions));
-        for id in 0..refused / 2 {
+        assert_eq!(store.open_session(SessionId(rejected), LoginId::OPEN), Err(TooManySessions));
+        for id in 0..rejected / 2 {
             store.note_executed_chunk(chunk(id, 1), LoginId::OPEN);
         }
 
         pass_time(&mut store, 1_000_000 * IDLE_MS_MIN);
-        store.open_session(SessionId(refused), LoginId::OPEN).unwrap();
-        let gone = Vec::from_iter((0..=refused).filter(|id| !store.accepts_chunk(chunk(*id, 2))));
-        assert!(matches!(gone[..], [id] if (refused / 2..refused).contains(&id)), "{gone:?}");
+        store.open_session(SessionId(rejected), LoginId::OPEN).unwrap();
+        let gone = Vec::from_iter((0..=rejected).filter(|id| !store.accepts_chunk(chunk(*id, 2))));
+        assert!(matches!(gone[..], [id] if (rejected / 2..rejected).contains(&id)), "{gone:?}");
 
         let mut loaded = Sessions::default();
         for (key, value) in store.sessions.save() {

@@ -76,7 +76,7 @@ pub enum UserChange {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum UsersRefusal {
+pub enum UsersError {
     /// The revision is out of date. The operator should list the users again before retrying.
     TryAgain(String),
     Invalid(String),
@@ -195,18 +195,18 @@ impl Store {
         &mut self,
         applying: Applying,
         command: Command<'_>,
-    ) -> Result<(), UsersRefusal> {
+    ) -> Result<(), UsersError> {
         self.begin_command(applying);
         let request = borsh::from_slice(command.words().nth(1).unwrap_or_default())
-            .map_err(|_| UsersRefusal::Invalid("the request is malformed".to_owned()))?;
+            .map_err(|_| UsersError::Invalid("the request is malformed".to_owned()))?;
         let UsersRequest::Change { revision, name, change } = request else { return Ok(()) };
         if revision != self.users.revision {
-            return Err(UsersRefusal::TryAgain(format!(
+            return Err(UsersError::TryAgain(format!(
                 "the users are at revision {}, not {revision}: list them again",
                 self.users.revision
             )));
         }
-        match self.users.changed(&name, change).map_err(UsersRefusal::Invalid)? {
+        match self.users.changed(&name, change).map_err(UsersError::Invalid)? {
             Some(user) => self.put_users_record(name.as_bytes(), user),
             None => _ = self.keyspace.remove(USERS, name.as_bytes()),
         }

@@ -13,7 +13,7 @@ use store::commands::{self, Cost, SubscriberUpdate, SubscriptionChange};
 use store::resp::gateway::{ChunkId, SessionId};
 use store::resp::{Command, CommandBuf, Protocol, Reply, ReplyWriter};
 use store::{
-    Applying, Joined, Limits, LoginId, Part, Sender, Store, Topic, UserChange, UsersRefusal,
+    Applying, Joined, Limits, LoginId, Part, Sender, Store, Topic, UserChange, UsersError,
     UsersRequest,
 };
 
@@ -358,8 +358,8 @@ impl Node {
         let request = UsersRequest::Change { revision, name: name.to_owned(), change }.command();
         let outcome = match self.apply(1, request.as_command()) {
             Applied::Users(Ok(())) => "done",
-            Applied::Users(Err(UsersRefusal::TryAgain(_))) => "outdated",
-            Applied::Users(Err(UsersRefusal::Invalid(_))) => "invalid",
+            Applied::Users(Err(UsersError::TryAgain(_))) => "outdated",
+            Applied::Users(Err(UsersError::Invalid(_))) => "invalid",
             other => panic!("unexpected result for a user change: {other:?}"),
         };
         outcome.to_owned()

@@ -153,16 +153,16 @@ fn request_under_tiny_limits_is_all_or_nothing() {
         other.store.set_limits(limits);
         let (applied, at_other) = (own.apply(&request, 1 << 20), other.apply(&request, 0));
         assert_eq!(
-            (applied.cost, applied.refusal),
-            (at_other.cost, at_other.refusal),
+            (applied.cost, applied.rejection),
+            (at_other.cost, at_other.rejection),
             "seed {seed}"
         );
-        assert!(applied.refusal.is_some() || applied.reply == reference.reply, "seed {seed}");
-        let expected = if applied.refusal.is_some() { &before } else { &unlimited };
+        assert!(applied.rejection.is_some() || applied.reply == reference.reply, "seed {seed}");
+        let expected = if applied.rejection.is_some() { &before } else { &unlimited };
         for node in [&own, &other, &other.reloaded()] {
-            assert_eq!(state(node), state(expected), "seed {seed}, {:?}", applied.refusal);
+            assert_eq!(state(node), state(expected), "seed {seed}, {:?}", applied.rejection);
         }
-        seen.push(applied.refusal);
+        seen.push(applied.rejection);
     }
     assert!(seen.contains(&None));
     for limit in [Limit::Data, Limit::Memory, Limit::Steps, Limit::Size, Limit::Reply] {

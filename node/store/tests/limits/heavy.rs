@@ -30,7 +30,7 @@ fn transaction_moves_400_of_200_000_jobs_or_none() {
 
     let mut limited = node.clone();
     limited.store.set_limits(Limits { steps_max: 1_000_000, ..SMALL_NODE });
-    assert_eq!(limited.refusal(&request), Some(Limit::Steps));
+    assert_eq!(limited.rejection(&request), Some(Limit::Steps));
     assert_eq!(limited.store.state_hash(), node.store.state_hash());
 
     node.run(&request);
@@ -69,7 +69,7 @@ fn data_stays_if_its_client_cannot_get_it() {
     let mut node = Node::new(SMALL_NODE);
     node.run(&script("for i = 1, 20 do redis.call('RPUSH', 'l', ('x'):rep(1e6)) end"));
     for request in [transaction(["LRANGE l 0 -1", "DEL l"].map(command)), command("LPOP l 20")] {
-        assert_eq!(node.refusal(&request), Some(Limit::Reply));
+        assert_eq!(node.rejection(&request), Some(Limit::Reply));
     }
     assert_eq!(node.ask("LLEN l"), Reply::Integer(20));
 }
@@ -105,7 +105,7 @@ fn full_store_renames_and_empties_a_large_key_but_does_not_copy_it() {
 
 #[test]
 #[ignore = "slow"]
-fn workers_drain_a_full_store_while_producers_are_refused() {
+fn workers_drain_a_full_store_while_producers_are_rejected() {
     let add = script(
         "local id = redis.call('INCR', 'id') redis.call('HSET', id, 'data', ('x'):rep(500))
          redis.call('LPUSH', 'wait', id) redis.call('LTRIM', 'wait', 0, 1e6)",
@@ -121,14 +121,14 @@ fn workers_drain_a_full_store_while_producers_are_refused() {
         node.run(&add);
     }
     make_full(&mut node, 16 << 20);
-    assert_eq!(node.refusal(&add), Some(Limit::Data));
+    assert_eq!(node.rejection(&add), Some(Limit::Data));
     let adds_and_trims = script(
         "redis.call('APPEND', 'text', ('x'):rep(500)) redis.call('LPUSH', 'log', 1, 2)
          redis.call('LTRIM', 'log', 0, 0)",
     );
-    assert!((0..5_000).any(|_| node.refusal(&adds_and_trims).is_some()));
+    assert!((0..5_000).any(|_| node.rejection(&adds_and_trims).is_some()));
 
-    let taken = (0..5_000).take_while(|_| node.refusal(&take).is_none()).count();
+    let taken = (0..5_000).take_while(|_| node.rejection(&take).is_none()).count();
     assert!((500..5_000).contains(&taken), "the reserve lasted for {taken} jobs");
     for job in 0..5_000 {
         if job >= taken {
@@ -164,13 +164,13 @@ fn script_pays_for_replies_even_if_they_are_discarded() {
     for call in ["'GET', 'b'", "'GETEX', 'b', 'EX', 0"] {
         node.slot += 1;
         let copies = script(&format!("for i = 1, 50 do redis.pcall({call}) end"));
-        assert_eq!(node.refusal(&copies), Some(Limit::Steps), "{call}");
+        assert_eq!(node.rejection(&copies), Some(Limit::Steps), "{call}");
     }
 }
 
 #[test]
 fn script_gets_less_memory_if_a_member_is_small() {
     let keeps_40_mb = script("local s, t = ('x'):rep(1e5), {} for i = 1, 400 do t[i] = s .. i end");
-    assert_eq!(Node::new(Limits::default()).refusal(&keeps_40_mb), None);
-    assert_eq!(Node::new(SMALL_NODE).refusal(&keeps_40_mb), Some(Limit::Memory));
+    assert_eq!(Node::new(Limits::default()).rejection(&keeps_40_mb), None);
+    assert_eq!(Node::new(SMALL_NODE).rejection(&keeps_40_mb), Some(Limit::Memory));
 }

@@ -23,7 +23,7 @@ struct Node {
 
 struct Applied {
     cost: Cost,
-    refusal: Option<Limit>,
+    rejection: Option<Limit>,
     /// Only the part of the reply that the node kept.
     reply: Vec<u8>,
 }
@@ -52,11 +52,11 @@ impl Node {
             &log,
             &mut reply,
         );
-        Applied { cost, refusal: log.refusal(), reply: reply.into_bytes() }
+        Applied { cost, rejection: log.rejection(), reply: reply.into_bytes() }
     }
 
-    fn refusal(&mut self, request: &CommandBuf) -> Option<Limit> {
-        self.apply(request, 0).refusal
+    fn rejection(&mut self, request: &CommandBuf) -> Option<Limit> {
+        self.apply(request, 0).rejection
     }
 
     /// Executes a request that must succeed.

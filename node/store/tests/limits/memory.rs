@@ -138,7 +138,7 @@ fn real_memory_stays_within_a_factor_of_the_counted_memory() {
             ..Limits::default()
         });
         let (mut applied, mut real_bytes) = measured(&mut node, &request);
-        if applied.refusal.is_some() {
+        if applied.rejection.is_some() {
             assert_eq!(node.store.state_hash(), hash, "{case}");
             if real_bytes > FACTOR * SMALL_BYTES + FIXED_BYTES {
                 faults.push(format!("{case}: not aborted until {real_bytes} bytes"));

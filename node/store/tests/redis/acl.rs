@@ -149,7 +149,7 @@ fn denial(reply: &[u8]) -> Option<&str> {
 
 #[test]
 #[ignore = "needs Redis"]
-fn random_commands_and_scripts_are_refused_as_by_redis() {
+fn random_commands_and_scripts_are_denied_as_in_redis() {
     let Some(real) = Real::start() else { return };
     let (mut allowed_count, mut denied_count) = (0, 0);
     for seed in 0..100 {

@@ -207,7 +207,7 @@ fn options_and_errors_of_restore_are_as_in_redis() {
 
 #[test]
 #[ignore = "needs Redis"]
-fn invalid_value_is_refused_and_keeps_the_old_one() {
+fn invalid_value_is_rejected_and_keeps_the_old_one() {
     let Some(real) = Real::start() else { return };
     let mut pair = strict_pair(&real);
     pair.check_line("SET k old");
@@ -232,7 +232,7 @@ fn invalid_value_is_refused_and_keeps_the_old_one() {
 
 #[test]
 #[ignore = "needs Redis"]
-fn mutated_payload_is_refused_or_gives_a_value_that_redis_accepts() {
+fn mutated_payload_is_rejected_or_gives_a_value_that_redis_accepts() {
     let Some(real) = Real::start() else { return };
     let (mut pair, mut random) = (strict_pair(&real), SmallRng::seed_from_u64(1));
     for compresses in ["yes", "no"] {

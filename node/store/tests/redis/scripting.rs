@@ -247,7 +247,7 @@ fn read_only_script_asks_for_more_steps_or_a_time_mark() {
 }
 
 #[test]
-fn text_that_compiles_slowly_is_refused() {
+fn script_that_compiles_slowly_is_rejected() {
     let text = format!("local a, b b = {}a", "a or ".repeat(12_000));
     assert_error(&apply(&mut Store::new(), &["EVAL", &text, "0"]), "too large");
     let ordinary =

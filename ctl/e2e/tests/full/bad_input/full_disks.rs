@@ -81,7 +81,7 @@ async fn one_disk_fills(whose: impl Fn(u32) -> u32) {
 /// (PITFALLS 11, 59).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs root"]
-async fn full_disks_on_all_nodes_refuse_new_data_and_accept_deletions() {
+async fn full_disks_on_all_nodes_reject_new_data_and_accept_deletions() {
     let Some((disks, mut cluster)) = start_on_small_disks(48, |_| ()).await else { return };
     let mut client = Client::new(cluster.target(), 0);
     assert_eq!(call(&mut client, &[b"SET", b"kept", b"1"]).await, Reply::Simple("OK".into()));
@@ -91,7 +91,7 @@ async fn full_disks_on_all_nodes_refuse_new_data_and_accept_deletions() {
     }
 
     let value = [b'x'; 100 << 10];
-    let acknowledged = write_until_refused(&mut client, &value).await;
+    let acknowledged = write_until_rejected(&mut client, &value).await;
     show(&format!("{acknowledged} values of 100 KiB were accepted although the disks were full"));
     call(&mut client, &[b"DEL", b"gone"]).await;
     assert_eq!(call(&mut client, &[b"EXISTS", b"gone"]).await, Reply::Integer(0));
@@ -155,7 +155,7 @@ async fn deletions_free_disks_that_the_log_has_filled() {
     let mut client = Client::new(cluster.target(), 0);
     let value = [b'x'; 100 << 10];
     for round in 0..2 {
-        let acknowledged = write_until_refused(&mut client, &value).await;
+        let acknowledged = write_until_rejected(&mut client, &value).await;
         show(&format!("round {round}: {acknowledged} values of 100 KiB filled the disks"));
         assert!(acknowledged > 50, "round {round}: {acknowledged}");
         call(&mut client, &[b"FLUSHALL"]).await;
@@ -223,7 +223,7 @@ async fn assert_deletion_works_on_full_disks(disks: &[Tmpfs], cluster: &TestClus
     let mut client = Client::new(cluster.target(), 0);
     call(&mut client, &[b"DEL", b"gone", &[b'k'; 30 << 10]]).await;
     assert_eq!(call(&mut client, &[b"EXISTS", b"gone", b"kept"]).await, Reply::Integer(1));
-    write_until_refused(&mut client, &[b'x'; 100 << 10]).await;
+    write_until_rejected(&mut client, &[b'x'; 100 << 10]).await;
     call(&mut client, &[b"DEL", b"big-0", &[b'k'; 30 << 10]]).await;
     assert_eq!(call(&mut client, &[b"GET", b"kept"]).await, Reply::Bulk(b"1".as_slice().into()));
 }
@@ -285,13 +285,13 @@ async fn sparse_copy_on_a_full_disk_starts_reports_it_and_allocates_later() {
 
 /// Writes until the nodes reject a write because their disks are full. Returns the number of
 /// acknowledged writes.
-async fn write_until_refused(client: &mut Client, value: &[u8]) -> u32 {
+async fn write_until_rejected(client: &mut Client, value: &[u8]) -> u32 {
     let mut acknowledged = 0;
     until("a write is rejected because the disks are full", async || {
         let key = format!("big-{acknowledged}");
         match client.call(&[b"SET", key.as_bytes(), value]).await {
             CommandResult::Done(_) => acknowledged += 1,
-            CommandResult::Refused(word) => return word == "OOM",
+            CommandResult::Rejected(word) => return word == "OOM",
             // The leader stepped down before it replied, so the outcome of this write is unknown.
             // Do not count it.
             CommandResult::Unknown(_) => {}

@@ -88,10 +88,10 @@ impl Cell {
                 }
                 experiment.cluster.node(1).kill();
                 experiment.corrupt_file(self, foreign);
-                if let Err(refusal) = experiment.restart().await {
+                if let Err(outcome) = experiment.restart().await {
                     experiment.restart().await.expect_err("the second start must fail too");
                     experiment.rebuild().await;
-                    return refusal;
+                    return outcome;
                 }
             }
         }

@@ -45,7 +45,7 @@ async fn node_removed_while_down_disturbs_no_other_node() {
 /// connect. It must not disrupt the other nodes, and it must shut down when an operator gives it
 /// the current member list.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn refused_removed_node_stops_when_an_operator_tells_it() {
+async fn rejected_removed_node_stops_when_given_the_member_list() {
     for peers in [PeerSecurity::Plain, PeerSecurity::Tls] {
         let (mut cluster, load, sleeper) = with_removed_member(peers).await;
         verify(&mut cluster, load).await;
@@ -129,8 +129,8 @@ async fn member_that_knows_only_removed_peers_can_be_introduced() {
             PeerSecurity::Plain => outsider.peer = "10.0.0.1:7380".to_owned(),
             PeerSecurity::Tls => outsider.public_key = "-".to_owned(),
         }
-        let refusal = member(&cluster, sleeper, &description("meet", &outsider)).unwrap_err();
-        assert!(refusal.contains(&format!("n{}", outsider.id)), "{peers:?}: {refusal}");
+        let rejection = member(&cluster, sleeper, &description("meet", &outsider)).unwrap_err();
+        assert!(rejection.contains(&format!("n{}", outsider.id)), "{peers:?}: {rejection}");
         member(&cluster, sleeper, &words).unwrap();
         cluster.wait_until_close(SOON, CLOSE_SLOTS).await.unwrap();
         assert_eq!(status_of(&cluster, sleeper).await.role, Role::Follower, "{peers:?}");

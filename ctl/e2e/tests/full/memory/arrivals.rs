@@ -31,7 +31,7 @@ const SEND_BUFFER_BYTES: u32 = 16 << 10;
 pub(crate) struct Arrivals {
     pub(crate) count: u64,
     pub(crate) done: u64,
-    pub(crate) refused: BTreeMap<String, u64>,
+    pub(crate) rejected: BTreeMap<String, u64>,
     /// Number of writes that were sent but got no reply within a generous timeout.
     pub(crate) unanswered: u64,
 }
@@ -49,8 +49,8 @@ impl Arrivals {
             all.count += one.count;
             all.done += one.done;
             all.unanswered += one.unanswered;
-            for (word, count) in one.refused {
-                *all.refused.entry(word).or_default() += count;
+            for (word, count) in one.rejected {
+                *all.rejected.entry(word).or_default() += count;
             }
         }
         all
@@ -121,7 +121,7 @@ async fn receive(
         while let Some(reply) = resp::take(&mut bytes).unwrap() {
             answered += 1;
             match reply.error_word() {
-                Some(word) => *answers.refused.entry(word.to_owned()).or_default() += 1,
+                Some(word) => *answers.rejected.entry(word.to_owned()).or_default() += 1,
                 None => {
                     assert_eq!(reply, Reply::Simple("OK".into()));
                     answers.done += 1;

@@ -22,7 +22,7 @@ sign named \"$new\" '-extfile named.cnf'
 mkdir cas && cp ca.crt cas";
 
 #[test]
-fn server_that_demands_client_certificates_is_read_and_each_refusal_names_its_flag() {
+fn server_requiring_client_certificates_is_read_and_each_error_names_its_flag() {
     let directory = TempDir::new().unwrap();
     let made =
         Command::new("sh").args(["-ec", CERTIFICATES]).current_dir(&directory).output().unwrap();

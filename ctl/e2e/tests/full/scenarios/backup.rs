@@ -68,7 +68,7 @@ fn hidden_majority_is_not_lost(site: &Site, inventory: &Path) {
 /// The data of n1 and n2 is lost, and another process is listening on n1's port. If that process
 /// could be n1, `recover` must fail and leave n3 running. If it is certainly not n1, `recover` must
 /// proceed.
-fn refused_recover_leaves_the_last_node_running(site: &Site, inventory: &Path) {
+fn rejected_recover_leaves_the_last_node_running(site: &Site, inventory: &Path) {
     let recover = || {
         eventually("the cluster has no leader", || {
             let said = site.ctl(inventory, &["recover", "--yes", "--allow=missing-data"]);
@@ -195,7 +195,7 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
         site.kill_node(host);
         site.lab.output(host, "rm -rf /var/lib/paxos /opt/paxos").unwrap();
     }
-    refused_recover_leaves_the_last_node_running(&site, inventory);
+    rejected_recover_leaves_the_last_node_running(&site, inventory);
     // The operator abandons the host of n2.
     let text = fs::read_to_string(inventory).unwrap();
     let tables: Vec<&str> = text.split("[[host]]").filter(|it| !it.contains("\"n2\"")).collect();

@@ -134,7 +134,7 @@ fn jobs_pass_installed_gateways_and_all_get_the_same_random_arrivals() {
 }
 
 #[test]
-fn unknown_measurement_is_refused_with_a_list_of_all() {
+fn unknown_measurement_is_rejected_with_a_list_of_all() {
     let mut command = Command::new(xtask_binary());
     let output = command.args(["bench", "--only", "65 clients"]).output().unwrap();
     assert_eq!(output.status.code(), Some(2));

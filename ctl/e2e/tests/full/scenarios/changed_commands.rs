@@ -121,8 +121,8 @@ mod long_runs {
         cluster.ctl(&["up", "--yes"]).expect(0);
         let script = SCRIPT.replace("no such", "No such");
         assert_eq!(cluster.ask("n1", &["EVAL", &script, "0"]).unwrap(), 100);
-        let refused = cluster.ctl(&["rollback", "--yes"]).says(REASON).says("restore --set-aside");
-        assert_ne!(refused.code, 0);
+        let rejected = cluster.ctl(&["rollback", "--yes"]).says(REASON).says("restore --set-aside");
+        assert_ne!(rejected.code, 0);
 
         cluster.ctl(&HEALTHY).expect(0);
         cluster.ctl(&["backup", "present.paxos"]).expect(0);

@@ -13,14 +13,14 @@ const DENIED: &str = "Permission denied";
 
 #[test]
 #[ignore = "needs root"]
-fn firewalls_and_refused_logins_are_named_and_destroy_leaves_no_data() {
+fn firewalls_and_rejected_logins_are_reported_and_destroy_leaves_no_data() {
     let Some(site) = Site::new("cause", 4) else { return };
     let cluster = Cluster::new(site);
     cluster.firewalls_are_named_on_new_hosts();
     cluster.firewalls_are_named_while_nodes_run();
     cluster.ctl("member lead n1").expect(0);
     cluster.no_host_accepts_the_login();
-    cluster.leader_refuses_the_login();
+    cluster.leader_rejects_the_login();
     cluster.ctl("stop --all --yes").expect(0);
     cluster.ctl("restore --set-aside two.paxos --yes").expect(0);
     cluster.firewall_of_a_new_member_is_named();
@@ -45,17 +45,17 @@ impl Cluster {
         cluster
     }
 
-    /// Writes an inventory with this number of hosts. The hosts in `refusing` get an encrypted key,
-    /// so their login fails. The HTTP endpoints deny access to this machine.
-    fn inventory(&self, hosts: usize, refusing: &[&str]) -> PathBuf {
+    /// Writes an inventory with this number of hosts. The hosts in `rejecting` get an encrypted
+    /// key, so their login fails. The HTTP endpoints deny access to this machine.
+    fn inventory(&self, hosts: usize, rejecting: &[&str]) -> PathBuf {
         let text = fs::read_to_string(self.site.open_inventory()).unwrap();
         let text = text.replace("\nscrape_from =", "\n# scrape_from =");
         let mut text = text.split("[[host]]").take(1 + hosts).collect::<Vec<_>>().join("[[host]]");
-        for host in refusing {
+        for host in rejecting {
             let name = format!("name = \"{host}\"");
             text = text.replace(&name, &format!("{name}\nssh.identity_file = \"encrypted\""));
         }
-        let path = self.site.lab.dir().join(format!("{hosts}{}.toml", refusing.concat()));
+        let path = self.site.lab.dir().join(format!("{hosts}{}.toml", rejecting.concat()));
         fs::write(&path, text).unwrap();
         path
     }
@@ -161,7 +161,7 @@ impl Cluster {
     }
 
     /// The HTTP ports are still blocked.
-    fn leader_refuses_the_login(&self) {
+    fn leader_rejects_the_login(&self) {
         self.expect_error_of_ssh(&self.inventory(3, &["n1"]), &[("status", 12)]);
         self.expect_error_of_ssh(
             &self.inventory(4, &["n1"]),

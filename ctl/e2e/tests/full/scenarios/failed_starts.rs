@@ -152,7 +152,7 @@ fn check_cell(case: &Case, victims: &[&str]) {
     });
     crate::show(&status.stdout);
     if let Some(guard) = &case.guard {
-        cluster.expect_refusal(case, guard, victims);
+        cluster.expect_rejection(case, guard, victims);
     }
     match case.repair {
         Repair::Lossless(by_hand) => {
@@ -220,7 +220,7 @@ impl Cluster {
 
     /// Runs the destructive command that would be right for real data loss, with all the general
     /// confirmation flags, and checks that it is rejected.
-    fn expect_refusal(&self, case: &Case, guard: &Guard, victims: &[&str]) {
+    fn expect_rejection(&self, case: &Case, guard: &Guard, victims: &[&str]) {
         let command = match (victims == MAJORITY, guard) {
             (true, _) => "recover --yes --accept-data-loss NAME --accept-damage",
             (false, Guard::RecoverAsks(_)) => return,
@@ -232,7 +232,7 @@ impl Cluster {
             Guard::Asks(risk) | Guard::RecoverAsks(risk) => {
                 said.expect(2).says(case.cause).says(&format!("--allow {risk}"))
             }
-            Guard::Refuses => {
+            Guard::Rejects => {
                 assert_ne!(said.code, 0, "{said:?}");
                 said.says(case.cause)
             }

@@ -211,7 +211,7 @@ pub(crate) fn node_that_answers(port: &str, answer: String) -> (tempfile::TempDi
 }
 
 #[test]
-fn long_reply_of_a_node_is_refused() {
+fn oversized_reply_from_a_node_is_rejected() {
     let many = format!("*2000000\r\n{}", "_\r\n".repeat(2_000_000));
     let long = format!("$20000000\r\n{}\r\n", "x".repeat(20_000_000));
     for answer in [many, long] {

@@ -283,7 +283,7 @@ fn replaced_while_one_slept(lab: &str) -> Option<Cluster> {
 /// the membership differ, every command must suggest the same fix.
 #[test]
 #[ignore = "needs root"]
-fn pitfall_25_harmful_change_is_refused_with_a_solution() {
+fn pitfall_25_unsafe_change_is_rejected_with_a_suggested_fix() {
     let Some(cluster) = Cluster::new("shared", 4, 3) else { return };
     // The inventory does not contain n4, so the error shows the lines to add.
     let said = cluster.ctl(&["member", "add", "n4", "--yes"]).expect(2);

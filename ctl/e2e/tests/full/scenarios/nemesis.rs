@@ -328,11 +328,11 @@ fn meddling_is_found(fleet: &Fleet, shared: &Shared, target: &Target, history: H
     let mut meddler = Client::new(patient, 0);
     let mut object = object;
     fleet.runtime.block_on(async {
-        let mut deleted = CommandResult::Refused("not sent yet".to_owned());
+        let mut deleted = CommandResult::Rejected("not sent yet".to_owned());
         // A node that is not the leader may reject the command. Retry until the client has found
         // the leader.
         for _ in 0..HOSTS {
-            if matches!(deleted, CommandResult::Refused(_)) {
+            if matches!(deleted, CommandResult::Rejected(_)) {
                 deleted = meddler.call(&[b"DEL", &key]).await;
             }
         }

@@ -209,7 +209,7 @@ fn pitfall_52_only_our_own_processes_and_data_are_touched() {
 /// quorum or data must be rejected with an explanation.
 #[test]
 #[ignore = "needs root"]
-fn pitfall_97_command_that_costs_quorum_or_data_is_refused() {
+fn pitfall_97_command_that_would_lose_quorum_or_data_is_rejected() {
     let Some(site) = Site::new("guard", 3) else { return };
     let inventory = &site.open_inventory();
     let name = site.lab.name().to_owned();
@@ -324,7 +324,7 @@ fn a_new_release_replaces_the_running_one_node_by_node() {
     site.ctl(inventory, &["up"]).expect(0).says("No changes");
     assert_eq!(site.ctl(inventory, &["call", "GET", "k"]).expect(0).stdout, "v\n");
     interrupted_rollback_is_the_next_step(site, inventory);
-    plan_promises_no_restart_that_the_guard_refuses(site, inventory);
+    plan_warns_of_a_restart_that_would_lose_the_quorum(site, inventory);
 
     // PITFALLS 67: a command in the log may crash all nodes, and do so again on every restart. Even
     // with no node running, `up` must be able to install a fixed release on the existing data.
@@ -365,7 +365,7 @@ fn interrupted_rollback_is_the_next_step(site: &Site, inventory: &Path) {
     site.ctl(inventory, &HEALTHY).expect(0).never_says("hint: a `rollback`");
 }
 
-fn plan_promises_no_restart_that_the_guard_refuses(site: &Site, inventory: &Path) {
+fn plan_warns_of_a_restart_that_would_lose_the_quorum(site: &Site, inventory: &Path) {
     site.kill_node("n2");
     let said = site.ctl(inventory, &["restart", "-n", "n1", "--yes"]).expect(7);
     let said = said.says("This is not currently possible: n2 is down; stopping n1 leaves 1");
@@ -421,7 +421,7 @@ fn status_answers_with_a_dead_host() {
 /// `--skip-unreachable`.
 #[test]
 #[ignore = "needs root"]
-fn outdated_saved_plan_is_refused() {
+fn outdated_saved_plan_is_rejected() {
     let Some(site) = Site::new("saved", 3) else { return };
     let inventory = &site.open_inventory();
     let path = site.path("plan.json");

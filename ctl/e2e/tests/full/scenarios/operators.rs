@@ -80,8 +80,8 @@ impl Team {
 
         let page = format!("{n1}:7381");
         let line = printed(installed, "scrape_from = ");
-        let refusal = get_cluster(&page).unwrap();
-        assert!(refusal.starts_with("HTTP/1.1 403") && refusal.contains(line), "{refusal}");
+        let rejection = get_cluster(&page).unwrap();
+        assert!(rejection.starts_with("HTTP/1.1 403") && rejection.contains(line), "{rejection}");
         self.copy("ann.toml", |text| text.replace("[security]", &format!("[security]\n{line}")));
         self.ann(&["up"])
             .expect(0)

@@ -42,7 +42,7 @@ pub(crate) fn with_home(home: &Path, command: &Command) -> Said {
 /// Every command rejects a host whose key has changed.
 #[test]
 #[ignore = "needs root"]
-fn pitfall_93_changed_host_key_is_refused_by_every_command() {
+fn pitfall_93_changed_host_key_is_rejected_by_every_command() {
     let Some(site) = Site::new("swapped", 1) else { return };
     let inventory = &site.open_inventory();
     site.ctl(inventory, &["check"]).expect(0);

@@ -167,8 +167,8 @@ fn what_cannot_be_read_is_not_called_dead(cluster: &Cluster) {
     let theirs = inventory.with_file_name("theirs.toml");
     let line = format!("identity_file = \"{}\"", outsider.display());
     fs::write(&theirs, text.replace(own, &line)).unwrap();
-    let refused = cluster.status_with(&theirs, &[]).expect(11);
-    refused.says("0 of 3 nodes could be read").says("n1 is alive, but").says("Permission denied");
+    let rejected = cluster.status_with(&theirs, &[]).expect(11);
+    rejected.says("0 of 3 nodes could be read").says("n1 is alive, but").says("Permission denied");
     // Use the wrong key for one host only.
     let one = text.replace("name = \"n2\"", &format!("name = \"n2\"\nssh = {{ {line} }}"));
     fs::write(&theirs, one).unwrap();

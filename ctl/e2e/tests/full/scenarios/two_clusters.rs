@@ -71,7 +71,7 @@ fn clusters_of_one_name_change_nothing_of_each_other() {
     production.ctl("monitor render").expect(0);
     let backup = production.write_files();
     let staging = Cluster::init(&site, "staging.toml", &["n2", "n3"]);
-    restore_is_refused(&production, &staging, &backup);
+    restore_is_rejected(&production, &staging, &backup);
     let before = files(&site.path("work"));
 
     staging.ctl("up --new-ca").expect(0);
@@ -101,7 +101,7 @@ fn clusters_of_one_name_change_nothing_of_each_other() {
 }
 
 /// Blank hosts must detect the running cluster, whether or not they may read its status page.
-fn restore_is_refused(production: &Cluster<'_>, blank: &Cluster<'_>, backup: &str) {
+fn restore_is_rejected(production: &Cluster<'_>, blank: &Cluster<'_>, backup: &str) {
     let restore = || blank.ctl(&format!("restore {backup} --yes")).expect(7).says("`--drill`");
     restore().says("still appears to be running");
     let text = fs::read_to_string(&production.inventory).unwrap();

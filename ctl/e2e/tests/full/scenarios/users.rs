@@ -39,7 +39,7 @@ fn host_that_was_down_never_serves_a_removed_user() {
     ctl(&["user", "remove", "app", "--allow", "lockout"]).expect(0).never_says("warning");
     let web = add("web");
 
-    let is_refused = |host: &str| {
+    let assert_rejected = |host: &str| {
         for command in ["GET k", "SET stolen 1"] {
             let reply = ask(&site, host, &app, command);
             assert!(reply.as_ref().is_none_or(|reply| reply.starts_with('-')), "{reply:?}");
@@ -47,11 +47,11 @@ fn host_that_was_down_never_serves_a_removed_user() {
     };
     site.lab.switch_on(&leader).unwrap();
     eventually("the node serves the new user after the boot", || {
-        is_refused(&leader);
+        assert_rejected(&leader);
         ask(&site, &leader, &web, "EXISTS k").filter(|reply| reply == ":1")
     });
     for host in site.lab.host_names() {
-        is_refused(&host);
+        assert_rejected(&host);
         assert_eq!(ask(&site, &host, &web, "EXISTS stolen").unwrap(), ":0");
     }
     ctl(&HEALTHY).expect(0).never_says("user add");

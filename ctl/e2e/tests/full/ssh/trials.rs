@@ -158,7 +158,7 @@ async fn rollback_of_a_trial_that_has_just_ended_undoes_no_second_change() {
 
 /// n1 is the leader. It accepts every address change, but its configuration never reflects it.
 #[tokio::test]
-async fn hostile_answers_about_members_are_refused() {
+async fn hostile_responses_about_members_are_rejected() {
     let Some(cluster) = Cluster::start().await else { return };
     cluster.set_status(r#"{"id":1,"role":"leader"}"#);
     let mut plan = plan::start(&cluster.inventory, &[], &BTreeMap::new()).unwrap();

@@ -9,7 +9,7 @@ pub struct Excess {
     loop_count: u64,
     body: &'static str,
     /// A substring of the error that the script must fail with.
-    pub refusal: &'static str,
+    pub expected_error: &'static str,
     pub nodes: Nodes,
     forms: &'static [Form],
     ways: &'static [Way],
@@ -33,7 +33,7 @@ const STEPS: Excess = Excess {
     // About one second. A request that hits its limit immediately would not delay other clients.
     loop_count: 150_000_000,
     body: "while true do end",
-    refusal: "it ran too long",
+    expected_error: "it ran too long",
     nodes: Nodes::Reduced { store_mib: STORE_MIB },
     forms: &[Form::Eval, Form::Fcall, Form::EvalRo, Form::Multi],
     ways: &[Way::Direct, Way::OwnLink, Way::SharedLink],
@@ -46,14 +46,14 @@ pub const EXCESSES: [Excess; 6] = [
     Excess {
         name: "working_memory",
         body: "local t = {} while true do t[#t + 1] = redis.call('GET', 'long') .. #t end",
-        refusal: "too much working memory",
+        expected_error: "too much working memory",
         nodes: Nodes::Reduced { store_mib: 8 },
         ..STEPS
     },
     Excess {
         name: "data",
         body: "for i = 1, 8 do redis.call('SETRANGE', i, 1000000, 'x') end",
-        refusal: "used memory > 'maxmemory'",
+        expected_error: "used memory > 'maxmemory'",
         nodes: Nodes::Reduced { store_mib: 8 },
         forms: &[Form::Eval, Form::Fcall, Form::Multi],
         ..STEPS
@@ -61,14 +61,14 @@ pub const EXCESSES: [Excess; 6] = [
     Excess {
         name: "reply",
         body: "local t, long = {}, redis.call('GET', 'long') for i = 1, 70 do t[i] = long end return t",
-        refusal: "its reply would have more than",
+        expected_error: "its reply would have more than",
         ..STEPS
     },
     Excess {
         name: "endless RPUSH",
         loop_count: 0,
         body: "local job = string.rep('x', 200) while true do redis.call('RPUSH', 'q', job) end",
-        refusal: "too much working memory",
+        expected_error: "too much working memory",
         nodes: Nodes::Default,
         forms: &[Form::Eval],
         ways: &[Way::OwnLink],

@@ -119,7 +119,7 @@ async fn exceed_alone(case: &Case<'_>, address: SocketAddr) -> Result<Measured> 
     let began = Instant::now();
     let replies = greedy.call_all(&case.request(&[b"long"])).await?;
     let mut measured = Measured { request_time: began.elapsed(), ..Measured::default() };
-    measured.check_refusal(replies.last().expect("a request has at least one command"), case);
+    measured.check_rejection(replies.last().expect("a request has at least one command"), case);
     Ok(measured)
 }
 
@@ -154,7 +154,7 @@ async fn exceed_between_neighbours(case: &Case<'_>, servers: &Servers) -> Result
         measured.check_count(&neighbour.receive().await?, SHORT_CALLS + 1);
     }
     measured.longest_wait = began.elapsed();
-    measured.check_refusal(&greedy.receive().await?, case);
+    measured.check_rejection(&greedy.receive().await?, case);
     measured.request_time = began.elapsed();
     let was_shared = shared_count(servers).await? >= shared_before + clients.len();
     Ok((was_shared || !measured.faults.is_empty()).then_some(measured))
@@ -191,9 +191,9 @@ impl Measured {
         }
     }
 
-    fn check_refusal(&mut self, reply: &Reply, case: &Case<'_>) {
+    fn check_rejection(&mut self, reply: &Reply, case: &Case<'_>) {
         match reply {
-            Reply::Error(text) if text.contains(case.excess.refusal) => {}
+            Reply::Error(text) if text.contains(case.excess.expected_error) => {}
             Reply::Error(text) => self.faults.push(format!("unexpected error: {text}")),
             _ => self.faults.push("the request did not hit a limit".to_owned()),
         }

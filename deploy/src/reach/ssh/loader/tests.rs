@@ -278,19 +278,19 @@ async fn sudo_is_used_only_if_the_login_needs_it_or_the_inventory_says_so() {
 
 #[tokio::test]
 #[ignore = "needs sudo and other shells"]
-async fn sudo_gets_the_password_once_and_its_refusal_is_explained() {
+async fn sudo_gets_the_password_once_and_its_rejection_is_explained() {
     let host = Host::with_sudo();
-    let refusal = async || host.log_in(&["sh"]).await.unwrap_err().to_string();
+    let rejection = async || host.log_in(&["sh"]).await.unwrap_err().to_string();
     host.write("password", b"it's $ecret");
-    assert!(refusal().await.contains("none was entered on a terminal"));
+    assert!(rejection().await.contains("none was entered on a terminal"));
     sudo::ask_with(|_| Some("it's $ecret".to_owned()));
     assert!(!host.log_in(&["sh"]).await.unwrap().binary().await.contains("ecret"));
     host.write("forbidden", b"");
-    assert!(refusal().await.contains("not in the sudoers file"));
+    assert!(rejection().await.contains("not in the sudoers file"));
     host.write("password", b"another");
     assert!(!host.path("failures").exists());
     for _ in 0..2 {
-        assert!(refusal().await.contains("sudo rejected the password"));
+        assert!(rejection().await.contains("sudo rejected the password"));
         assert_eq!(fs::read(host.path("failures")).unwrap(), b"xxx");
     }
 }
@@ -298,9 +298,12 @@ async fn sudo_gets_the_password_once_and_its_refusal_is_explained() {
 #[test]
 #[ignore = "needs sudo and other shells"]
 fn messages_of_sudo_rs_are_understood() {
-    assert_eq!(Refusal::of("sudo: interactive authentication is required"), Refusal::NeedsPassword);
+    assert_eq!(
+        SudoFailure::of("sudo: interactive authentication is required"),
+        SudoFailure::NeedsPassword
+    );
     let said = "sudo: maximum 3 incorrect authentication attempts";
-    assert_eq!(Refusal::of(said), Refusal::WrongPassword);
+    assert_eq!(SudoFailure::of(said), SudoFailure::WrongPassword);
 }
 
 #[tokio::test]

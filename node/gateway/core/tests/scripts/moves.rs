@@ -108,7 +108,7 @@ fn client_is_closed_at_a_move_if_a_command_without_reply_may_have_changed_its_st
 }
 
 #[test]
-fn writes_behind_a_refused_multi_get_a_number() {
+fn writes_after_a_rejected_multi_are_sent_in_a_chunk() {
     let mut stage = Stage::new(&["n1"]);
     let client = stage.gateway.accept();
     stage.send(client, "MULTI; INCR n; EXEC");

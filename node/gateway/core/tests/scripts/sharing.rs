@@ -202,13 +202,13 @@ fn first_command_of_a_client_uses_its_own_link() {
 }
 
 #[test]
-fn refused_link_pauses_the_sharing_of_its_user_only() {
-    for refusal in [Reply(b"-NOPERM\r\n"), Close] {
+fn rejected_upstream_pauses_sharing_only_for_its_user() {
+    for rejection in [Reply(b"-NOPERM\r\n"), Close] {
         for (user, ticks, link_count) in [("bob", 0, 1), ("ann", 0, 0), ("ann", 2, 1)] {
             let mut stage = Stage::sharing();
             read_in_pair(&mut stage, "ann");
             let (shared, _) = stage.link();
-            stage.answer(shared, std::slice::from_ref(&refusal));
+            stage.answer(shared, std::slice::from_ref(&rejection));
             stage.pass(ticks);
             read_in_pair(&mut stage, user);
             assert_eq!(stage.gateway.stats().shared_link_count, link_count, "{user} {ticks}");

@@ -1,6 +1,6 @@
 //! Client reads: under a lease, with a quorum round, or at a follower.
 
-use paxos::{Ballot, NodeId, Now, Output, ReadId, Refusal, Replica, Slot};
+use paxos::{Ballot, NodeId, Now, Output, ReadId, Rejection, Replica, Slot};
 
 use super::Cluster;
 use crate::harness::coverage::Rare;
@@ -26,7 +26,7 @@ pub struct Look {
 
 impl Cluster {
     /// Performs a client read: under the lease if there is one, otherwise with a quorum round.
-    pub fn read(&mut self, id: NodeId) -> Option<Result<ReadId, Refusal>> {
+    pub fn read(&mut self, id: NodeId) -> Option<Result<ReadId, Rejection>> {
         if let Some(look) = self.look(id)
             && self.check(look)
         {
@@ -75,7 +75,7 @@ impl Cluster {
             seen = process.store.applied_below.previous();
         }
         if !held {
-            self.coverage.count(Rare::LeaseRefused);
+            self.coverage.count(Rare::LeaseRejected);
             self.trace.line(|| format!("{id} has no lease for read {}", read.0));
             return false;
         }
@@ -92,7 +92,7 @@ impl Cluster {
     }
 
     /// Starts a client read at a follower, which serves it from its own store.
-    pub fn read_at_follower(&mut self, id: NodeId) -> Option<Result<ReadId, Refusal>> {
+    pub fn read_at_follower(&mut self, id: NodeId) -> Option<Result<ReadId, Rejection>> {
         let answer = self.begin_read(id, Replica::read_at_follower)?;
         if answer.is_ok() {
             self.coverage.count(Rare::FollowerRead);
@@ -100,15 +100,15 @@ impl Cluster {
         Some(answer)
     }
 
-    pub fn read_by_quorum(&mut self, id: NodeId) -> Option<Result<ReadId, Refusal>> {
+    pub fn read_by_quorum(&mut self, id: NodeId) -> Option<Result<ReadId, Rejection>> {
         self.begin_read(id, Replica::read)
     }
 
     fn begin_read(
         &mut self,
         id: NodeId,
-        begin: impl FnOnce(&mut Replica, Now, ReadId, &mut Output) -> Result<(), Refusal>,
-    ) -> Option<Result<ReadId, Refusal>> {
+        begin: impl FnOnce(&mut Replica, Now, ReadId, &mut Output) -> Result<(), Rejection>,
+    ) -> Option<Result<ReadId, Rejection>> {
         let now = self.now(id);
         self.reads += 1;
         let read = ReadId(self.reads);

@@ -18,7 +18,7 @@ impl Cluster {
             unknown,
             forwarded: _,
             reads,
-            reads_refused,
+            reads_rejected,
             snapshot_for,
             // Only the full-node simulator evicts entries.
             journal_reads: _,
@@ -48,7 +48,7 @@ impl Cluster {
             self.coverage.count(Rare::UnknownBatch);
             self.settle(id, batch, "has an unknown outcome");
         }
-        self.serve_reads(id, reads, &reads_refused);
+        self.serve_reads(id, reads, &reads_rejected);
         self.snapshots_wanted.extend(snapshot_for.into_iter().map(|to| (id, to)));
         if let Some(number) = tombstone {
             self.write_tombstone(id, number);
@@ -216,10 +216,10 @@ impl Cluster {
         }
     }
 
-    fn serve_reads(&mut self, id: NodeId, confirmed: Vec<(ReadId, Slot)>, refused: &[ReadId]) {
+    fn serve_reads(&mut self, id: NodeId, confirmed: Vec<(ReadId, Slot)>, rejected: &[ReadId]) {
         let process = self.node(id).process.as_mut().expect("the process is running");
         process.ready.extend(confirmed);
-        for read in refused {
+        for read in rejected {
             process.reads.remove(read);
         }
         let applied_below = process.store.applied_below;
@@ -227,8 +227,8 @@ impl Cluster {
             .into_iter()
             .partition(|(_, slot)| *slot < applied_below);
         process.ready = waiting;
-        for read in refused {
-            self.coverage.count(Rare::ReadRefused);
+        for read in rejected {
+            self.coverage.count(Rare::ReadRejected);
             self.trace.line(|| format!("{id} refuses read {}", read.0));
         }
         for (read, slot) in served {

@@ -3,7 +3,7 @@
 use super::super::actor::SUBSCRIPTIONS;
 use super::super::{Attempt, CHANNELS, Publish, Push};
 use super::*;
-use Outcome::{Done, Refused, Unknown, Waiting};
+use Outcome::{Done, Rejected, Unknown, Waiting};
 use Queue::{First, Second, Source};
 
 const MS: u64 = 1_000_000;
@@ -47,10 +47,13 @@ fn element_is_delivered_at_most_once() {
 }
 
 #[test]
-fn refused_push_has_no_effect_and_an_unknown_one_may_have() {
+fn rejected_push_has_no_effect_and_unknown_push_may_have_one() {
     assert_eq!(of_round(&[(First, Unknown)], &[], &[]), "ok");
     assert_eq!(of_round(&[(First, Unknown)], &[], &[(First, 0)]), "ok");
-    assert_eq!(of_round(&[(First, Refused)], &[], &[(First, 0)]), "an unexpected element appeared");
+    assert_eq!(
+        of_round(&[(First, Rejected)], &[], &[(First, 0)]),
+        "an unexpected element appeared"
+    );
     assert_eq!(
         of_round(&[(First, Unknown)], &[], &[(Second, 0)]),
         "an unexpected element appeared"
@@ -64,7 +67,7 @@ fn each_lost_element_needs_its_own_lost_connection() {
     assert_eq!(of_round(&pushed, &[both.clone(), first.clone()], &[]), "ok");
     assert_eq!(of_round(&pushed, &[both], &[]), lost);
     assert_eq!(of_round(&pushed, &[first.clone(), first], &[]), lost);
-    assert_eq!(of_round(&pushed[..1], &[pop(&[First], Refused)], &[]), lost);
+    assert_eq!(of_round(&pushed[..1], &[pop(&[First], Rejected)], &[]), lost);
     assert_eq!(of_round(&pushed[..1], &[pop(&[First], Waiting)], &[]), format!("overdue, {lost}"));
 }
 
@@ -123,7 +126,7 @@ fn published(outcomes: &[Outcome<usize>], received: &[&[Message]]) -> Record {
 
 #[test]
 fn subscriber_gets_each_message_once_and_in_order() {
-    let of = |messages| verdict(&published(&[Done(1), Done(1), Done(1), Refused], &[messages]));
+    let of = |messages| verdict(&published(&[Done(1), Done(1), Done(1), Rejected], &[messages]));
     assert_eq!(of(&[0, 1, 2]), "ok");
     assert_eq!(of(&[0]), "ok");
     assert_eq!(of(&[0, 1, 1]), "a message was delivered twice");

@@ -137,14 +137,14 @@ fn a_snapshot_is_cut_between_records() {
 /// Verifies two corrupt copies of the snapshot: one with a flipped bit, and one without the first
 /// chunk. Returns whether both are rejected.
 fn verify_tampered(head: &SnapshotHead, chunks: &[Vec<u8>]) -> bool {
-    let refused = |chunks: &[Vec<u8>]| {
+    let rejected = |chunks: &[Vec<u8>]| {
         let mut verifier = Loader::only_checking(head.clone(), STORE_VERSION_OLDEST);
         chunks.iter().any(|chunk| verifier.add(chunk).is_err()) || verifier.finish().is_err()
     };
     let chunks: Vec<Vec<u8>> = chunks.iter().filter(|chunk| !chunk.is_empty()).cloned().collect();
     let mut flipped = chunks.clone();
     *flipped[0].last_mut().expect("the chunk is not empty") ^= 1;
-    refused(&flipped) && refused(&chunks[1..])
+    rejected(&flipped) && rejected(&chunks[1..])
 }
 
 #[test]

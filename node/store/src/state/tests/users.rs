@@ -13,7 +13,7 @@ fn change_at(
     revision: u32,
     name: &str,
     change: UserChange,
-) -> Result<(), UsersRefusal> {
+) -> Result<(), UsersError> {
     let request = UsersRequest::Change { revision, name: name.to_owned(), change };
     store.apply_users_request(APPLYING, request.command().as_command())
 }
@@ -68,7 +68,7 @@ fn neither_a_late_request_nor_the_same_name_brings_a_login_back() {
     change(&mut store, "app", UserChange::Remove);
     let mut store = reloaded(&store);
     let late = change_at(&mut store, 0, "app", addition(1, "~* +@all"));
-    assert!(matches!(late, Err(UsersRefusal::TryAgain(_))));
+    assert!(matches!(late, Err(UsersError::TryAgain(_))));
     let new = change(&mut store, "app", addition(1, "~* +@all"));
     expect(&mut store, old, "SET a 1", "-NOPERM");
     expect(&mut store, new, "SET a 1", "+OK");
@@ -86,7 +86,7 @@ fn invalid_changes_leave_the_state_alone() {
         ("app", UserChange::DropOldPassword),
         ("app", UserChange::SetRules("nonsense".to_owned())),
     ] {
-        assert!(matches!(change_at(&mut store, 1, name, change), Err(UsersRefusal::Invalid(_))));
+        assert!(matches!(change_at(&mut store, 1, name, change), Err(UsersError::Invalid(_))));
         assert_eq!(store.state_hash(), before);
     }
 }

@@ -36,7 +36,7 @@ pub(super) enum Guard {
     Asks(&'static str),
     RecoverAsks(&'static str),
     /// Both fail and report the cause.
-    Refuses,
+    Rejects,
 }
 
 pub(super) enum Repair {
@@ -55,7 +55,7 @@ const DEFAULT: Case = Case {
     cause: "",
     status_cause: None,
     needs_n3: false,
-    guard: Some(Guard::Refuses),
+    guard: Some(Guard::Rejects),
     repair: Repair::Lossless(|_, _| ()),
 };
 const PERMISSIONS: Case = Case { cause: "wrong owner or mode", ..DEFAULT };

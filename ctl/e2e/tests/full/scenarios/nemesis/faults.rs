@@ -197,7 +197,7 @@ impl Fleet {
         for process in processes.iter().flatten() {
             signal(*process, Signal::KILL);
         }
-        let gone = |node: &u32| self.process(*node).is_none() && self.is_refused(*node);
+        let gone = |node: &u32| self.process(*node).is_none() && self.is_connection_refused(*node);
         let ended = within(SOON, || nodes.iter().all(gone).then_some(()));
         let acted = processes.iter().all(Option::is_some) && ended.is_some();
         let evidence = format!("{nodes:?}: processes {processes:?} are gone, connections refused");
@@ -286,7 +286,7 @@ impl Fleet {
             // If this write is rejected, all disks are full. As long as one node has space, it
             // becomes the leader and accepts the write.
             let set = self.runtime.block_on(client.call(&[b"SET", b"grows", b"x"]));
-            (set == CommandResult::Refused("OOM".into())).then_some("a SET is rejected with -OOM")
+            (set == CommandResult::Rejected("OOM".into())).then_some("a SET is rejected with -OOM")
         });
         evidence.push(match noticed {
             Some(what) => Evidence::of(true, what.to_owned()),
@@ -338,7 +338,7 @@ impl Fleet {
         TcpStream::connect_timeout(&self.all[&node].client(), within).is_ok()
     }
 
-    fn is_refused(&self, node: u32) -> bool {
+    fn is_connection_refused(&self, node: u32) -> bool {
         let within = Duration::from_millis(500);
         let tried = TcpStream::connect_timeout(&self.all[&node].client(), within);
         tried.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)

@@ -39,7 +39,7 @@ pub(crate) const LIES: [Lie; 5] = [
     Lie { what: "a read is stale", tell: read_something_stale },
     Lie { what: "half of a transaction is visible", tell: halve_a_transaction },
     Lie { what: "an INCR is executed twice", tell: double_an_increment },
-    Lie { what: "a rejected write is visible", tell: refuse_what_was_done },
+    Lie { what: "a rejected write is visible", tell: reject_an_executed_write },
 ];
 
 impl Lie {
@@ -195,7 +195,7 @@ fn double_an_increment(operations: &mut [Operation]) -> bool {
 }
 
 /// Marks a successful write as rejected, although a client read its value.
-fn refuse_what_was_done(operations: &mut [Operation]) -> bool {
+fn reject_an_executed_write(operations: &mut [Operation]) -> bool {
     let mut read = BTreeSet::new();
     for operation in operations.iter() {
         if let Outcome::Ok(Answer::Value(Some(value))) = &operation.outcome {

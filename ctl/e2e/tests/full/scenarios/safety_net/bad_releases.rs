@@ -103,7 +103,7 @@ impl Trials {
     fn begin_trial(&self, host: &str, settle: &str) {
         let MixedHosts { releases, .. } = self.hosts();
         let new = releases.build("a release that is never confirmed");
-        self.hosts().refuse_new_peers(host);
+        self.hosts().reject_new_peers(host);
         let up = ["up", "--yes", "-n", host, "--settle", settle];
         let ended =
             releases.site.kill_at(&releases.inventory, &up, |line| line.contains(" started "));
@@ -129,7 +129,7 @@ impl Trials {
 
     fn release_never_becomes_healthy(&self, host: &str) {
         self.hosts().releases.build("a release that reaches no other node");
-        self.hosts().refuse_new_peers(host);
+        self.hosts().reject_new_peers(host);
         self.update_fails(host, "2s");
         self.hosts().accept_new_peers(host);
     }

@@ -105,7 +105,7 @@ impl Net {
 
     /// Kills `paxosctl` before it can confirm the deployment. Returns the pid of the new agent.
     fn leave_watcher_on_trial(&self, host: &str) -> Pid {
-        self.hosts.refuse_new_peers(host);
+        self.hosts.reject_new_peers(host);
         let mut up = self.new_up(&["-n", host, "--settle", "10m"]);
         let mut tool = up.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
         let mut lines = BufReader::new(tool.stderr.take().unwrap()).lines();

@@ -181,7 +181,7 @@ impl MixedHosts {
 
     /// Rejects new peer connections. The running node keeps its existing ones, but cannot reach any
     /// peer after a restart.
-    pub(super) fn refuse_new_peers(&self, host: &str) {
+    pub(super) fn reject_new_peers(&self, host: &str) {
         let chain = |way: &str| {
             format!(
                 "chain {way} {{ type filter hook {way} priority 0; \

@@ -142,7 +142,7 @@ fn failed_deliveries_of_an_own_file_show_in_status_and_check() {
 
 #[test]
 #[ignore = "needs root"]
-fn typo_in_an_own_file_is_refused_before_the_monitor_stops() {
+fn typo_in_a_custom_config_is_rejected_before_the_monitor_stops() {
     let Some(system) = with_own_file("typo") else { return };
     let prometheus = || system.site().lab.processes("n1", "prometheus").unwrap();
     let before = prometheus();

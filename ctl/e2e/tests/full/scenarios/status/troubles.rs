@@ -29,7 +29,7 @@ fn status_names_troubles_of_running_nodes_and_its_next_step_helps() {
     cluster.ctl(&["up", "--allow=volatile-storage"]).expect(0);
     cluster.ctl(&["member", "lead", "n1"]).expect(0);
 
-    one_small_memory_limit_refuses_all_writes(&cluster);
+    one_small_memory_limit_rejects_all_writes(&cluster);
     crashes_count_but_planned_restarts_do_not(&cluster);
     frozen_node_needs_a_restart(&cluster);
     cpu_starved_leader_is_slow(&cluster);
@@ -73,7 +73,7 @@ impl Cluster {
         !said.stdout.contains("OOM") && !said.stderr.contains("OOM")
     }
 
-    fn write_until_refused(&self, bytes: usize) {
+    fn write_until_rejected(&self, bytes: usize) {
         assert!((0..300).any(|key| !self.write(key, bytes)), "no write was rejected");
     }
 
@@ -84,7 +84,7 @@ impl Cluster {
     }
 }
 
-fn one_small_memory_limit_refuses_all_writes(cluster: &Cluster) {
+fn one_small_memory_limit_rejects_all_writes(cluster: &Cluster) {
     let settings = cluster.site.path("patient.toml");
     let without_limit = fs::read_to_string(&settings).unwrap();
     assert!((0..20).all(|key| cluster.write(key, 100_000)));
@@ -102,12 +102,12 @@ fn one_small_memory_limit_refuses_all_writes(cluster: &Cluster) {
     cluster.ctl(&["call", "FLUSHALL"]).expect(0);
     cluster.ctl(&["up", "-n", "n2"]).expect(0);
     // A short value may still fit after a long one was rejected.
-    cluster.write_until_refused(100_000);
+    cluster.write_until_rejected(100_000);
     cluster.degraded("n2 had no memory for it").says("writes are rejected").says(" of 2.0 MiB");
     cluster.ctl(&["call", "FLUSHALL"]).expect(0);
     cluster.is_healthy_again();
     for bytes in [100_000, 10_000, 2_000] {
-        cluster.write_until_refused(bytes);
+        cluster.write_until_rejected(bytes);
     }
     let said = cluster.degraded("writes are rejected: n2 has no memory for more data");
     said.says("raise `store_bytes_max`").says(" up -n n2`");
@@ -205,7 +205,7 @@ fn full_disks_are_read_only(cluster: &Cluster, fill: &str, state: &str, df: &str
     let said = cluster.degraded(&format!("the disk of n1 {state}"));
     said.says(" exec -n n1").says(&format!(" -- {df}`"));
     let said = eventually("the cluster is read-only", || {
-        cluster.write_until_refused(100_000);
+        cluster.write_until_rejected(100_000);
         cluster.degraded_now("read-only: disks are full")
     });
     said.says("writes are rejected").says(" call DEL KEY`").says(state);

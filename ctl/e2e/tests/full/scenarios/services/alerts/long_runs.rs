@@ -107,13 +107,13 @@ impl Watched {
         self.outage(way, alert, block, || hosts.iter().for_each(|host| self.system.unblock(host)));
     }
 
-    fn write_until_refused(&self, bytes: usize, key_count: usize) {
+    fn write_until_rejected(&self, bytes: usize, key_count: usize) {
         let mut client = self.system.connect(GATEWAYS[0]);
-        let is_refused = |number: usize| {
+        let is_rejected = |number: usize| {
             let key = format!("k{bytes}-{}", number % key_count);
             client.set::<_, _, ()>(key, "v".repeat(bytes)).is_err()
         };
-        assert!((0..1_000).any(is_refused));
+        assert!((0..1_000).any(is_rejected));
     }
 }
 
@@ -150,16 +150,17 @@ fn lost_gateways_send_one_critical_message() {
 
 #[test]
 #[ignore = "long run"]
-fn refused_writes_send_one_critical_message() {
+fn rejected_writes_send_one_critical_message() {
     let Some(lab) = Watched::new("refused", &NODES.map(|host| (host, NODE_DISK))) else { return };
-    let fill_store = || [100_000, 10_000, 1_000].map(|bytes| lab.write_until_refused(bytes, 1_000));
+    let fill_store =
+        || [100_000, 10_000, 1_000].map(|bytes| lab.write_until_rejected(bytes, 1_000));
     let flush = || _ = lab.system.ctl("call FLUSHALL").expect(0);
     lab.outage("the store is full", "PaxosStoreFull", || _ = fill_store(), flush);
     let fill_disks = || {
         for host in NODES {
             fill_disk(&lab.system, host, NODE_DISK);
         }
-        lab.write_until_refused(100_000, 1);
+        lab.write_until_rejected(100_000, 1);
     };
     let free = || _ = NODES.map(|host| lab.system.sh(host, &format!("rm {NODE_DISK}/filler")));
     lab.outage("the disks are full", "PaxosReadOnly", fill_disks, free);

@@ -7,20 +7,20 @@
 const HUGE_WRITE_US: u64 = 300_000_000;
 
 #[derive(Default)]
-pub(super) struct RefusedWrites {
+pub(super) struct RejectedWrites {
     /// The number of rejections and the memory available for data, as of the last observation.
     count: u64,
     free_bytes: u64,
-    last: Option<Refusal>,
+    last: Option<Rejection>,
 }
 
 #[derive(Clone, Copy)]
-struct Refusal {
+struct Rejection {
     at_us: u64,
     free_bytes: u64,
 }
 
-impl RefusedWrites {
+impl RejectedWrites {
     /// Returns the age of the last rejection in milliseconds, until a further 5% of the limit has
     /// been freed. `count` is the number of rejections since startup.
     pub(super) fn observe(
@@ -35,7 +35,7 @@ impl RefusedWrites {
         if count > self.count {
             // A client may have deleted keys between the rejection and this observation.
             let free_bytes = free_bytes.min(self.free_bytes);
-            self.last = Some(Refusal { at_us: now_us, free_bytes });
+            self.last = Some(Rejection { at_us: now_us, free_bytes });
         }
         self.count = count;
         self.free_bytes = free_bytes;
@@ -57,25 +57,25 @@ mod tests {
     /// Each step gives the time in seconds, the number of rejections and the data size. The limit
     /// is 1,000.
     fn ages_s<const N: usize>(steps: [(u64, u64, u64); N]) -> [Option<u64>; N] {
-        let mut refused = RefusedWrites::default();
+        let mut rejected = RejectedWrites::default();
         steps.map(|(second, count, bytes)| {
-            refused.observe(second * 1_000_000, count, bytes, Some(1_000)).map(|ms| ms / 1_000)
+            rejected.observe(second * 1_000_000, count, bytes, Some(1_000)).map(|ms| ms / 1_000)
         })
     }
 
     #[test]
-    fn refusal_at_a_nearly_full_store_is_reported_until_keys_are_deleted() {
+    fn rejection_at_a_nearly_full_store_is_reported_until_keys_are_deleted() {
         let steps = [(0, 0, 900), (1, 1, 985), (9_001, 1, 980), (9_002, 1, 900), (9_003, 1, 985)];
         assert_eq!(ages_s(steps), [None, Some(0), Some(9_000), None, None]);
     }
 
     #[test]
-    fn refusal_of_a_huge_write_is_forgotten_after_five_minutes() {
+    fn rejection_of_a_huge_write_is_forgotten_after_five_minutes() {
         assert_eq!(ages_s([(0, 0, 400), (1, 1, 400), (302, 1, 400)]), [None, Some(0), None]);
     }
 
     #[test]
-    fn deletion_right_after_the_refusal_ends_it() {
+    fn deletion_right_after_a_rejection_clears_it() {
         assert_eq!(ages_s([(0, 0, 985), (1, 1, 0)]), [None, None]);
     }
 }

@@ -46,35 +46,35 @@ pub(super) fn missing_feature(name: &str) -> Option<&'static str> {
 
 type Answer = Result<Reply, Reply>;
 
-fn refuse(argv: &[&[u8]], advice: &str) -> Answer {
+fn reject(argv: &[&[u8]], advice: &str) -> Answer {
     let name = shown(argv[0]).to_ascii_uppercase();
     Err(Reply::error(format!("ERR {name} is not supported: {advice}")))
 }
 
 fn persistence(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> Answer {
-    refuse(argv, "each write is on disk before its reply. For a copy, run `paxosctl backup`")
+    reject(argv, "each write is on disk before its reply. For a copy, run `paxosctl backup`")
 }
 
 fn debugging(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> Answer {
-    refuse(argv, "to look into nodes, run `paxosctl status` or `paxosctl debug bundle`")
+    reject(argv, "to look into nodes, run `paxosctl status` or `paxosctl debug bundle`")
 }
 
 fn leadership(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> Answer {
-    refuse(argv, "the nodes elect their leader. To move it, run `paxosctl member lead`")
+    reject(argv, "the nodes elect their leader. To move it, run `paxosctl member lead`")
 }
 
 fn migration(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> Answer {
-    refuse(argv, "each node has all keys. To copy the keys of a Redis, run `paxosctl import`")
+    reject(argv, "each node has all keys. To copy the keys of a Redis, run `paxosctl import`")
 }
 
 fn replication(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> Answer {
-    refuse(argv, "the nodes replicate with Paxos. To add a node, run `paxosctl member add`")
+    reject(argv, "the nodes replicate with Paxos. To add a node, run `paxosctl member add`")
 }
 
 fn shutdown(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> Answer {
-    refuse(argv, "to stop nodes, run `paxosctl stop`")
+    reject(argv, "to stop nodes, run `paxosctl stop`")
 }
 
 fn modules(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> Answer {
-    refuse(argv, "a node cannot load modules. Use the commands of Redis itself")
+    reject(argv, "a node cannot load modules. Use the commands of Redis itself")
 }

@@ -6,7 +6,7 @@ use super::*;
 
 /// Starts n1, n2 and n3, where n2's configuration or disk does not match the others' configuration.
 /// n1 and n2 must not connect, and each must report the expected reason. n1 and n3 must connect.
-async fn refuses(
+async fn assert_rejected(
     [one, two, three]: [&Disk; 3],
     configuration_of_others: &Configuration,
     configuration_of_two: &Configuration,
@@ -36,7 +36,7 @@ async fn refuses(
 }
 
 #[test]
-fn a_wrong_key_is_refused() {
+fn a_wrong_key_is_rejected() {
     run(async {
         let ([one, two, three], listed) = format_cluster();
         let mut forged = listed.clone();
@@ -45,14 +45,14 @@ fn a_wrong_key_is_refused() {
         let at_one = ["TLS handshake", "does not belong to any current member"];
         let at_two = ["rejected this node", "key does not belong to any member"];
         let disks = [&one, &two, &three];
-        refuses(disks, &forged, &listed, PeerSecurity::Tls, &at_one, &at_two).await;
+        assert_rejected(disks, &forged, &listed, PeerSecurity::Tls, &at_one, &at_two).await;
     });
 }
 
 /// In n1's member list, the keys of n2 and n3 are swapped. TLS accepts n2's key, because it belongs
 /// to a member. But that member is n3, while the hello claims to be n2, so n1 must reject n2.
 #[test]
-fn key_of_another_member_is_refused() {
+fn key_of_another_member_is_rejected() {
     run(async {
         let ([one, two, _three], listed) = format_cluster();
         let mut swapped = listed.clone();
@@ -69,7 +69,7 @@ fn key_of_another_member_is_refused() {
 /// PITFALLS 10 and 75: n2 belongs to another cluster, but has a member's name and address. The
 /// members must reject it.
 #[test]
-fn another_cluster_is_refused() {
+fn another_cluster_is_rejected() {
     run(async {
         let [address] = addresses::<1>();
         let [one, two, three] = format_all::<3>();
@@ -81,7 +81,7 @@ fn another_cluster_is_refused() {
         let words = ["rejected", UUID, OTHER_UUID];
         for security in [PeerSecurity::Plain, PeerSecurity::Tls] {
             let disks = [&one, &outsider, &three];
-            refuses(disks, &others, &others, security, &words, &words).await;
+            assert_rejected(disks, &others, &others, security, &words, &words).await;
         }
         drop(two);
     });
@@ -90,17 +90,17 @@ fn another_cluster_is_refused() {
 /// PITFALLS 8 and 27: a member's disk was reformatted. The node on this disk has forgotten its
 /// promises, so its peers must reject it.
 #[test]
-fn a_disk_formatted_again_is_refused() {
+fn a_reformatted_disk_is_rejected() {
     run(async {
         let ([one, two, three], listed) = format_cluster();
         let again = Disk::format(2, UUID, two.config.listen.peer);
         let own = configuration([&one, &again, &three]);
         let words = ["rejected", "reformatted", "new id"];
         let disks = [&one, &again, &three];
-        refuses(disks, &listed, &own, PeerSecurity::Plain, &words, &words).await;
+        assert_rejected(disks, &listed, &own, PeerSecurity::Plain, &words, &words).await;
         // With TLS, the new key is rejected first, because it does not belong to any member.
         let words = ["key does not belong to any member"];
-        refuses(disks, &listed, &own, PeerSecurity::Tls, &[], &words).await;
+        assert_rejected(disks, &listed, &own, PeerSecurity::Tls, &[], &words).await;
         // This member list still contains the old disk's incarnation (its random id). A node with
         // the new disk must refuse to start with this list.
         let settings = again.settings(PeerSecurity::Tls);
@@ -111,7 +111,7 @@ fn a_disk_formatted_again_is_refused() {
 }
 
 #[test]
-fn an_unknown_node_is_refused() {
+fn an_unknown_node_is_rejected() {
     run(async {
         let [one, two, three, outsider] = format_all::<4>();
         let listed = configuration([&one, &two, &three]);
@@ -162,7 +162,7 @@ pub(super) fn copy_of(disk: &Disk, at: SocketAddr) -> Disk {
 /// PITFALLS 9: two processes run on copies of one directory. The second one is rejected, and the
 /// reason names both processes.
 #[test]
-fn a_copied_data_directory_is_refused() {
+fn a_copied_data_directory_is_rejected() {
     run(async {
         let [one, two] = format_all::<2>();
         let [elsewhere, beyond] = addresses::<2>();
@@ -223,7 +223,7 @@ fn a_copied_data_directory_is_refused() {
 /// last start, or is missing a promise or an entry that the node has reported. The peers must
 /// reject this node.
 #[test]
-fn an_older_copy_of_the_data_is_refused() {
+fn a_stale_data_directory_is_rejected() {
     run(async {
         let ballot = |round| Ballot { round, node: NodeId(1), ..Ballot::ZERO };
         let slot = Slot(40);
@@ -284,7 +284,7 @@ fn an_older_copy_of_the_data_is_refused() {
 /// accepted. It reports these values separately. If it has forgotten one of them after a restart,
 /// its peers must reject it.
 #[test]
-fn leader_that_forgot_what_it_reported_is_refused() {
+fn leader_that_forgot_what_it_reported_is_rejected() {
     run(async {
         let ([one, two], listed) = format_cluster();
         let mut end_one = one.start(&listed, PeerSecurity::Plain);
@@ -306,10 +306,10 @@ fn leader_that_forgot_what_it_reported_is_refused() {
         is_closed(&mut first).await;
         for hello in [next(Ballot::ZERO, 40), next(promised, 39)] {
             let (_, answer) = dial(&one, hello).await;
-            let Frame::Refused(refusal) = answer else {
+            let Frame::Rejected(rejection) = answer else {
                 panic!("{answer:?} instead of a rejection")
             };
-            assert_eq!(refusal.code, RefusalCode::OlderCopy, "{refusal}");
+            assert_eq!(rejection.code, RejectionCode::OlderCopy, "{rejection}");
         }
         welcomed(&one, next(promised, 40)).await;
     });
@@ -385,11 +385,11 @@ fn answering_node_is_checked_too() {
 /// A rejected node keeps the reason for `status`, and backs off before it reconnects.
 #[test]
 #[ignore = "slow"]
-fn refused_node_waits_before_it_connects_again() {
+fn rejected_node_backs_off_before_reconnecting() {
     run(async {
         let ([one, two], listed) = format_cluster();
-        let refusal = Refusal::new(RefusalCode::NotAMember, "you have\nbeen removed");
-        let held = play(&two, move |_| Frame::Refused(refusal.clone()));
+        let rejection = Rejection::new(RejectionCode::NotAMember, "you have\nbeen removed");
+        let held = play(&two, move |_| Frame::Rejected(rejection.clone()));
         let began = tokio::time::Instant::now();
         let end_one = one.start(&listed, PeerSecurity::Plain);
         end_one.until_trouble(NodeId(2), &["rejected this node", "you have been removed"]).await;
@@ -403,7 +403,7 @@ fn refused_node_waits_before_it_connects_again() {
 }
 
 #[test]
-fn plain_links_are_refused_beyond_loopback() {
+fn plaintext_connections_are_rejected_outside_loopback() {
     run(async {
         let [one, two] = format_all::<2>();
         let start = |listed: &Configuration, listen: &str| {
