@@ -66,8 +66,8 @@ fn rollback_restarts_only_updated_nodes() {
     assert_eq!(going_back(&world), ["n3"]);
     // Only n3 has a new paxos-host. The other nodes were last changed by an earlier deployment.
     let mut world = changed(["aa", "aa", "aa"]);
-    world.of(1).previous.as_mut().unwrap().deployment.watcher = "older".to_owned();
-    world.of(3).current.as_mut().unwrap().watcher = "new".to_owned();
+    world.of(1).previous.as_mut().unwrap().deployment.agent = "older".to_owned();
+    world.of(3).current.as_mut().unwrap().agent = "new".to_owned();
     assert_eq!(going_back(&world), ["n3"]);
     // All nodes run the same release, but n2 has new settings.
     let mut world = changed(["ac", "aa", "ac"]);

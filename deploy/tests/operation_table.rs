@@ -342,19 +342,19 @@ fn busy_gateway() -> Case {
         Some(Status { pid: 100, client_count: 1, can_share_ports: true, ..Status::default() });
     facts.supervisor.can_start_beside = true;
     facts.supervisor.is_outdated = true;
-    facts.offered_watcher = "c".repeat(12);
+    facts.offered_agent = "c".repeat(12);
     facts.previous.as_mut().unwrap().deployment.setup = facts.current.clone().unwrap().setup;
     case
 }
 
 #[test]
-fn running_gateway_keeps_its_watcher_without_an_endless_change() {
+fn running_gateway_keeps_its_agent_and_the_plan_converges() {
     let mut case = busy_gateway();
     case.facts().supervisor.retired_count = 2;
     assert!(!case.plan(UP).unwrap().unwrap().differs());
     stop(case.facts());
     let plan = case.plan(UP).unwrap().unwrap();
-    assert_eq!(plan.hosts[0].deployment.as_ref().unwrap().watcher, "c".repeat(12));
+    assert_eq!(plan.hosts[0].deployment.as_ref().unwrap().agent, "c".repeat(12));
 }
 
 /// `keeps`: no connection is closed. `ASKS`: the plan has the disconnect risk.

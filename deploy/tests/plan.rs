@@ -491,11 +491,11 @@ fn same_facts_same_plan() {
 }
 
 #[test]
-fn new_watcher_and_new_limits_are_on_trial() {
+fn new_agent_and_new_limits_are_deployed_unconfirmed() {
     let mut world = World::running();
     world.inventory.hosts[0].limits.memory_max = Some(300 << 20);
     world.of(1).supervisor.limits_memory = true;
-    world.of(2).offered_watcher = "b".repeat(12);
+    world.of(2).offered_agent = "b".repeat(12);
     let plan = world.plan().unwrap();
     for (host, why) in plan.hosts.iter().zip(["its service definition changed", "a new paxos-host"])
     {

@@ -49,12 +49,7 @@ pub(crate) fn identity(id: u32) -> Identity {
 pub(crate) fn deployment(letter: &str, node_toml: &str) -> Deployment {
     let settings = digest::of_bytes(config::split_node_toml(node_toml).0.as_bytes());
     let settings = digest::name(&settings).to_owned();
-    Deployment {
-        release: letter.repeat(12),
-        settings,
-        watcher: String::new(),
-        setup: String::new(),
-    }
+    Deployment { release: letter.repeat(12), settings, agent: String::new(), setup: String::new() }
 }
 
 pub(crate) fn process(pid: u32, deployment: Deployment) -> Process {

@@ -47,14 +47,14 @@ fn follower_answers_without_waiting_for_a_heartbeat() {
 #[test]
 fn watch_at_a_follower_notices_only_later_writes() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
-    let (writer, watcher) = (cluster.client(leader), cluster.client(follower));
+    let (writer, watching_client) = (cluster.client(leader), cluster.client(follower));
     cluster.send(leader, writer, "SET k 1");
     cluster.one_by_one(|_, _| ());
     assert!(cluster.nodes[follower].data.store.is_empty());
-    let replies = cluster.ask(follower, watcher, "WATCH k; MULTI; INCR k; EXEC; WATCH k");
+    let replies = cluster.ask(follower, watching_client, "WATCH k; MULTI; INCR k; EXEC; WATCH k");
     assert_eq!(replies, "+OK +OK +QUEUED *1 :2 +OK");
     cluster.ask(leader, writer, "SET k 5");
-    assert_eq!(cluster.ask(follower, watcher, "MULTI; INCR k; EXEC"), "+OK +QUEUED *-1");
+    assert_eq!(cluster.ask(follower, watching_client, "MULTI; INCR k; EXEC"), "+OK +QUEUED *-1");
 }
 
 /// The log gets no new timestamp for two seconds, and the follower's clock is wrong.

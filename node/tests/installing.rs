@@ -104,8 +104,8 @@ fn node_without_a_store_accepts_but_does_not_lead() {
 fn deposed_leader_resumes_its_requests_with_its_new_store() {
     let mut cluster = Cluster::new(3);
     cluster.make_lead(0);
-    let (writer, watcher) = (cluster.client(0), cluster.client(0));
-    assert_eq!(cluster.ask(0, watcher, "WATCH k; MULTI; INCR k"), "+OK +OK +QUEUED");
+    let (writer, watching_client) = (cluster.client(0), cluster.client(0));
+    assert_eq!(cluster.ask(0, watching_client, "WATCH k; MULTI; INCR k"), "+OK +OK +QUEUED");
     cluster.cut_off(0);
     cluster.send(0, writer, "APPEND k +own; GET k");
     let (leader, other) = cluster.client_of_leader();
@@ -114,10 +114,10 @@ fn deposed_leader_resumes_its_requests_with_its_new_store() {
     cluster.make_room(0, &loaded);
     cluster.heal();
     cluster.wait(300);
-    cluster.send(0, watcher, "EXEC");
+    cluster.send(0, watching_client, "EXEC");
     install(&mut cluster, 0, loaded);
     assert_eq!(cluster.replies(0, writer), ":7 $new+own");
-    assert_eq!(cluster.replies(0, watcher), "*-1");
+    assert_eq!(cluster.replies(0, watching_client), "*-1");
 }
 
 // ---- memory

@@ -190,7 +190,7 @@ fn say_how_to_keep_rollback(plan: &Plan, context: &Context) {
     });
     let Some((from, to)) = releases else { return };
     let mut changes = plan.hosts.iter().flat_map(|host| host.transition.differences());
-    if from == to && changes.any(|change| change.key == Key::Watcher) {
+    if from == to && changes.any(|change| change.key == Key::Agent) {
         context.ui.hint("to keep the restored paxos-host, use the `paxosctl` that installed it");
         return;
     }

@@ -166,7 +166,7 @@ impl Loopback {
         // On SIGINT, a host agent stops its node and exits. The second pass catches nodes that have
         // no agent.
         let hosts = self.hosts_dir();
-        processes::stop(&processes::watchers_in(&hosts), Signal::INT).await?;
+        processes::stop(&processes::agents_in(&hosts), Signal::INT).await?;
         processes::stop(&processes::started_from(&hosts), Signal::TERM).await
     }
 

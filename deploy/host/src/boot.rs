@@ -4,6 +4,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
+use crate::agent::FINAL_EXITS;
 use crate::failure::{Context, Result};
 use crate::files::{Dir, Readers, system_text};
 use crate::layout;
@@ -11,7 +12,6 @@ use crate::process;
 use crate::protocol::{Boot, NODE_ACCOUNT, STOP_BOUND, Setup};
 use crate::site::Site;
 use crate::state::Installation;
-use crate::watcher::FINAL_EXITS;
 
 const SYSTEM_UNIT: &str = include_str!("paxos-node.service");
 /// The subset of [`SYSTEM_UNIT`] that `systemd --user` supports.
@@ -154,7 +154,7 @@ fn own_units(site: &Site) -> Vec<String> {
 pub(crate) fn launch(site: &Site, setup: &Setup, boot: Boot) -> Result<()> {
     match boot {
         Boot::System | Boot::User => systemctl(site, boot, &["start", "--", &setup.unit]).map(drop),
-        Boot::Cron | Boot::None => spawn_watcher(site, layout::BINARY, None),
+        Boot::Cron | Boot::None => spawn_agent(site, layout::BINARY, None),
     }
 }
 
@@ -172,7 +172,7 @@ pub(crate) fn stop_unit(site: &Site, unit: &str, boot: Boot) {
 pub(crate) fn launch_on_trial(site: &Site, tried: &Installation, trial_id: &str) -> Result<()> {
     let boot = offered(site, tried.setup.allows_systemd, tried.setup.forbids_cron);
     if let Boot::Cron | Boot::None = boot {
-        return spawn_watcher(site, &tried.binary_file(), Some(trial_id));
+        return spawn_agent(site, &tried.binary_file(), Some(trial_id));
     }
     let deploy_dir = site.deploy.path.display();
     let command = format!("{deploy_dir}/{} watch {deploy_dir} {trial_id}", tried.binary_file());
@@ -216,7 +216,7 @@ pub(crate) fn systemd_of(site: &Site) -> Boot {
     if site.is_root() { Boot::System } else { Boot::User }
 }
 
-fn spawn_watcher(site: &Site, binary: &str, trial_id: Option<&str>) -> Result<()> {
+fn spawn_agent(site: &Site, binary: &str, trial_id: Option<&str>) -> Result<()> {
     let mut command = site.account()?.command(site.deploy.path.join(binary));
     command.arg("watch").arg(&site.deploy.path).args(trial_id);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());

@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
 
+use crate::agent::link::{Order, TimedTrial};
 use crate::failure::{Context, Result, fail};
 use crate::files::system_text;
 use crate::installation::{self, OWN_BINARY, STARTS_WITHIN};
@@ -28,7 +29,6 @@ use crate::poll::Poll;
 use crate::protocol::{FailedTrial, Failure, Trial};
 use crate::site::{Rights, Site};
 use crate::state::{Installation, State};
-use crate::watcher::link::{Order, TimedTrial};
 use crate::{boot, digest, layout, process};
 
 const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -87,12 +87,12 @@ impl Turn<'_> {
     pub(crate) fn take(site: &Site) -> Turn<'_> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).mode(0o600);
-        let file = site.deploy.open_with(layout::WATCHER_TRIAL, &mut options);
+        let file = site.deploy.open_with(layout::UNCONFIRMED_AGENT, &mut options);
         let file = file.and_then(|file| file.lock().map(|()| file));
-        let text = site.deploy.read(layout::WATCHER_TRIAL).ok().flatten().unwrap_or_default();
+        let text = site.deploy.read(layout::UNCONFIRMED_AGENT).ok().flatten().unwrap_or_default();
         Turn {
             site,
-            file: file.cannot(site.deploy.doing("write", layout::WATCHER_TRIAL)),
+            file: file.cannot(site.deploy.doing("write", layout::UNCONFIRMED_AGENT)),
             record: serde_json::from_str(&text).unwrap_or_default(),
         }
     }
@@ -122,7 +122,7 @@ impl Turn<'_> {
         self.record = record;
         let file = self.file.as_ref().map_err(Failure::clone)?;
         let written = file.set_len(0).and_then(|()| file.write_all_at(&json, 0));
-        written.cannot(self.site.deploy.doing("write", layout::WATCHER_TRIAL))
+        written.cannot(self.site.deploy.doing("write", layout::UNCONFIRMED_AGENT))
     }
 
     /// Replaces the running agent with `tried`, which then waits for a request to start its node.
@@ -137,7 +137,7 @@ impl Turn<'_> {
         process::detach(&mut guard);
         guard.spawn().cannot("start the deployment's guard process")?;
 
-        installation::end_watcher(site)?;
+        installation::stop_agent(site)?;
         if let State { installation: Some(installed), boot, .. } = State::read(&site.deploy)? {
             boot::stop_unit(site, &installed.setup.unit, boot);
         }
@@ -174,7 +174,7 @@ impl Turn<'_> {
     pub(crate) fn go_back(&mut self, why: &str) -> Result<()> {
         let Some(open) = self.open() else { return Ok(()) };
         let site = self.site;
-        let end_result = end_trial_watcher(site, &open);
+        let end_result = stop_unconfirmed_agent(site, &open);
         log(site, &format!("rolling back to the confirmed agent: {why}"));
         let launch_result = installation::launch(site);
         let returned_to = State::read(&site.deploy)?.deployment()?.clone();
@@ -187,7 +187,7 @@ impl Turn<'_> {
     /// was running.
     pub(crate) fn abandon(&mut self) -> Result<bool> {
         let was_running =
-            self.open().map_or(Ok(false), |open| end_trial_watcher(self.site, &open))?;
+            self.open().map_or(Ok(false), |open| stop_unconfirmed_agent(self.site, &open))?;
         let _ = self.write(Record::None);
         Ok(was_running)
     }
@@ -206,9 +206,9 @@ impl Turn<'_> {
 }
 
 /// Stops the unconfirmed agent, killing it if necessary. Returns whether its node was running.
-fn end_trial_watcher(site: &Site, open: &OpenTrial) -> Result<bool> {
+fn stop_unconfirmed_agent(site: &Site, open: &OpenTrial) -> Result<bool> {
     // If the agent does not stop on request, assume that its node was running.
-    let was_running = installation::end_watcher(site).unwrap_or(true);
+    let was_running = installation::stop_agent(site).unwrap_or(true);
     // Any process could have these arguments, so do not send the signal as root.
     site.as_node(|| {
         for pid in processes_of(site, &open.id) {

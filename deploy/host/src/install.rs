@@ -10,13 +10,13 @@ use config::owners::{Obstacle, is_of_root, is_open, obstacle};
 use rustix::process::Resource;
 
 use crate::account::Account;
+use crate::agent::link::Order;
 use crate::failure::{Context, Result, fail};
 use crate::files::{Dir, Readers, real_path};
 use crate::protocol::{BackupEnvironment, Secret, WriteBackupJob};
 use crate::protocol::{Boot, Bootstrap, Cause, Deployment, Directory, Setup, TextFile};
 use crate::site::{Site, trouble};
 use crate::state::State;
-use crate::watcher::link::Order;
 use crate::{boot, diagnosis, digest, installation, layout, node, process, supervisor, volume};
 
 /// How many old releases, agents and settings files to keep, in addition to those in use.
@@ -190,15 +190,15 @@ pub(crate) fn set_up(site: &mut Site, setup: Setup) -> Result<Boot> {
             site.account()?.name
         ));
     }
-    let names = site.deploy.list(layout::WATCHERS)?.into_iter().filter(|it| digest::is_name(it));
-    let directory = |name: &str| format!("{}/{name}", layout::WATCHERS);
-    remove_old(site, names.collect(), directory, |deployment| &deployment.watcher)?;
-    let own_watcher = installation::store_own(site, setup)?;
+    let names = site.deploy.list(layout::AGENTS)?.into_iter().filter(|it| digest::is_name(it));
+    let directory = |name: &str| format!("{}/{name}", layout::AGENTS);
+    remove_old(site, names.collect(), directory, |deployment| &deployment.agent)?;
+    let own_agent = installation::store_own(site, setup)?;
     // This binary must go through an unconfirmed deployment first, unless the host has no agent to
     // roll back to.
     let current = State::read(&site.deploy)?.current;
     let confirmed = current.and_then(|current| installation::stored(site, &current).ok());
-    installation::install(site, &confirmed.unwrap_or(own_watcher))?;
+    installation::install(site, &confirmed.unwrap_or(own_agent))?;
     // An interrupted `stop` can leave a running node marked as stopped.
     let is_running = node::running(site)?.is_some();
     State::change(&site.deploy, |state| state.is_stopped &= !is_running)?;
@@ -219,7 +219,7 @@ pub(crate) fn uninstall(site: &Site) -> Result<()> {
         state.installation = None;
         state.previous = None;
     })?;
-    site.deploy.remove(layout::WATCHERS)?;
+    site.deploy.remove(layout::AGENTS)?;
     site.deploy.remove(layout::BINARY)
 }
 

@@ -6,6 +6,7 @@ use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::time::{Duration, Instant};
 
+use crate::agent::link::Order;
 use crate::failure::{Context, Result, fail};
 use crate::files::{Readers, last_lines};
 use crate::node::{ASK_EVERY, report};
@@ -13,7 +14,6 @@ use crate::poll::Poll;
 use crate::protocol::{Deployment, STOP_BOUND, Setup};
 use crate::site::Site;
 use crate::state::{Installation, State};
-use crate::watcher::link::Order;
 use crate::{boot, digest, layout};
 
 pub(crate) const OWN_BINARY: &str = "/proc/self/exe";
@@ -37,10 +37,10 @@ pub(crate) fn store_own(site: &Site, setup: Setup) -> Result<Installation> {
     let own = Installation { binary: own_digest()?, setup, unit };
     let (name, file) = (digest::name(&own.binary), own.binary_file());
     if !has_binary(site, &file, &own) {
-        site.deploy.create(&format!("{}/{name}", layout::WATCHERS), 0o755)?;
+        site.deploy.create(&format!("{}/{name}", layout::AGENTS), 0o755)?;
         let mut source = File::open(OWN_BINARY).cannot("read the paxos-host binary")?;
         site.deploy.receive(&file, Readers::AllExecutable, &mut source, &own.binary)?;
-        site.deploy.sync(layout::WATCHERS)?;
+        site.deploy.sync(layout::AGENTS)?;
     }
     let json = serde_json::to_string(&own).expect("all keys are strings");
     site.deploy.write(&layout::setup(name, &own.setup.name()), Readers::All, &json)?;
@@ -49,7 +49,7 @@ pub(crate) fn store_own(site: &Site, setup: Setup) -> Result<Installation> {
 
 /// Returns the stored agent of a deployment. Fails if it is missing or corrupt.
 pub(crate) fn stored(site: &Site, deployment: &Deployment) -> Result<Installation> {
-    let file = layout::watcher(&deployment.watcher);
+    let file = layout::agent(&deployment.agent);
     match Installation::read(&site.deploy, deployment) {
         Some(found) if has_binary(site, &file, &found) => Ok(found),
         _ => fail(format!(
@@ -121,7 +121,7 @@ pub(crate) fn launch(site: &Site) -> Result<()> {
 
 /// Stops the node and its agent until the next launch or boot. Returns whether the node was
 /// running.
-pub(crate) fn end_watcher(site: &Site) -> Result<bool> {
+pub(crate) fn stop_agent(site: &Site) -> Result<bool> {
     let poll = Poll::within(STOP_BOUND + STARTS_WITHIN, ASK_EVERY);
     let mut was_running = false;
     while let Some(report) = report(site, &Order::Stop)? {

@@ -25,8 +25,8 @@ use crate::digest;
 
 pub const BINARY: &str = "paxos-host";
 pub const RELEASES: &str = "releases";
-pub const WATCHERS: &str = "watchers";
-pub const WATCHER_TRIAL: &str = "watchers/trial";
+pub const AGENTS: &str = "watchers";
+pub const UNCONFIRMED_AGENT: &str = "watchers/trial";
 pub const STATE: &str = "state.json";
 pub const ACCESS: &str = config::ACCESS_FILE;
 pub const BACKUP_JOB: &str = "backup.json";
@@ -82,12 +82,12 @@ pub fn name_of_settings(file: &str) -> Option<&str> {
     file.strip_prefix("node-")?.strip_suffix(".toml").filter(|name| digest::is_name(name))
 }
 
-pub fn watcher(name: &str) -> String {
-    format!("{WATCHERS}/{name}/{BINARY}")
+pub fn agent(name: &str) -> String {
+    format!("{AGENTS}/{name}/{BINARY}")
 }
 
-pub fn setup(watcher: &str, name: &str) -> String {
-    format!("{WATCHERS}/{watcher}/{name}.json")
+pub fn setup(agent: &str, name: &str) -> String {
+    format!("{AGENTS}/{agent}/{name}.json")
 }
 
 /// Returns the file name in the data directory for a backup with this digest.

@@ -3,7 +3,7 @@
 //! - `paxos-host serve` handles the requests of one `paxosctl` command ([`protocol`]). It makes no
 //!   decisions; those are up to the planner in `paxosctl`.
 //! - `paxos-host watch` is the host agent. It runs the node as a child process, and rolls back any
-//!   deployment that is not confirmed ([`watcher`]).
+//!   deployment that is not confirmed ([`agent`]).
 //! - `paxos-host guard` runs while a new agent is itself unconfirmed ([`guard`]).
 //!
 //! This binary is separate from `paxos-node`, so that a broken release is not in charge of its own
@@ -11,6 +11,7 @@
 //! work.
 
 mod account;
+pub mod agent;
 mod boot;
 pub mod bundle;
 mod data;
@@ -39,6 +40,5 @@ mod supervisor;
 mod survey;
 pub mod tail;
 mod volume;
-pub mod watcher;
 
 pub use process::excerpt;

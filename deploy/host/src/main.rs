@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use paxos_host::site::Rights;
-use paxos_host::{guard, node, protocol, serve, watcher};
+use paxos_host::{agent, guard, node, protocol, serve};
 
 const USAGE: &str = "usage:
   paxos-host node ARGUMENTS…    run paxos-node with this node's settings, for example: node admin members
@@ -20,8 +20,8 @@ fn main() -> ExitCode {
     let outcome = match arguments[..] {
         ["serve", "owner", deploy, data] => serve::run(Rights::Owner, deploy.into(), data.into()),
         ["serve", "login", deploy, data] => serve::run(Rights::Login, deploy.into(), data.into()),
-        ["watch", deploy] => watcher::run(Path::new(deploy), false),
-        ["watch", deploy, _trial_id] => watcher::run(Path::new(deploy), true),
+        ["watch", deploy] => agent::run(Path::new(deploy), false),
+        ["watch", deploy, _trial_id] => agent::run(Path::new(deploy), true),
         ["guard", deploy, data, trial_id] => guard::run(deploy.into(), data.into(), trial_id),
         ["node", ref rest @ ..] => node::run_for_operator(rest),
         ["--version"] => {

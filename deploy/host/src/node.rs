@@ -8,6 +8,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use crate::agent::link::{self, Answer, Order, Report, Running};
 use crate::failure::{Context, Result, fail};
 use crate::files::{Dir, is_same_file};
 use crate::layout;
@@ -16,7 +17,6 @@ use crate::process;
 use crate::protocol::{Downloaded, Failure, Output, PIECE_BYTES, Page};
 use crate::site::{Rights, Site};
 use crate::state::State;
-use crate::watcher::link::{self, Answer, Order, Report, Running};
 
 pub(crate) const ASK_EVERY: Duration = Duration::from_millis(5);
 /// How long a process may take to appear after it is started, or to disappear after it exits.

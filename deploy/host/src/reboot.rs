@@ -34,7 +34,7 @@ pub(crate) fn test(site: &Site) -> Result<()> {
 /// on it. It is not marked as stopped, so it starts at boot without `paxosctl`.
 pub(crate) fn run(site: &Site, within: Duration) -> Result<()> {
     let is_stopped = State::read(&site.deploy)?.is_stopped;
-    installation::end_watcher(site)?;
+    installation::stop_agent(site)?;
     let command_line: &[&str] =
         if site.is_root() { &[REBOOT_COMMAND] } else { &["sudo", "-n", REBOOT_COMMAND] };
     let failure = site.owner.tool(command_line, "").err().unwrap_or_else(|| {

@@ -66,13 +66,13 @@ pub(crate) struct Installation {
 impl Installation {
     /// Returns `None` if the file is missing or corrupt.
     pub(crate) fn read(deploy: &Dir, deployment: &Deployment) -> Option<Installation> {
-        let text = deploy.read(&layout::setup(&deployment.watcher, &deployment.setup)).ok()??;
+        let text = deploy.read(&layout::setup(&deployment.agent, &deployment.setup)).ok()??;
         serde_json::from_str(&text).ok()
     }
 
     /// Returns the path of the agent binary, relative to the deploy directory.
     pub(crate) fn binary_file(&self) -> String {
-        layout::watcher(digest::name(&self.binary))
+        layout::agent(digest::name(&self.binary))
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::time::Instant;
 
+use crate::agent::link::{Order, Report, Running, TimedTrial};
 use crate::failure::{Result, fail};
 use crate::guard::Turn;
 use crate::installation::{self, STARTS_WITHIN, ends_at_once};
@@ -11,7 +12,6 @@ use crate::poll::Poll;
 use crate::protocol::{Boot, Deployment, FailedTrial, STOP_BOUND, Start, Started, Stopped, Trial};
 use crate::site::Site;
 use crate::state::{Installation, State};
-use crate::watcher::link::{Order, Report, Running, TimedTrial};
 use crate::{layout, node, volume};
 
 /// Ensures that the node is running, and waits for its process. An unconfirmed deployment may
@@ -24,8 +24,8 @@ pub(crate) fn start(
     let state = State::read(&site.deploy)?;
     // This fails if nothing is installed.
     state.deployment()?;
-    let trial_watcher =
-        trial.as_ref().map(|trial| verified_watcher(site, &trial.deployment)).transpose()?;
+    let unconfirmed_agent =
+        trial.as_ref().map(|trial| verified_agent(site, &trial.deployment)).transpose()?;
     let old_pid = report(site, &Order::Report)?.and_then(|it| it.node).map(|node| node.pid);
     State::change(&site.deploy, |state| {
         state.is_stopped = false;
@@ -46,19 +46,21 @@ pub(crate) fn start(
     // since then is hidden or read-only.
     let is_idle = |report: Report| report.node.is_none() && report.old_processes.is_empty();
     if state.boot == Boot::System && report(site, &Order::Report)?.is_some_and(is_idle) {
-        installation::end_watcher(site)?;
+        installation::stop_agent(site)?;
     }
-    let has_watcher = report(site, &Order::Report)?.is_some();
+    let has_agent = report(site, &Order::Report)?.is_some();
     let timed = trial.map(|trial| TimedTrial { trial, seconds: trial_seconds });
-    let restarts = restarts && has_watcher && old_pid.is_some();
+    let restarts = restarts && has_agent && old_pid.is_some();
     let order = match timed.clone() {
         Some(timed) if keeps_clients => Order::StartBeside(timed),
         trial => Order::Start { restarts, trial },
     };
-    let needs_new_watcher = !has_watcher || trial_watcher != state.installation;
-    let launched = match timed.zip(trial_watcher) {
-        Some((timed, trial_watcher)) if needs_new_watcher => turn.begin(&timed, &trial_watcher),
-        _ if has_watcher => Ok(()),
+    let needs_new_agent = !has_agent || unconfirmed_agent != state.installation;
+    let launched = match timed.zip(unconfirmed_agent) {
+        Some((timed, unconfirmed_agent)) if needs_new_agent => {
+            turn.begin(&timed, &unconfirmed_agent)
+        }
+        _ if has_agent => Ok(()),
         _ => installation::launch(site),
     };
     match launched.and_then(|()| await_node(site, &order)) {
@@ -69,7 +71,7 @@ pub(crate) fn start(
 
 /// Returns the deployment's agent, or an error if one of the deployment's files is missing or
 /// corrupt.
-fn verified_watcher(site: &Site, deployment: &Deployment) -> Result<Installation> {
+fn verified_agent(site: &Site, deployment: &Deployment) -> Result<Installation> {
     let Deployment { release, settings, .. } = deployment;
     let binary_file = layout::release(release);
     let settings_file = layout::settings(settings);
@@ -180,7 +182,7 @@ pub(crate) fn stop(site: &Site) -> Result<Stopped> {
         || State::change(&site.deploy, |state| state.is_stopped = true).is_ok();
     let began = Instant::now();
     let was_on_trial = turn.abandon()?;
-    let was_running = installation::end_watcher(site)? || was_on_trial;
+    let was_running = installation::stop_agent(site)? || was_on_trial;
     // Ignore errors: without this record, moving the data merely requires a confirmation.
     let _ = volume::record_stop(site);
     Ok(Stopped { was_running, was_killed: began.elapsed() >= STOP_BOUND, is_recorded })
@@ -205,7 +207,7 @@ pub(crate) fn keep_stopped(site: &Site) -> Result<()> {
 
 /// Stops the node, and makes `deployment` the confirmed one directly.
 pub(crate) fn select(site: &Site, deployment: Deployment) -> Result<()> {
-    let watcher = verified_watcher(site, &deployment)?;
+    let agent = verified_agent(site, &deployment)?;
     // The agent may be about to restart a crashed node, or may be waiting for a previous node's
     // disk.
     stop(site)?;
@@ -215,5 +217,5 @@ pub(crate) fn select(site: &Site, deployment: Deployment) -> Result<()> {
         state.is_stopped = true;
         state.is_held = false;
     })?;
-    installation::install(site, &watcher)
+    installation::install(site, &agent)
 }

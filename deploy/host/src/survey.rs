@@ -6,6 +6,7 @@ use std::path::Path;
 
 use config::StoreVersions;
 
+use crate::agent::link::{Order, Report, Running};
 use crate::data::{self, Readable};
 use crate::failure::Result;
 use crate::files::{is_missing, is_same_file, system_text};
@@ -15,7 +16,6 @@ use crate::protocol::{
 };
 use crate::site::Site;
 use crate::state::{State, data_dir_in};
-use crate::watcher::link::{Order, Report, Running};
 use crate::{boot, diagnosis, digest, installation, layout, node, storage, volume};
 
 /// Placeholder release name for a running binary that cannot be read. No real release has it.
@@ -47,7 +47,7 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
     let mut survey = Survey {
         arch: std::env::consts::ARCH.to_owned(),
         machine: Machine::own(),
-        offered_watcher: digest::name(&own_digest).to_owned(),
+        offered_agent: digest::name(&own_digest).to_owned(),
         user: site.owner.name.clone(),
         init: system_text("/proc/1/comm").trim().to_owned(),
         releases: intact_releases(site)?,
@@ -68,7 +68,7 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
         has_orphaned_boot_entry: !deploy.has(layout::BINARY) && boot::has_entry(site),
         ..Survey::default()
     };
-    describe_watcher(site, &state, current, &own_digest, &mut survey.supervisor);
+    describe_agent(site, &state, current, &own_digest, &mut survey.supervisor);
     if let Some(current) = current {
         survey.settings = read_settings(&current.settings)?;
     }
@@ -180,7 +180,7 @@ fn process(site: &Site, node: &Running, intact_releases: &[String]) -> Option<Pr
     Some(Process { pid, uptime_seconds, release, deployment })
 }
 
-/// Describes how the node is currently supervised. [`describe_watcher`] fills in the remaining
+/// Describes how the node is currently supervised. [`describe_agent`] fills in the remaining
 /// fields.
 fn supervisor(
     site: &Site,
@@ -206,7 +206,7 @@ fn supervisor(
 
 /// Records in `supervisor` whether the installed agent is up to date, intact, and set to start at
 /// boot. `current` is the unconfirmed deployment if there is one, otherwise the confirmed one.
-fn describe_watcher(
+fn describe_agent(
     site: &Site,
     state: &State,
     current: Option<&Deployment>,

@@ -28,7 +28,8 @@ pub enum Key {
     Certificate,
     Release,
     /// The value is the name of the `paxos-host` that runs the node.
-    Watcher,
+    #[serde(rename = "watcher")]
+    Agent,
     /// A key that a newer release recorded in a history.
     #[serde(untagged)]
     Other(Text),
@@ -104,8 +105,8 @@ impl Values {
         self
     }
 
-    pub fn with_watcher_of(mut self, deployment: Option<&Deployment>) -> Values {
-        self.0.extend(deployment.map(|it| (Key::Watcher, it.watcher.as_str().into())));
+    pub fn with_agent_of(mut self, deployment: Option<&Deployment>) -> Values {
+        self.0.extend(deployment.map(|it| (Key::Agent, it.agent.as_str().into())));
         self
     }
 
@@ -144,7 +145,7 @@ impl fmt::Display for Difference {
         match &self.key {
             Key::Setting(name) | Key::Other(name) => write!(f, "~ {name}: {change}"),
             Key::Certificate => write!(f, "~ certificate: {change}"),
-            Key::Watcher => write!(f, "~ paxos-host: {change}"),
+            Key::Agent => write!(f, "~ paxos-host: {change}"),
             Key::Release => write!(f, "~ release: {change}"),
         }
     }

@@ -38,7 +38,8 @@ pub struct Facts {
     /// Name of the host's init process (PID 1), for example systemd.
     pub init: String,
     /// Name of the `paxos-host` that comes with this `paxosctl`.
-    pub offered_watcher: String,
+    #[serde(rename = "offered_watcher")]
+    pub offered_agent: String,
     /// Names of the releases on the host, oldest first. Omits any release whose binary was modified
     /// after installation.
     pub releases: Vec<String>,
@@ -260,7 +261,7 @@ impl Facts {
         let text = format!(
             "{arch} {releases:?} {current:?} {files:?} {process:?} {supervisor:?} {data:?} {backup:?} \
              {is_removed} {}",
-            self.offered_watcher
+            self.offered_agent
         );
         digest::of_bytes(text.as_bytes())
     }
@@ -320,7 +321,7 @@ fn validate(survey: Survey) -> Result<Facts, String> {
         machine: survey.machine,
         user: harmless_word(survey.user),
         init: harmless_word(survey.init),
-        offered_watcher: harmless_word(survey.offered_watcher),
+        offered_agent: harmless_word(survey.offered_agent),
         has_invalid_settings: survey.rejects_settings,
         releases: survey.releases,
         current: survey.current,

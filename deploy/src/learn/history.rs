@@ -92,9 +92,9 @@ impl History {
         let mut undone = Vec::new();
         // Each of these keys forms its own group. All other keys share the group `None`.
         let group_of = |key: &Key| {
-            matches!(key, Key::Release | Key::Watcher | Key::Certificate).then(|| key.clone())
+            matches!(key, Key::Release | Key::Agent | Key::Certificate).then(|| key.clone())
         };
-        for group in [None, Some(Key::Release), Some(Key::Watcher), Some(Key::Certificate)] {
+        for group in [None, Some(Key::Release), Some(Key::Agent), Some(Key::Certificate)] {
             let mut changes = Vec::new();
             for Change { author, differences, .. } in &self.changes {
                 let in_group = differences.iter().filter(|it| group_of(&it.key) == group);

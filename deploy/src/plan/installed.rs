@@ -130,7 +130,7 @@ pub(super) fn rollback_steps(facts: &Facts, previous: &PreviousDeployment) -> Ve
     let (from, to) = (facts.runs().map(str::to_owned), previous.deployment.release.clone());
     let deploy = Step::Deploy { from, to, activation: Activation::Rollback };
     match facts.process {
-        Some(ref node) if node.deployment.watcher != previous.deployment.watcher => {
+        Some(ref node) if node.deployment.agent != previous.deployment.agent => {
             vec![
                 deploy,
                 Step::Restart {
@@ -180,24 +180,24 @@ pub(super) fn is_rollback_on_trial(facts: &Facts) -> bool {
 
 /// Returns a node's current [`Version`].
 fn present(facts: &Facts) -> Option<Version> {
-    Some(version(facts.runs()?, &facts.current.as_ref()?.watcher, &facts.settings))
+    Some(version(facts.runs()?, &facts.current.as_ref()?.agent, &facts.settings))
 }
 
 fn version_of(previous: &PreviousDeployment) -> Version {
-    version(&previous.deployment.release, &previous.deployment.watcher, &previous.text)
+    version(&previous.deployment.release, &previous.deployment.agent, &previous.text)
 }
 
 /// The parts of a deployment that must be the same on all nodes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Version {
     release: String,
-    watcher: String,
+    agent: String,
     settings: String,
 }
 
-fn version(release: &str, watcher: &str, settings: &str) -> Version {
+fn version(release: &str, agent: &str, settings: &str) -> Version {
     let (_, settings) = split_settings(settings);
-    Version { release: release.to_owned(), watcher: watcher.to_owned(), settings }
+    Version { release: release.to_owned(), agent: agent.to_owned(), settings }
 }
 
 /// Splits `node.toml` into node-specific settings, such as ports, and the settings that all nodes

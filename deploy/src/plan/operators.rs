@@ -66,8 +66,8 @@ pub(super) fn record_rollback(plan: &mut HostPlan, facts: &AllFacts) {
 /// that records the change in the host's history.
 fn record(plan: &mut HostPlan, present: Values, wanted: Values, facts: &AllFacts) {
     let current = facts[&plan.id].current.as_ref();
-    let present = present.with_watcher_of(current);
-    let wanted = wanted.with_watcher_of(plan.deployment.as_ref().or(current));
+    let present = present.with_agent_of(current);
+    let wanted = wanted.with_agent_of(plan.deployment.as_ref().or(current));
     // A new node does not count as a change, even if a previous node's files are still on its host.
     if present.is_same_node(&wanted) {
         plan.transition = Transition { present, wanted };
@@ -106,8 +106,7 @@ impl Plan {
         let mut hosts_of: BTreeMap<Difference, Vec<String>> = BTreeMap::new();
         for host in &self.hosts {
             let all = host.transition.differences();
-            for difference in all.iter().filter(|it| !matches!(it.key, Key::Release | Key::Watcher))
-            {
+            for difference in all.iter().filter(|it| !matches!(it.key, Key::Release | Key::Agent)) {
                 hosts_of.entry(difference.clone()).or_default().push(host.name.clone());
             }
         }

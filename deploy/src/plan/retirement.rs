@@ -22,10 +22,10 @@ pub(super) fn plan_up(desired: &DesiredState<'_>, host: &Host, facts: &Facts) ->
     if let Some(process) = &facts.process
         && facts.supervisor.can_start_beside
     {
-        let mut same_watcher = facts.clone();
-        same_watcher.offered_watcher.clone_from(&process.deployment.watcher);
-        same_watcher.supervisor.is_outdated = false;
-        let plan = up::host_plan(desired, host, &same_watcher, None)?;
+        let mut same_agent = facts.clone();
+        same_agent.offered_agent.clone_from(&process.deployment.agent);
+        same_agent.supervisor.is_outdated = false;
+        let plan = up::host_plan(desired, host, &same_agent, None)?;
         let stops = plan.steps.contains(&Step::Stop)
             || (plan.restarts() && obstacle(&plan, facts).is_some());
         if !stops {
@@ -71,9 +71,7 @@ fn obstacle(plan: &HostPlan, facts: &Facts) -> Option<&'static str> {
         Some("two draining processes still have clients")
     } else if changes("listen.client") || changes("listen.http") {
         Some("its addresses are changing")
-    } else if !facts.supervisor.can_start_beside
-        || old.watcher != new.watcher
-        || old.setup != new.setup
+    } else if !facts.supervisor.can_start_beside || old.agent != new.agent || old.setup != new.setup
     {
         Some("its service definition or paxos-host is changing")
     } else {

@@ -210,7 +210,7 @@ fn installation_risks(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) 
     let release = host.release.as_ref().map(|release| release.name());
     let wanted = Values::parse(&host.node_toml)
         .with_release(release)
-        .with_watcher_of(host.deployment.as_ref());
+        .with_agent_of(host.deployment.as_ref());
     let own = &facts[&host.id];
     let mut risks = rejected_by_rollback(own, &wanted, facts);
     // Clients expect a new node to behave like the existing members, so compare it with all of
@@ -242,7 +242,7 @@ fn has_served(id: u32, facts: &AllFacts) -> bool {
 /// rolled back. A rollback on any host counts, because a change is often tested on a single node.
 fn rejected_by_rollback(own: &Facts, wanted: &Values, facts: &AllFacts) -> Vec<Risk> {
     let values_of = |found: &Facts| {
-        found.values.clone().with_release(found.runs()).with_watcher_of(found.current.as_ref())
+        found.values.clone().with_release(found.runs()).with_agent_of(found.current.as_ref())
     };
     let changes = values_of(own).differences_to(wanted);
     let mut rolled_back_by = BTreeMap::new();
@@ -263,7 +263,7 @@ fn rejected_by_rollback(own: &Facts, wanted: &Values, facts: &AllFacts) -> Vec<R
                 "use the `paxosctl` from a known-good release, or point `binary` at your own copy \
                  of that release",
             ),
-            (Key::Watcher, Some(name)) => {
+            (Key::Agent, Some(name)) => {
                 (format!("paxos-host {name}"), "use the `paxosctl` from a known-good release")
             }
             (Key::Setting(name), Some(value)) => (format!("{name} = {value}"), CORRECT_SETTINGS),

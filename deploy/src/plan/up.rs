@@ -106,7 +106,7 @@ pub(super) fn host_plan(
     let deployment = Deployment {
         release: release_name.to_owned(),
         settings,
-        watcher: facts.offered_watcher.clone(),
+        agent: facts.offered_agent.clone(),
         setup: render::setup(desired.inventory, host).name(),
     };
     let mut steps = Vec::new();
@@ -259,7 +259,7 @@ fn reasons_to_restart(facts: &Facts, process: &Process, deployment: &Deployment)
     if process.deployment.settings != deployment.settings || facts.has_changed_settings() {
         because.push("its settings changed".to_owned());
     }
-    if process.deployment.watcher != deployment.watcher {
+    if process.deployment.agent != deployment.agent {
         because.push("a new paxos-host".to_owned());
     }
     if process.deployment.setup != deployment.setup {

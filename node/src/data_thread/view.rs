@@ -115,7 +115,7 @@ impl ServerView for NodeView<'_> {
             connection_count: data.clients.table.listed().count(),
             blocked_count: data.blocked_count(),
             subscriber_count,
-            watcher_count: data.clients.table.listed().filter(|it| it.watches.count() > 0).count(),
+            watching_count: data.clients.table.listed().filter(|it| it.watches.count() > 0).count(),
             subscribed_names,
             tracking: data.tracking_stats(),
             clients_bytes: data.clients.table.memory.bytes(),

@@ -111,7 +111,7 @@ impl Site {
 
     /// Starts a host's node without `paxosctl`, as cron does at boot.
     pub(crate) fn start_node(&self, host: &str) {
-        self.lab.output(host, START_WATCHER).unwrap();
+        self.lab.output(host, START_AGENT).unwrap();
     }
 
     /// Partitions a host from the network: it silently drops all packets until [`Site::heal`] is
@@ -377,7 +377,7 @@ fn kill(pid: i32) {
 }
 
 /// A shell command that starts a host's agent in the background.
-pub(crate) const START_WATCHER: &str = "setsid setpriv --reuid paxos --regid paxos --clear-groups \
+pub(crate) const START_AGENT: &str = "setsid setpriv --reuid paxos --regid paxos --clear-groups \
     /opt/paxos/paxos-host watch /opt/paxos </dev/null >/dev/null 2>&1 &";
 
 impl Drop for Site {

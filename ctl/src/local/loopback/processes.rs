@@ -27,7 +27,7 @@ pub(super) fn started_from(dir: &Path) -> Vec<Process> {
 }
 
 /// Returns the `paxos-host watch` processes whose binary is under `dir`.
-pub(super) fn watchers_in(dir: &Path) -> Vec<Process> {
+pub(super) fn agents_in(dir: &Path) -> Vec<Process> {
     find(|arguments| {
         is_binary_in(dir, arguments) && arguments.get(1).is_some_and(|it| it == "watch")
     })

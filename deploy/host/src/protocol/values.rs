@@ -19,7 +19,8 @@ pub struct Deployment {
     pub settings: String,
     /// The agent: the `paxos-host` binary that runs the node.
     #[serde(deserialize_with = "read_name")]
-    pub watcher: String,
+    #[serde(rename = "watcher")]
+    pub agent: String,
     /// The [`Setup`] from which that agent generated its unit.
     #[serde(deserialize_with = "read_name")]
     pub setup: String,
@@ -88,7 +89,8 @@ pub struct Survey {
     /// The name of the init process, for example systemd.
     pub init: String,
     /// The name of the responding `paxos-host` binary, which is the agent that `up` would install.
-    pub offered_watcher: String,
+    #[serde(rename = "offered_watcher")]
+    pub offered_agent: String,
     /// The releases whose binaries match the digest in their name, oldest first.
     pub releases: Vec<String>,
     /// The unconfirmed deployment if there is one, otherwise the confirmed one.

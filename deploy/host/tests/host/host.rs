@@ -163,7 +163,7 @@ impl Host {
         let deployment = Deployment {
             release: name(&executable),
             settings: name(text.as_bytes()),
-            watcher: name(&fs::read(self.path("bin/paxos-host")).unwrap()),
+            agent: name(&fs::read(self.path("bin/paxos-host")).unwrap()),
             setup: self.setup().name(),
         };
         serve.ask(WriteSettings(text));
@@ -214,7 +214,7 @@ impl Host {
     }
 
     /// Returns the pids of this host's agents.
-    pub(crate) fn watchers(&self) -> Vec<u32> {
+    pub(crate) fn agents(&self) -> Vec<u32> {
         self.processes("watch")
     }
 
@@ -231,11 +231,11 @@ impl Host {
         for pid in self.processes("guard") {
             kill(pid);
         }
-        self.kill_watcher();
+        self.kill_agent();
     }
 
-    pub(crate) fn kill_watcher(&self) {
-        for pid in self.watchers() {
+    pub(crate) fn kill_agent(&self) {
+        for pid in self.agents() {
             kill(pid);
         }
     }

@@ -29,7 +29,7 @@ fn second_command_gets_the_lock_only_after_the_first() {
 }
 
 #[test]
-fn watcher_and_node_do_not_inherit_the_lock() {
+fn agent_and_node_do_not_inherit_the_lock() {
     let host = Host::plain();
     drop(host.up());
     assert!(host.locked().ask(SURVEY).process.is_some());

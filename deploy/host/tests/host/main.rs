@@ -2,14 +2,14 @@
 //! node (`node.c`). Tests of privileged operations need root and a private mount namespace, and are
 //! skipped otherwise.
 
+mod agent;
 mod data;
 mod files;
 mod host;
 mod lock;
-mod new_watcher;
+mod new_agent;
 mod reboot;
 mod retirement;
 mod root;
 mod serve;
 mod trials;
-mod watcher;

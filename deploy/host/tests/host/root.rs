@@ -39,7 +39,7 @@ fn as_account<T: Send + 'static>(
 }
 
 /// The name must never change, because an agent from an older release may still be running.
-fn socket_of_watcher(host: &Host) -> SocketAddr {
+fn agent_socket(host: &Host) -> SocketAddr {
     let root = fs::metadata("/").unwrap();
     let place = format!("{:?} {}", (root.dev(), root.ino()), host.deploy.display());
     let name = format!("paxos-host-{:.32}", digest::of_bytes(place.as_bytes()));
@@ -48,8 +48,8 @@ fn socket_of_watcher(host: &Host) -> SocketAddr {
 
 /// Impersonates the agent as `uid`, responding to every request with `report` until the test
 /// process exits.
-fn pose_as_watcher(host: &Host, uid: u32, report: Value) {
-    let address = socket_of_watcher(host);
+fn impersonate_agent(host: &Host, uid: u32, report: Value) {
+    let address = agent_socket(host);
     let listener = as_account(uid, move || UnixListener::bind_addr(&address).unwrap());
     let listener = listener.join().unwrap();
     std::thread::spawn(move || {
@@ -73,7 +73,7 @@ fn node_owns_only_its_data_and_inherits_nothing_from_root() {
     let mut serve = Serve::start(login.env("SECRET", "1").env("PATH", host.path("bin")));
     serve.lock("ann").unwrap();
     let second = host.update(&mut serve, "second");
-    for pid in [host.await_node(&mut serve, &second).pid, host.watchers()[0]] {
+    for pid in [host.await_node(&mut serve, &second).pid, host.agents()[0]] {
         let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
         for ids in ["Uid", "Gid"] {
             let line = format!("{ids}:\t{PAXOS}\t{PAXOS}\t{PAXOS}\t{PAXOS}\n");
@@ -123,14 +123,14 @@ fn symlinks_in_the_data_directory_do_not_escalate_privileges() {
 
 #[test]
 #[ignore = "needs root"]
-fn forged_report_of_the_watcher_reaches_no_process_of_root() {
+fn forged_agent_report_cannot_access_a_root_process() {
     let Some(host) = Host::with_root() else { return };
     let (mut serve, first) = host.up();
     serve.ask(Stop);
     // The process exits when its stdin closes.
     let mut of_root = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
     let node = json!({ "pid": of_root.id(), "deployment": first, "uptime_seconds": 1, "is_ending": false });
-    pose_as_watcher(&host, PAXOS, json!({ "node": node }));
+    impersonate_agent(&host, PAXOS, json!({ "node": node }));
     // The installed binary must run, not the executable of the reported process.
     let arguments = ["get", "/status"].map(str::to_owned).to_vec();
     assert_eq!(serve.ask(AskNode { arguments, seconds: 60 }).stderr, "");
@@ -140,14 +140,14 @@ fn forged_report_of_the_watcher_reaches_no_process_of_root() {
 
 #[test]
 #[ignore = "needs root"]
-fn forged_report_of_the_watcher_names_no_other_file() {
+fn forged_agent_report_cannot_name_other_files() {
     let Some(host) = Host::with_root() else { return };
     let deployment = json!({ "release": "0123456789ab", "settings": "/../../../secret" });
     let trial = json!({ "deployment": deployment, "is_rollback": false });
     let node = json!({
         "pid": 1, "deployment": deployment, "trial": trial, "uptime_seconds": 1, "is_ending": false
     });
-    pose_as_watcher(&host, PAXOS, json!({ "node": node }));
+    impersonate_agent(&host, PAXOS, json!({ "node": node }));
     host.connect().assert_rejected(SURVEY, "12 hex digits");
 }
 
@@ -160,7 +160,7 @@ fn trial_that_the_node_has_ordered_is_never_confirmed() {
     let trial = Trial { deployment: first.clone(), is_rollback: false };
     let order =
         json!({ "Start": { "restarts": true, "trial": { "trial": trial, "seconds": 600 } } });
-    let address = socket_of_watcher(&host);
+    let address = agent_socket(&host);
     let send = move || {
         let mut stream = UnixStream::connect_addr(&address).unwrap();
         writeln!(stream, "{order}").unwrap();
@@ -213,10 +213,10 @@ fn missing_directory_is_not_controlled_by_root() {
 
 #[test]
 #[ignore = "needs root"]
-fn another_account_can_neither_give_orders_nor_pose_as_the_watcher() {
+fn another_account_can_neither_control_nor_impersonate_the_agent() {
     let Some(host) = Host::with_root() else { return };
     let (mut serve, _) = host.up();
-    let address = socket_of_watcher(&host);
+    let address = agent_socket(&host);
     let order = move || {
         let mut stream = UnixStream::connect_addr(&address).unwrap();
         let (_, mut answer) = (writeln!(stream, "\"Stop\""), String::new());
@@ -225,8 +225,8 @@ fn another_account_can_neither_give_orders_nor_pose_as_the_watcher() {
     };
     assert_eq!(as_account(OUTSIDER, order).join().unwrap(), "");
     assert!(serve.ask(Stop).was_running);
-    eventually("the agent exits", || host.watchers().is_empty().then_some(()));
-    pose_as_watcher(&host, OUTSIDER, json!({}));
+    eventually("the agent exits", || host.agents().is_empty().then_some(()));
+    impersonate_agent(&host, OUTSIDER, json!({}));
     serve.assert_rejected(SURVEY, "under another account");
     serve.assert_rejected(START, "under another account");
 }

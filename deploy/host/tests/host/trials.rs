@@ -20,7 +20,7 @@ fn confirmed_trial_survives_a_crash_and_a_reboot() {
     }
     kill(survey.process.unwrap().pid);
     host.await_node(&mut serve, &trial.deployment);
-    host.kill_watcher();
+    host.kill_agent();
     serve.ask(START);
     host.await_node(&mut serve, &trial.deployment);
     let survey = serve.ask(SURVEY);
@@ -82,12 +82,12 @@ fn node_on_trial_that_ignores_sigterm_is_killed() {
 }
 
 #[test]
-fn killed_watcher_ends_the_node_and_its_trial() {
+fn killing_the_agent_kills_the_node_and_rolls_back() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
     let trial = host.begin_trial(&mut serve, "second");
     let node = host.await_node(&mut serve, &trial.deployment);
-    host.kill_watcher();
+    host.kill_agent();
     await_end(node.pid);
     assert_eq!(serve.ask(Confirm(trial)).unwrap().returned_to, first);
     serve.ask(START);

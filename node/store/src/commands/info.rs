@@ -122,7 +122,7 @@ fn clients(Facts { stats, .. }: &Facts<'_>) -> String {
         ("blocked_clients", &stats.blocked_count),
         ("tracking_clients", &stats.tracking.clients),
         ("pubsub_clients", &stats.subscriber_count),
-        ("watching_clients", &stats.watcher_count),
+        ("watching_clients", &stats.watching_count),
     ])
 }
 

@@ -254,7 +254,7 @@ pub struct ServerStats {
     pub blocked_count: usize,
     pub subscriber_count: usize,
     /// The number of clients with watched keys.
-    pub watcher_count: usize,
+    pub watching_count: usize,
     /// For each topic, the number of channels or patterns that this node's clients are subscribed
     /// to.
     pub subscribed_names: [usize; 3],

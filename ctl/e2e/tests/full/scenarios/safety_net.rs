@@ -6,8 +6,8 @@
 //! The two kinds of interruption alternate. The full suite interrupts every other step. The tests
 //! in [`long_runs`] interrupt every step, and use more kinds of hosts.
 
+mod bad_agents;
 mod bad_releases;
-mod bad_watchers;
 mod mixed_hosts;
 mod reboots;
 

@@ -51,8 +51,8 @@ fn node_returns_after_sigterm(site: &Site) {
     for whom in ["paxos-node", "paxos-host"] {
         let before = eventually("the node runs", || node(site, "n1"));
         let status = fs::read_to_string(format!("/proc/{before}/status")).unwrap();
-        let watcher = status.lines().find_map(|line| line.strip_prefix("PPid:")).unwrap();
-        let pid = if whom == "paxos-node" { before } else { watcher.trim().parse().unwrap() };
+        let agent = status.lines().find_map(|line| line.strip_prefix("PPid:")).unwrap();
+        let pid = if whom == "paxos-node" { before } else { agent.trim().parse().unwrap() };
         kill_process(Pid::from_raw(pid).unwrap(), Signal::TERM).unwrap();
         eventually("the node is restarted", || node(site, "n1").filter(|new| *new != before));
     }

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::lab_site::{HEALTHY, START_WATCHER, Said, Site};
+use crate::lab_site::{HEALTHY, START_AGENT, Said, Site};
 use e2e::local_cluster::within;
 use serde_json::Value;
 use test_support::wait::blocking::eventually;
@@ -233,8 +233,8 @@ fn disks_are_judged_by_the_last_minute(cluster: &Cluster) {
 fn plans_beside_another_operators_restart_do_no_harm(cluster: &Cluster) {
     let lock = cluster.site.hold_lock("n1");
     let restarts = format!(
-        "setsid sh -c 'while [ -e /tmp/restarts ]; do {START_WATCHER} sleep 0.3; kill -9 $!; \
-         done' >/dev/null 2>&1 </dev/null &"
+        "setsid sh -c 'while [ -e /tmp/restarts ]; do {START_AGENT} sleep 0.3; kill -9 $!; done' \
+         >/dev/null 2>&1 </dev/null &"
     );
     cluster.kill("n2");
     cluster.on("n2", &format!("touch /tmp/restarts; {restarts}"));

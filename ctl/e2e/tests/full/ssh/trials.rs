@@ -52,18 +52,18 @@ impl Cluster {
             let text = format!("data_dir = {:?}\n[behaviour]\n# {name}\n", path("n1-data"));
             let settings = digest::name(&digest::of_bytes(text.as_bytes())).to_owned();
             n1.session.ask("write", WriteSettings(text)).await.unwrap();
-            let [release, watcher] = [&release, &binary].map(|it| digest::name(it).to_owned());
-            Deployment { release, settings, watcher, setup: setup.name() }
+            let [release, agent] = [&release, &binary].map(|it| digest::name(it).to_owned());
+            Deployment { release, settings, agent, setup: setup.name() }
         };
         let (old, new) = (deploy("old").await, deploy("new").await);
 
         // The `SetUp` request could modify a crontab on this machine, so install the agent by hand.
         fs::copy(host_binary(), path("n1/paxos-host")).unwrap();
         let installation = json!({ "setup": setup, "unit": "", "program": binary });
-        let stored = path("n1").join(layout::watcher(&new.watcher));
+        let stored = path("n1").join(layout::agent(&new.agent));
         fs::create_dir_all(stored.parent().unwrap()).unwrap();
         fs::copy(host_binary(), stored).unwrap();
-        let file = path("n1").join(layout::setup(&new.watcher, &new.setup));
+        let file = path("n1").join(layout::setup(&new.agent, &new.setup));
         fs::write(file, installation.to_string()).unwrap();
         let state = json!({ "current": new, "previous": old, "installation": installation });
         fs::write(path("n1/state.json"), state.to_string()).unwrap();

@@ -213,7 +213,7 @@ fn hash_ends_with_its_last_field() {
 }
 
 #[test]
-fn expired_field_is_a_change_for_watchers_trackers_and_subscribers() {
+fn field_expiry_triggers_watch_tracking_and_keyspace_events() {
     for is_removed in [false, true] {
         let mut store = store_after(&["HSET h a 1 b 2", "HPEXPIRE h 10 FIELDS 1 a"]);
         run(&mut store, "CONFIG SET notify-keyspace-events KA");

@@ -24,29 +24,29 @@ const HARMLESS: [&str; 2] =
 
 #[test]
 #[ignore = "needs root"]
-fn bad_watcher_fails_on_the_first_host_and_a_good_one_is_rolled_back() {
-    let Some(net) = Net::with_good_watchers("watch") else { return };
+fn bad_agent_fails_on_the_first_host_and_a_good_one_is_rolled_back() {
+    let Some(net) = Net::with_good_agents("watch") else { return };
     let hosts = &net.hosts;
     hosts.ctl(&["member", "lead", "n3"]).expect(0);
     let others =
         || ["n2", "n3"].map(|host| hosts.site().lab.processes(host, "paxos-node").unwrap());
     let before = others();
-    net.build_watcher(BAD_UNIT);
+    net.build_agent(BAD_UNIT);
     let said = Said::of(net.new_up(&[]).output().unwrap());
     said.expect(9).says("a new paxos-host").says("rolled back to");
     net.until_all_have(&good());
     assert_eq!(others(), before);
 
-    let new = net.build_watcher(HARMLESS);
+    let new = net.build_agent(HARMLESS);
     for host in FIRST_HOSTS {
-        kill_process(net.leave_watcher_on_trial(host), Signal::KILL).unwrap();
+        kill_process(net.leave_agent_unconfirmed(host), Signal::KILL).unwrap();
         net.until_all_have(&good());
     }
     Said::of(net.new_up(&[]).output().unwrap()).expect(0);
     Said::of(net.new_up(&[]).output().unwrap()).expect(0).says("No changes");
     // After the confirmation, systemd restarts a crashed agent.
     for host in ["n1", "n3"] {
-        kill_process(net.watcher_of(host).unwrap(), Signal::KILL).unwrap();
+        kill_process(net.agent_of(host).unwrap(), Signal::KILL).unwrap();
     }
     net.until_all_have(&new);
     hosts.ctl(&["rollback", "--yes"]).expect(0);
@@ -60,13 +60,13 @@ mod long_runs {
 
     #[test]
     #[ignore = "long run"]
-    fn hung_watcher_and_power_cut_end_the_trial() {
-        let Some(net) = Net::with_good_watchers("hung") else { return };
-        net.build_watcher(HARMLESS);
+    fn hung_agent_or_power_cut_rolls_back_an_unconfirmed_deployment() {
+        let Some(net) = Net::with_good_agents("hung") else { return };
+        net.build_agent(HARMLESS);
         for host in FIRST_HOSTS {
-            kill_process(net.leave_watcher_on_trial(host), Signal::STOP).unwrap();
+            kill_process(net.leave_agent_unconfirmed(host), Signal::STOP).unwrap();
             net.until_all_have(&good());
-            net.leave_watcher_on_trial(host);
+            net.leave_agent_unconfirmed(host);
             net.hosts.cut_power(host);
             net.until_all_have(&good());
         }
@@ -79,7 +79,7 @@ fn good() -> String {
 
 impl Net {
     /// The hosts use systemd, cron and `systemd --user`.
-    fn with_good_watchers(purpose: &str) -> Option<Net> {
+    fn with_good_agents(purpose: &str) -> Option<Net> {
         let net = Net::new(purpose, &MIXES[0][..3], KILL_FIRST)?;
         net.hosts.ctl(&["up"]).expect(0);
         fs::copy(paxosctl_binary(), net.hosts.site().path("paxosctl")).unwrap();
@@ -88,7 +88,7 @@ impl Net {
 
     /// Writes a `paxos-host` with one string replaced next to the copy of `paxosctl`. Returns its
     /// digest.
-    fn build_watcher(&self, [old, new]: [&str; 2]) -> String {
+    fn build_agent(&self, [old, new]: [&str; 2]) -> String {
         let mut binary = fs::read(host_binary()).unwrap();
         let at = binary.windows(old.len()).position(|it| it == old.as_bytes()).unwrap();
         binary[at..at + old.len()].copy_from_slice(new.as_bytes());
@@ -104,7 +104,7 @@ impl Net {
     }
 
     /// Kills `paxosctl` before it can confirm the deployment. Returns the pid of the new agent.
-    fn leave_watcher_on_trial(&self, host: &str) -> Pid {
+    fn leave_agent_unconfirmed(&self, host: &str) -> Pid {
         self.hosts.reject_new_peers(host);
         let mut up = self.new_up(&["-n", host, "--settle", "10m"]);
         let mut tool = up.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
@@ -113,23 +113,23 @@ impl Net {
         tool.kill().unwrap();
         tool.wait().unwrap();
         self.hosts.accept_new_peers(host);
-        self.watcher_of(host).unwrap()
+        self.agent_of(host).unwrap()
     }
 
-    fn watcher_of(&self, host: &str) -> Option<Pid> {
-        let is_watcher = |pid: &i32| {
+    fn agent_of(&self, host: &str) -> Option<Pid> {
+        let is_agent = |pid: &i32| {
             fs::read_to_string(format!("/proc/{pid}/cmdline"))
                 .is_ok_and(|it| it.contains("\0watch\0"))
         };
         let all = self.hosts.site().lab.processes(host, "paxos-host").unwrap();
-        Pid::from_raw(all.into_iter().find(is_watcher)?)
+        Pid::from_raw(all.into_iter().find(is_agent)?)
     }
 
     /// Waits until each host runs the agent with this digest, and would boot with it.
     fn until_all_have(&self, wanted: &str) {
         for host in FIRST_HOSTS {
             eventually(&format!("{host} runs the confirmed agent"), || {
-                let binary = format!("/proc/{}/exe", self.watcher_of(host)?.as_raw_nonzero());
+                let binary = format!("/proc/{}/exe", self.agent_of(host)?.as_raw_nonzero());
                 digest::of_file(binary.as_ref()).ok().filter(|running| running == wanted)
             });
             let installed = self.hosts.site().disk(host).join("opt/paxos/paxos-host");

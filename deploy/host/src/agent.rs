@@ -56,7 +56,7 @@ const FIRST_ORDER_WITHIN: Duration = Duration::from_secs(30);
 const ORDER_WITHIN: Duration = Duration::from_secs(5);
 const CONFIRMATION_WITHIN: Duration = Duration::from_secs(10);
 
-struct Watcher {
+struct Agent {
     deploy: Dir,
     /// The last state that contained a deployment. Retained if the file is lost.
     state: State,
@@ -93,7 +93,7 @@ pub fn run(deploy_dir: &Path, is_on_trial: bool) -> Result<u8, Failure> {
         }
         bound => bound.cannot("open the agent's socket")?,
     };
-    let watcher = Watcher {
+    let agent = Agent {
         deploy: Dir::at(deploy_dir),
         state: State::default(),
         data: None,
@@ -110,11 +110,11 @@ pub fn run(deploy_dir: &Path, is_on_trial: bool) -> Result<u8, Failure> {
     // node exits.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime
-        .and_then(|runtime| runtime.block_on(watcher.watch(listener)))
+        .and_then(|runtime| runtime.block_on(agent.watch(listener)))
         .cannot("supervise the process")
 }
 
-impl Watcher {
+impl Agent {
     /// The main loop: handles node exits, signals and requests. Returns the agent's exit code.
     async fn watch(mut self, listener: std::os::unix::net::UnixListener) -> io::Result<u8> {
         listener.set_nonblocking(true)?;
@@ -294,11 +294,11 @@ impl Watcher {
             command.stdout(output.try_clone()?).stderr(output);
         }
         let nofile = Installation::read(&self.deploy, deployment).and_then(|it| it.setup.nofile);
-        let watcher_pid = rustix::process::getpid();
+        let agent_pid = rustix::process::getpid();
         let prepare = move || {
             rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
             // The agent may have exited before the parent-death signal was set.
-            if rustix::process::getppid() != Some(watcher_pid) {
+            if rustix::process::getppid() != Some(agent_pid) {
                 return Err(ErrorKind::Interrupted.into());
             }
             if nofile.is_some() {

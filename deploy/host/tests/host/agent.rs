@@ -30,35 +30,35 @@ fn crashed_node_is_started_again_and_a_running_one_is_left_alone() {
 
 #[test]
 #[ignore = "slow"]
-fn watcher_ends_after_a_final_exit_code_and_after_the_removal_of_its_node() {
+fn agent_exits_after_a_final_exit_code_or_node_removal() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
-    host.kill_watcher();
+    host.kill_agent();
     host.sh("touch disk/data/tombstone");
     for (cause, code) in [(Signal::USR1, 74), (Signal::USR2, 4), (Signal::TERM, 0)] {
-        let mut watcher = host.boot();
+        let mut agent = host.boot();
         signal(host.await_node(&mut serve, &first).pid, cause);
-        assert_eq!(watcher.wait().unwrap().code(), Some(code));
+        assert_eq!(agent.wait().unwrap().code(), Some(code));
     }
 }
 
 #[test]
-fn node_starts_again_after_sigterm_to_it_or_to_its_watcher() {
+fn node_restarts_after_sigterm_to_it_or_its_agent() {
     let host = Host::plain();
     // If this machine runs systemd, the agent asks it whether the host is shutting down.
     host.add_tool("systemctl", "echo running");
     let (mut serve, first) = host.up();
-    let watchers = host.watchers();
-    for (is_watcher, cause) in [(false, Signal::TERM), (true, Signal::TERM), (true, Signal::HUP)] {
+    let agents = host.agents();
+    for (is_agent, cause) in [(false, Signal::TERM), (true, Signal::TERM), (true, Signal::HUP)] {
         let node = host.await_node(&mut serve, &first).pid;
-        signal(if is_watcher { watchers[0] } else { node }, cause);
+        signal(if is_agent { agents[0] } else { node }, cause);
         await_end(node);
     }
     let node = host.await_node(&mut serve, &first).pid;
-    assert_eq!(host.watchers(), watchers);
+    assert_eq!(host.agents(), agents);
     // This is how systemd stops the unit.
-    signal(watchers[0], Signal::INT);
-    await_end(watchers[0]);
+    signal(agents[0], Signal::INT);
+    await_end(agents[0]);
     await_end(node);
 }
 
@@ -112,7 +112,7 @@ fn node_starts_only_after_its_disk_was_mounted() {
 
 /// Otherwise the node would start before it has its member list.
 #[test]
-fn watcher_that_waits_for_a_lost_disk_does_not_start_a_new_node() {
+fn agent_that_waits_for_a_lost_disk_does_not_start_a_new_node() {
     let host = Host::plain();
     let (mut serve, _) = host.up();
     serve.ask(Stop);

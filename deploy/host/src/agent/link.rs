@@ -103,10 +103,10 @@ pub(crate) fn send(deploy_dir: &Path, uid: u32, order: &Order) -> Result<Option<
         stream => stream.cannot(doing)?,
     };
     let peer = socket_peercred(&stream).cannot(doing)?;
-    let watcher_pid = peer.pid.as_raw_nonzero().get().unsigned_abs();
+    let agent_pid = peer.pid.as_raw_nonzero().get().unsigned_abs();
     if peer.uid.as_raw() != uid {
         return fail(format!(
-            "process {watcher_pid} is the agent of the node in {}, but runs under another account \
+            "process {agent_pid} is the agent of the node in {}, but runs under another account \
              (uid {}): log in as that account, or kill the process",
             deploy_dir.display(),
             peer.uid.as_raw()
@@ -119,8 +119,8 @@ pub(crate) fn send(deploy_dir: &Path, uid: u32, order: &Order) -> Result<Option<
     });
     match exchanged {
         Err(error) if error.kind() == ErrorKind::WouldBlock => fail(format!(
-            "the host agent (process {watcher_pid}) is not responding: it may be frozen, or its \
-             disk may be hung"
+            "the host agent (process {agent_pid}) is not responding: it may be frozen, or its disk \
+             may be hung"
         )),
         // The agent has just exited.
         Ok(0) | Err(_) => Ok(None),

@@ -33,27 +33,27 @@ fn installed(host: &Host) -> String {
 #[track_caller]
 fn await_confirmed(host: &Host, deployment: &Deployment) {
     eventually("the confirmed agent", || {
-        let [pid] = host.watchers()[..] else { return None };
+        let [pid] = host.agents()[..] else { return None };
         let running = name(&fs::read(format!("/proc/{pid}/exe")).ok()?);
-        (running == deployment.watcher && host.processes("guard").is_empty()).then_some(())
+        (running == deployment.agent && host.processes("guard").is_empty()).then_some(())
     });
     host.await_node(&mut host.connect(), deployment);
-    assert_eq!(installed(host), deployment.watcher);
+    assert_eq!(installed(host), deployment.agent);
 }
 
 #[test]
 #[ignore = "slow"]
-fn new_watcher_is_installed_by_its_confirmation_and_taken_back_by_a_rollback() {
+fn new_agent_is_installed_on_confirmation_and_reverted_by_rollback() {
     let (host, mut serve, first, trial) = prepared();
     let pid = serve.ask(on_trial(&trial, 600)).pid;
-    assert_eq!(installed(&host), first.watcher);
+    assert_eq!(installed(&host), first.agent);
     assert_eq!(serve.ask(Confirm(trial.clone())), None);
     await_confirmed(&host, &trial.deployment);
     let survey = serve.ask(SURVEY);
     assert!(!survey.supervisor.is_outdated && !survey.supervisor.is_changed);
     assert_eq!(survey.process.as_ref().unwrap().pid, pid);
 
-    host.kill_watcher();
+    host.kill_agent();
     let rollback = Trial { deployment: previous(survey).unwrap(), is_rollback: true };
     serve.ask(on_trial(&rollback, 600));
     assert_eq!(serve.ask(Confirm(rollback)), None);
@@ -62,7 +62,7 @@ fn new_watcher_is_installed_by_its_confirmation_and_taken_back_by_a_rollback() {
 
 #[test]
 #[ignore = "slow"]
-fn host_returns_without_paxosctl_from_a_watcher_that_crashes_hangs_or_is_not_confirmed() {
+fn agent_that_crashes_hangs_or_is_not_confirmed_is_rolled_back_without_paxosctl() {
     let (host, mut serve, first, trial) = prepared();
     for (fault, seconds, says) in [
         (Some(Signal::KILL), 600, "(paxos-host) exited"),
@@ -72,7 +72,7 @@ fn host_returns_without_paxosctl_from_a_watcher_that_crashes_hangs_or_is_not_con
         serve.ask(on_trial(&trial, seconds));
         serve.await_end();
         if let Some(fault) = fault {
-            signal(host.watchers()[0], fault);
+            signal(host.agents()[0], fault);
         }
         await_confirmed(&host, &first);
         assert!(host.read("disk/data/trace/node.out.1").contains(says));
@@ -84,17 +84,17 @@ fn host_returns_without_paxosctl_from_a_watcher_that_crashes_hangs_or_is_not_con
 
 #[test]
 #[ignore = "slow"]
-fn watcher_that_never_answers_is_killed() {
+fn agent_that_never_responds_is_killed() {
     let (host, mut serve, first, trial) = prepared();
-    let Deployment { watcher, setup, .. } = &trial.deployment;
+    let Deployment { agent, setup, .. } = &trial.deployment;
     let [binary, setup] =
-        [layout::watcher(watcher), layout::setup(watcher, setup)].map(|it| host.deploy.join(it));
+        [layout::agent(agent), layout::setup(agent, setup)].map(|it| host.deploy.join(it));
     let hangs = b"#!/bin/sh\nkill -STOP $$\n";
     let digests = (digest::of_file(&binary).unwrap(), digest::of_bytes(hangs));
     fs::write(&setup, fs::read_to_string(&setup).unwrap().replace(&digests.0, &digests.1)).unwrap();
     fs::write(binary, hangs).unwrap();
-    serve.as_node(&format!("mv watchers/{watcher} watchers/{}", name(hangs)));
-    let deployment = Deployment { watcher: name(hangs), ..first.clone() };
+    serve.as_node(&format!("mv watchers/{agent} watchers/{}", name(hangs)));
+    let deployment = Deployment { agent: name(hangs), ..first.clone() };
     serve.assert_rejected(
         on_trial(&Trial { deployment, is_rollback: false }, 600),
         "is not responding",
@@ -104,7 +104,7 @@ fn watcher_that_never_answers_is_killed() {
 
 #[test]
 #[ignore = "slow"]
-fn undo_stop_and_power_cut_end_the_trial_of_a_watcher() {
+fn undo_stop_and_power_failure_roll_back_an_unconfirmed_agent() {
     let (host, mut serve, first, trial) = prepared();
     serve.ask(on_trial(&trial, 600));
     assert!(serve.ask(Undo(trial.clone())).unwrap().why.contains("not healthy"));
