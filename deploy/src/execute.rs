@@ -126,8 +126,8 @@ impl Run<'_> {
             Step::Deploy { activation: Activation::AtOnce, .. } => {
                 Box::pin(self.on_each(hosts, install::select))
             }
-            Step::Deploy { activation: Activation::OnTrial, .. } => {
-                Box::pin(install::prepare_trial(self, hosts))
+            Step::Deploy { activation: Activation::Unconfirmed, .. } => {
+                Box::pin(install::stage_deployment(self, hosts))
             }
             // The previous files are already on the host, and the start or restart selects them.
             Step::Deploy { activation: Activation::Rollback, .. } => Box::pin(async { Ok(()) }),
@@ -153,7 +153,7 @@ impl Run<'_> {
                 }))
             }
             Step::WaitHealthy => Box::pin(restart::await_started(self)),
-            Step::Confirm => Box::pin(self.on_each(hosts, restart::confirm_trial)),
+            Step::Confirm => Box::pin(self.on_each(hosts, restart::confirm_deployment)),
             Step::Restart { .. } => Box::pin(self.on_each(hosts, restart::restart)),
             Step::Reboot { .. } => Box::pin(reboot::run(self, hosts)),
             Step::CatchUp => Box::pin(self.one_by_one(hosts, catch_up::run)),

@@ -40,7 +40,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::messages::{Message, message};
 use hosts::{Host, Inventory, Role};
-use paxos_host::protocol::{Boot, Deployment, Trial};
+use paxos_host::protocol::{Boot, Deployment, UnconfirmedDeployment};
 use serde::Serialize;
 
 use crate::artifacts::release::Release;
@@ -155,7 +155,7 @@ pub struct HostPlan {
     pub is_cut_off: bool,
     /// The unconfirmed deployment that an interrupted command left on the host.
     #[serde(skip)]
-    pub trial: Option<Trial>,
+    pub unconfirmed: Option<UnconfirmedDeployment>,
     /// The release and settings that [`Step::Deploy`] installs.
     #[serde(skip)]
     pub deployment: Option<Deployment>,
@@ -329,18 +329,18 @@ impl Plan {
             plan.steps.clear();
             plan.transition = Transition::default();
         }
-        self.confirm_trials_of_others(hosts, facts);
+        self.confirm_unselected_deployments(hosts, facts);
         Ok(())
     }
 
     /// Confirms the deployments that an interrupted run left unconfirmed on nodes that are not
     /// selected. Otherwise their hosts would roll back, and those nodes could restart at the same
     /// time as a selected node.
-    fn confirm_trials_of_others(&mut self, selected: &[&Host], facts: &AllFacts) {
+    fn confirm_unselected_deployments(&mut self, selected: &[&Host], facts: &AllFacts) {
         let is_selected = |plan: &HostPlan| selected.iter().any(|host| host.id == plan.id);
         for plan in self.hosts.iter_mut().filter(|plan| !is_selected(plan)) {
             let found = facts.get(&plan.id).filter(|facts| facts.process.is_some());
-            if found.is_none_or(|facts| facts.supervisor.trial.is_none()) {
+            if found.is_none_or(|facts| facts.supervisor.unconfirmed.is_none()) {
                 continue;
             }
             plan.steps.push(Step::Confirm);
@@ -403,10 +403,10 @@ impl HostPlan {
     }
 
     /// Returns the unconfirmed deployment that this plan's start or restart begins.
-    pub(crate) fn new_trial(&self) -> Option<Trial> {
+    pub(crate) fn new_unconfirmed_deployment(&self) -> Option<UnconfirmedDeployment> {
         let is_tried = self.activation()? != Activation::AtOnce;
         let deployment = self.deployment.clone().filter(|_| is_tried)?;
-        Some(Trial { deployment, is_rollback: self.goes_back() })
+        Some(UnconfirmedDeployment { deployment, is_rollback: self.goes_back() })
     }
 
     /// Returns whether the node's addresses in the log must change before it restarts.
@@ -432,7 +432,7 @@ impl HostPlan {
             votes: host.votes(),
             is_leader: facts.status.as_ref().is_some_and(|status| status.leader == Some(host.id)),
             starts_itself: facts.process.is_none() && facts.supervisor.is_watched,
-            trial: facts.supervisor.trial.clone(),
+            unconfirmed: facts.supervisor.unconfirmed.clone(),
             ..HostPlan::default()
         }
     }

@@ -2,8 +2,8 @@
 //! real host is used.
 
 use crate::world::{
-    World, assert_plan_rejected, configure, data_trouble, leave_on_trial, select_release, steps_of,
-    text,
+    World, assert_plan_rejected, configure, data_trouble, leave_unconfirmed, select_release,
+    steps_of, text,
 };
 use deploy::learn::facts::{Data, Facts, PreviousDeployment};
 use deploy::plan::{self, Plan, Step};
@@ -81,7 +81,7 @@ fn rollback_restarts_only_updated_nodes() {
 #[test]
 fn second_rollback_finishes_the_interrupted_one() {
     let mut world = changed(["ab", "ac", "ac"]);
-    leave_on_trial(world.of(1), true);
+    leave_unconfirmed(world.of(1), true);
     insta::assert_snapshot!(steps(&world), @r"
     ~     wait for a leader and for all nodes to catch up
     ~ n1  confirm the release and settings that the node is running
@@ -221,7 +221,7 @@ fn new_access_settings_need_no_restart() {
     );
     // An interrupted run left n1's deployment unconfirmed. The plan must confirm it, or the host
     // would roll back to the previous release.
-    leave_on_trial(world.of(1), false);
+    leave_unconfirmed(world.of(1), false);
     let steps = [Step::Record, Step::WriteAccess { reloads: true }, Step::Confirm];
     assert_eq!(steps_of(&world.plan().unwrap(), 1), steps);
 }
@@ -247,7 +247,7 @@ fn up_of_selected_nodes_changes_no_other_node() {
     // An interrupted `up -n n2` restarted n2 without confirming the deployment. The plan for n1
     // must confirm it. Otherwise, the host would restart n2 with the previous release, possibly
     // while n1 is restarting.
-    leave_on_trial(world.of(2), false);
+    leave_unconfirmed(world.of(2), false);
     let lines = limited(&world, &["n1"]).unwrap().lines().join("\n");
     let at = |text: &str| lines.find(text).unwrap_or_else(|| panic!("no {text} in {lines}"));
     assert!(at("~ n2  confirm the release") < at("~ n1  restart the node"), "{lines}");

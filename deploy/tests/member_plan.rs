@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::world::{UUID, World, configure, identity, leave_on_trial, text};
+use crate::world::{UUID, World, configure, identity, leave_unconfirmed, text};
 use api::status::{Ballot, Configuration, Member, MemberRole, NodeStatus, RejectedPeer, Role};
 use deploy::learn::facts::{Data, Facts};
 use deploy::plan::cluster_settings::{self, ClusterSettings};
@@ -380,9 +380,9 @@ fn unsafe_change_is_rejected_with_a_hint() {
 /// An interrupted `up` left n3's deployment unconfirmed, so its host may restart it soon. Until
 /// then, the quorum must not depend on n3.
 #[test]
-fn node_on_trial_does_not_count_for_the_quorum() {
+fn unconfirmed_node_does_not_count_toward_the_quorum() {
     let mut world = serving();
-    leave_on_trial(world.of(3), false);
+    leave_unconfirmed(world.of(3), false);
     let words = ["n3 may restart soon", "leaves 1 caught-up voter of 2"];
     assert_rejected(remove(&world, "n1"), Kind::Guard, &words);
     remove(&world, "n3").unwrap();

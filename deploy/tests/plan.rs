@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::world::{
-    UUID, World, assert_plan_rejected, data_trouble, identity, leave_on_trial, select_release, text,
+    UUID, World, assert_plan_rejected, data_trouble, identity, leave_unconfirmed, select_release,
+    text,
 };
 use deploy::digest;
 use deploy::learn::facts::{Data, Facts, Identity};
@@ -431,7 +432,7 @@ fn saved_plan_names_the_hosts_that_have_changed() {
 }
 
 #[test]
-fn stopped_node_gets_a_trial_only_if_it_can_return() {
+fn stopped_node_is_deployed_unconfirmed_only_if_it_can_roll_back() {
     let activation = |change: fn(&mut Facts)| {
         let mut world = World::running();
         world.of(2).process = None;
@@ -439,10 +440,10 @@ fn stopped_node_gets_a_trial_only_if_it_can_return() {
         change(world.of(2));
         let n2 = world.plan().unwrap().hosts.remove(1);
         let activation = n2.activation().unwrap();
-        assert_eq!(n2.steps.contains(&Step::Confirm), activation == Activation::OnTrial);
+        assert_eq!(n2.steps.contains(&Step::Confirm), activation == Activation::Unconfirmed);
         activation
     };
-    assert_eq!(activation(|_| ()), Activation::OnTrial);
+    assert_eq!(activation(|_| ()), Activation::Unconfirmed);
     assert_eq!(activation(|facts| facts.releases.clear()), Activation::AtOnce);
     assert_eq!(activation(|facts| drop(facts.files.remove("node.toml"))), Activation::AtOnce);
     assert_eq!(activation(|facts| drop(facts.files.remove("access.toml"))), Activation::AtOnce);
@@ -479,7 +480,7 @@ fn display_has_the_order_of_the_execution_and_the_leader_restarts_last() {
         restarted
     };
     assert_eq!(restarts(&world), ["n2", "n3", "n1"]);
-    leave_on_trial(world.of(3), false);
+    leave_unconfirmed(world.of(3), false);
     assert_eq!(restarts(&world), ["n3", "n2", "n1"]);
 }
 
@@ -499,7 +500,7 @@ fn new_agent_and_new_limits_are_deployed_unconfirmed() {
     let plan = world.plan().unwrap();
     for (host, why) in plan.hosts.iter().zip(["its service definition changed", "a new paxos-host"])
     {
-        assert_eq!(host.activation(), Some(deploy::plan::Activation::OnTrial));
+        assert_eq!(host.activation(), Some(deploy::plan::Activation::Unconfirmed));
         assert!(
             host.steps
                 .contains(&Step::Restart { because: vec![why.to_owned()], keeps_clients: false }),

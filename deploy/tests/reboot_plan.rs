@@ -5,7 +5,7 @@ use deploy::learn::facts::{Data, Facts};
 use deploy::plan::{self, Plan, Step};
 use deploy::protocol::{Boot, Cause, Machine};
 
-use crate::world::{World, data_trouble, leave_on_trial, steps_of, text};
+use crate::world::{World, data_trouble, leave_unconfirmed, steps_of, text};
 
 const OUTERMOST: &str = "pid:[4026531836]";
 
@@ -52,9 +52,9 @@ fn order(plan: &Plan) -> Vec<Vec<u32>> {
 }
 
 #[test]
-fn leader_reboots_last_and_keeps_its_trial() {
+fn leader_reboots_last_after_its_deployment_is_confirmed() {
     let mut world = world();
-    leave_on_trial(world.of(1), false);
+    leave_unconfirmed(world.of(1), false);
     let plan = reboot(&world, 3).unwrap();
     assert_eq!(order(&plan), [[2], [3], [1]]);
     assert_eq!(steps_of(&plan, 1), [Step::Confirm, Step::Reboot { machine: 1 }]);

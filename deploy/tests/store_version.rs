@@ -6,7 +6,7 @@ use deploy::plan::{self, Plan, Step, member};
 use deploy::{Kind, Result};
 
 use crate::member_plan::{serving, stop, with};
-use crate::world::{World, leave_on_trial, steps_of, text};
+use crate::world::{World, leave_unconfirmed, steps_of, text};
 
 /// Returns a cluster whose nodes support store version 3.
 fn cluster(in_effect: u32) -> World {
@@ -61,7 +61,7 @@ fn finish_needs_the_confirmed_release_on_all_members() {
     let mut world = cluster(2);
     status(&mut world, 3).store_version_newest = 2;
     assert_rejected(with(&world, plan::finish), "does not support store version 3");
-    leave_on_trial(world.of(3), false);
+    leave_unconfirmed(world.of(3), false);
     assert_rejected(with(&world, plan::finish), "still unconfirmed");
     stop(&mut world, 1);
     assert_rejected(with(&world, plan::finish), "is not responding");

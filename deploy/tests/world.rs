@@ -8,7 +8,7 @@ use deploy::artifacts::release::Release;
 use deploy::artifacts::render;
 use deploy::learn::facts::{Data, Facts, Identity, Process, SETTINGS};
 use deploy::plan::{self, DesiredState, Plan, Step};
-use deploy::protocol::{Cause, Deployment, Directory, Trial, Trouble};
+use deploy::protocol::{Cause, Deployment, Directory, Trouble, UnconfirmedDeployment};
 use deploy::{digest, layout};
 
 pub(crate) const UUID: &str = "00112233445566778899aabbccddeeff";
@@ -80,9 +80,9 @@ pub(crate) fn select_release(facts: &mut Facts, letter: &str) {
 }
 
 /// Simulates an interrupted command that left the node's deployment unconfirmed.
-pub(crate) fn leave_on_trial(facts: &mut Facts, is_rollback: bool) {
-    facts.supervisor.trial =
-        Some(Trial { deployment: facts.current.clone().unwrap(), is_rollback });
+pub(crate) fn leave_unconfirmed(facts: &mut Facts, is_rollback: bool) {
+    facts.supervisor.unconfirmed =
+        Some(UnconfirmedDeployment { deployment: facts.current.clone().unwrap(), is_rollback });
 }
 
 pub(crate) fn data_trouble(place: &str, cause: Cause) -> Vec<Trouble> {

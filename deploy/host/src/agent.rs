@@ -32,12 +32,12 @@ use tokio::time::{Instant, sleep_until, timeout};
 use crate::account::own_uid;
 use crate::failure::{Context, fail};
 use crate::files::{Dir, last_lines};
-use crate::protocol::{Boot, Deployment, FailedTrial, Failure, Output};
+use crate::protocol::{Boot, Deployment, FailedDeployment, Failure, Output};
 use crate::state::{Installation, State, data_dir_in, is_of_gateway, last_data_dir};
 use crate::{layout, process, volume};
 use backup_job::BackupJobs;
 use children::{Node, OldProcesses};
-use link::{Order, Report, TimedTrial};
+use link::{Order, Report, TimedDeployment};
 
 /// Exit codes after which a restart does not help: the node is not formatted, was removed, has
 /// corrupt data, or has diverged from its peers.
@@ -67,8 +67,8 @@ struct Agent {
     /// When to start the node, if it is not running.
     start_at: Instant,
     /// The unconfirmed deployment to run at the next start.
-    next_trial: Option<TimedTrial>,
-    failed: Option<FailedTrial>,
+    next_unconfirmed: Option<TimedDeployment>,
+    failed: Option<FailedDeployment>,
     pause: Duration,
     waits_for_disk_since: Option<Instant>,
     /// If set, the agent exits with this code as soon as no node is running.
@@ -76,7 +76,7 @@ struct Agent {
 }
 
 /// Runs the agent for the node in `deploy_dir`, and returns the agent's exit code.
-pub fn run(deploy_dir: &Path, is_on_trial: bool) -> Result<u8, Failure> {
+pub fn run(deploy_dir: &Path, is_unconfirmed: bool) -> Result<u8, Failure> {
     if own_uid() == 0 {
         return fail(
             "paxos-node must not run as root: `paxosctl start` starts it under its own account",
@@ -99,8 +99,8 @@ pub fn run(deploy_dir: &Path, is_on_trial: bool) -> Result<u8, Failure> {
         data: None,
         node: None,
         old_processes: OldProcesses::default(),
-        start_at: Instant::now() + if is_on_trial { FIRST_ORDER_WITHIN } else { Duration::ZERO },
-        next_trial: None,
+        start_at: Instant::now() + if is_unconfirmed { FIRST_ORDER_WITHIN } else { Duration::ZERO },
+        next_unconfirmed: None,
         failed: None,
         pause: PAUSE_MIN,
         waits_for_disk_since: None,
@@ -172,7 +172,7 @@ impl Agent {
         match &self.node {
             None if may_start && now >= self.start_at => self.start(),
             Some(node) if node.deadline().is_some_and(|at| now >= at) => {
-                let seconds = node.trial.as_ref().map_or(0, |timed| timed.seconds);
+                let seconds = node.unconfirmed.as_ref().map_or(0, |timed| timed.seconds);
                 let why = format!("paxosctl did not confirm the change within {seconds} s");
                 // An unconfirmed gateway may be serving its clients just fine, so drain it.
                 let has_predecessor = self.old_processes.predecessor.is_some();
@@ -206,13 +206,14 @@ impl Agent {
             self.exit_code = Some(0);
             return;
         };
-        if self.state.is_stopped && self.next_trial.is_none() {
+        if self.state.is_stopped && self.next_unconfirmed.is_none() {
             self.log("an operator stopped the process; `paxosctl start` starts it");
             self.exit_code = Some(0);
             return;
         }
-        let trial = self.next_trial.take();
-        let deployment = trial.as_ref().map_or(confirmed, |timed| timed.trial.deployment.clone());
+        let unconfirmed = self.next_unconfirmed.take();
+        let deployment =
+            unconfirmed.as_ref().map_or(confirmed, |timed| timed.unconfirmed.deployment.clone());
         let settings = self.deploy.read(&layout::settings(&deployment.settings)).ok().flatten();
         let is_gateway = settings.as_deref().is_some_and(is_of_gateway);
         let data_dir = settings.and_then(|text| data_dir_in(&text));
@@ -220,14 +221,14 @@ impl Agent {
         let data_dir =
             data_dir.or_else(|| Some(self.state.installation.as_ref()?.setup.data_dir.clone()));
         self.data = data_dir.map(|path| Dir::at(Path::new(&path)));
-        if trial.is_none() && self.must_wait_for_disk() {
+        if unconfirmed.is_none() && self.must_wait_for_disk() {
             self.start_at = Instant::now() + DISK_EVERY;
             return;
         }
         self.waits_for_disk_since = None;
         match self.spawn(&deployment) {
             Ok(child) => {
-                if let Some(TimedTrial { seconds, .. }) = trial {
+                if let Some(TimedDeployment { seconds, .. }) = unconfirmed {
                     self.log(&format!(
                         "release {} is unconfirmed and will be rolled back unless confirmed within \
                          {seconds} s",
@@ -243,15 +244,15 @@ impl Agent {
                     deployment,
                     is_gateway,
                     began,
-                    trial,
+                    unconfirmed,
                     kill_at: None,
                     _backups,
                 });
             }
             Err(error) => {
                 let what = format!("cannot run release {}: {error}", deployment.release);
-                match trial {
-                    Some(timed) => self.fail_trial(timed, &what),
+                match unconfirmed {
+                    Some(timed) => self.fail_deployment(timed, &what),
                     None => self.start_later(&what),
                 }
             }
@@ -341,11 +342,13 @@ impl Agent {
         if node.began.elapsed() > PAUSE_MAX {
             self.pause = PAUSE_MIN;
         }
-        match (node.trial, status.code()) {
+        match (node.unconfirmed, status.code()) {
             // The agent requested this exit.
             _ if node.kill_at.is_some() => {}
-            (Some(timed), _) => self
-                .fail_trial(timed, &format!("{how_it_ended} before the deployment was confirmed")),
+            (Some(timed), _) => self.fail_deployment(
+                timed,
+                &format!("{how_it_ended} before the deployment was confirmed"),
+            ),
             (None, Some(0)) if self.data.as_ref().is_some_and(|it| it.has(layout::TOMBSTONE)) => {
                 self.log("the node was removed from the cluster, so it stays down");
                 self.exit_code = Some(0);
@@ -367,14 +370,14 @@ impl Agent {
 
     /// Logs why the unconfirmed deployment failed, and saves the reason for the next report.
     /// Switches back to the predecessor process, if there is one.
-    fn fail_trial(&mut self, TimedTrial { trial, .. }: TimedTrial, why: &str) {
+    fn fail_deployment(&mut self, TimedDeployment { unconfirmed, .. }: TimedDeployment, why: &str) {
         let output = self.data.as_ref().and_then(|data| data.read_end(layout::OUTPUT, 4096).ok());
         let returned_to =
             self.state.current.clone().expect("an unconfirmed deployment requires a confirmed one");
-        let (from, to) = (&trial.deployment.release, &returned_to.release);
+        let (from, to) = (&unconfirmed.deployment.release, &returned_to.release);
         self.log(&format!("rolling back from release {from} to {to}: {why}"));
         let why = format!("{why}\n{}", last_lines(&output.unwrap_or_default(), 12));
-        self.failed = Some(FailedTrial { trial, why, returned_to });
+        self.failed = Some(FailedDeployment { unconfirmed, why, returned_to });
         if let Some(predecessor) = self.old_processes.predecessor.take() {
             self.old_processes.leaving.extend(self.node.replace(predecessor));
         }
@@ -384,10 +387,10 @@ impl Agent {
     /// confirmed deployment runs next.
     fn undo(&mut self, why: &str, dismiss: fn(&mut Node)) {
         if let Some(node) = &mut self.node
-            && let Some(timed) = node.trial.take()
+            && let Some(timed) = node.unconfirmed.take()
         {
             dismiss(node);
-            self.fail_trial(timed, why);
+            self.fail_deployment(timed, why);
         }
     }
 
@@ -446,7 +449,7 @@ impl Agent {
             self.read_state();
             let confirmed = self.state.current.as_ref();
             if let Some(node) = self.node.as_mut().filter(|it| Some(&it.deployment) == confirmed) {
-                node.trial = None;
+                node.unconfirmed = None;
                 self.old_processes.retire_predecessor();
             }
         }
@@ -457,9 +460,9 @@ impl Agent {
     fn obey(&mut self, order: &Order) {
         match order {
             Order::Report | Order::AwaitConfirmation => {}
-            Order::Start { restarts: false, trial: None } if self.node.is_some() => {}
-            Order::Start { trial, .. } => {
-                self.next_trial.clone_from(trial);
+            Order::Start { restarts: false, unconfirmed: None } if self.node.is_some() => {}
+            Order::Start { unconfirmed, .. } => {
+                self.next_unconfirmed.clone_from(unconfirmed);
                 self.failed = None;
                 self.pause = PAUSE_MIN;
                 self.start_at = Instant::now();
@@ -469,16 +472,16 @@ impl Agent {
                 if self.runs_gateway() && self.old_processes.predecessor.is_none() =>
             {
                 self.old_processes.predecessor = self.node.take();
-                self.next_trial = Some(timed.clone());
+                self.next_unconfirmed = Some(timed.clone());
                 self.failed = None;
                 self.start();
             }
             Order::StartBeside(timed) => {
-                self.obey(&Order::Start { restarts: true, trial: Some(timed.clone()) });
+                self.obey(&Order::Start { restarts: true, unconfirmed: Some(timed.clone()) });
             }
-            Order::Undo(trial) => {
-                let running = self.node.as_ref().and_then(|node| node.trial.as_ref());
-                if running.is_some_and(|timed| timed.trial == *trial) {
+            Order::Undo(unconfirmed) => {
+                let running = self.node.as_ref().and_then(|node| node.unconfirmed.as_ref());
+                if running.is_some_and(|timed| timed.unconfirmed == *unconfirmed) {
                     self.undo("the process was not healthy after its restart", Node::end);
                 }
             }

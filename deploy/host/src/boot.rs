@@ -169,18 +169,23 @@ pub(crate) fn stop_unit(site: &Site, unit: &str, boot: Boot) {
 
 /// Starts the agent of an unconfirmed deployment once, using a temporary unit. The files used at
 /// the next boot are not changed.
-pub(crate) fn launch_on_trial(site: &Site, tried: &Installation, trial_id: &str) -> Result<()> {
+pub(crate) fn launch_unconfirmed(
+    site: &Site,
+    tried: &Installation,
+    deployment_id: &str,
+) -> Result<()> {
     let boot = offered(site, tried.setup.allows_systemd, tried.setup.forbids_cron);
     if let Boot::Cron | Boot::None = boot {
-        return spawn_agent(site, &tried.binary_file(), Some(trial_id));
+        return spawn_agent(site, &tried.binary_file(), Some(deployment_id));
     }
     let deploy_dir = site.deploy.path.display();
-    let command = format!("{deploy_dir}/{} watch {deploy_dir} {trial_id}", tried.binary_file());
-    let trial_unit =
+    let command =
+        format!("{deploy_dir}/{} watch {deploy_dir} {deployment_id}", tried.binary_file());
+    let temporary_unit =
         tried.unit.replace(&watch_command(site), &command) + "\n[Service]\nRestart=no\n";
-    let units = trial_units_dir(site);
+    let units = temporary_units_dir(site);
     units.create("", 0o755)?;
-    units.write(&tried.setup.unit, Readers::All, &trial_unit)?;
+    units.write(&tried.setup.unit, Readers::All, &temporary_unit)?;
     systemctl(site, boot, &["daemon-reload"])?;
     launch(site, &tried.setup, boot)
 }
@@ -188,12 +193,12 @@ pub(crate) fn launch_on_trial(site: &Site, tried: &Installation, trial_id: &str)
 /// Removes the temporary unit of an unconfirmed deployment, if any, and always runs
 /// `before_reload`. systemd reloads its units only afterwards, because it would otherwise apply the
 /// old limits to a running node.
-pub(crate) fn remove_trial_unit(
+pub(crate) fn remove_temporary_unit(
     site: &Site,
     unit: &str,
     before_reload: impl FnOnce() -> Result<()>,
 ) -> Result<()> {
-    let units = trial_units_dir(site);
+    let units = temporary_units_dir(site);
     if !units.has(unit) {
         return before_reload();
     }
@@ -204,7 +209,7 @@ pub(crate) fn remove_trial_unit(
 
 /// A unit in this directory overrides the installed unit of the same name. A reboot clears the
 /// directory.
-fn trial_units_dir(site: &Site) -> Dir {
+fn temporary_units_dir(site: &Site) -> Dir {
     match site.owner.uid {
         0 => Dir::at(Path::new("/run/systemd/system.control")),
         uid => Dir::at(Path::new(&format!("/run/user/{uid}/systemd/user.control"))),
@@ -216,9 +221,9 @@ pub(crate) fn systemd_of(site: &Site) -> Boot {
     if site.is_root() { Boot::System } else { Boot::User }
 }
 
-fn spawn_agent(site: &Site, binary: &str, trial_id: Option<&str>) -> Result<()> {
+fn spawn_agent(site: &Site, binary: &str, deployment_id: Option<&str>) -> Result<()> {
     let mut command = site.account()?.command(site.deploy.path.join(binary));
-    command.arg("watch").arg(&site.deploy.path).args(trial_id);
+    command.arg("watch").arg(&site.deploy.path).args(deployment_id);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     process::detach(&mut command);
     site.as_node(|| command.spawn().map(drop).cannot("start the agent"))

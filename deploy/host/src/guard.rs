@@ -20,13 +20,13 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
 
-use crate::agent::link::{Order, TimedTrial};
+use crate::agent::link::{Order, TimedDeployment};
 use crate::failure::{Context, Result, fail};
 use crate::files::system_text;
 use crate::installation::{self, OWN_BINARY, STARTS_WITHIN};
 use crate::node::{self, ABSENT_MAX};
 use crate::poll::Poll;
-use crate::protocol::{FailedTrial, Failure, Trial};
+use crate::protocol::{FailedDeployment, Failure, UnconfirmedDeployment};
 use crate::site::{Rights, Site};
 use crate::state::{Installation, State};
 use crate::{boot, digest, layout, process};
@@ -39,16 +39,16 @@ const HAS_ENDED: &str = "the new agent (paxos-host) exited before the deployment
 enum Record {
     #[default]
     None,
-    Open(OpenTrial),
-    Failed(FailedTrial),
+    Open(PendingDeployment),
+    Failed(FailedDeployment),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct OpenTrial {
+struct PendingDeployment {
     /// A random id. It is passed as the new agent's last argument, so that a hung agent can be
     /// found.
     id: String,
-    timed: TimedTrial,
+    timed: TimedDeployment,
     /// The unit's file name.
     unit: String,
 }
@@ -97,20 +97,23 @@ impl Turn<'_> {
         }
     }
 
-    fn open(&self) -> Option<OpenTrial> {
+    fn open(&self) -> Option<PendingDeployment> {
         match &self.record {
             Record::Open(open) => Some(open.clone()),
             Record::None | Record::Failed(_) => None,
         }
     }
 
-    pub(crate) fn is_open(&self, trial: &Trial) -> bool {
-        self.open().is_some_and(|open| open.timed.trial == *trial)
+    pub(crate) fn is_open(&self, unconfirmed: &UnconfirmedDeployment) -> bool {
+        self.open().is_some_and(|open| open.timed.unconfirmed == *unconfirmed)
     }
 
-    pub(crate) fn failure_of(&self, trial: &Trial) -> Option<FailedTrial> {
+    pub(crate) fn failure_of(
+        &self,
+        unconfirmed: &UnconfirmedDeployment,
+    ) -> Option<FailedDeployment> {
         match &self.record {
-            Record::Failed(failed) if failed.trial == *trial => Some(failed.clone()),
+            Record::Failed(failed) if failed.unconfirmed == *unconfirmed => Some(failed.clone()),
             _ => None,
         }
     }
@@ -127,10 +130,10 @@ impl Turn<'_> {
 
     /// Replaces the running agent with `tried`, which then waits for a request to start its node.
     /// Call [`Turn::go_back`] if this fails.
-    pub(crate) fn begin(&mut self, timed: &TimedTrial, tried: &Installation) -> Result<()> {
+    pub(crate) fn begin(&mut self, timed: &TimedDeployment, tried: &Installation) -> Result<()> {
         let (site, id) = (self.site, digest::random(8).cannot("generate a deployment id")?);
         let unit = tried.setup.unit.clone();
-        self.write(Record::Open(OpenTrial { id: id.clone(), timed: timed.clone(), unit }))?;
+        self.write(Record::Open(PendingDeployment { id: id.clone(), timed: timed.clone(), unit }))?;
         let mut guard = site.owner.command(OWN_BINARY);
         guard.arg0(layout::BINARY).arg("guard").args([&site.deploy.path, &site.data.path]).arg(&id);
         guard.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
@@ -141,7 +144,7 @@ impl Turn<'_> {
         if let State { installation: Some(installed), boot, .. } = State::read(&site.deploy)? {
             boot::stop_unit(site, &installed.setup.unit, boot);
         }
-        boot::launch_on_trial(site, tried, &id)?;
+        boot::launch_unconfirmed(site, tried, &id)?;
         let began = Instant::now();
         let poll = Poll::within(STARTS_WITHIN, LOOK_AT_START_EVERY);
         while node::order(site, &Order::Report)?.is_none() {
@@ -164,7 +167,7 @@ impl Turn<'_> {
             Ok(None) => return self.go_back(HAS_ENDED),
             Err(failure) => return self.go_back(&failure.to_string()),
         };
-        if report.node.is_some_and(|node| node.trial == Some(open.timed.trial)) {
+        if report.node.is_some_and(|node| node.unconfirmed == Some(open.timed.unconfirmed)) {
             return Ok(());
         }
         self.go_back(report.failed.as_ref().map_or(HAS_ENDED, |failed| &failed.why))
@@ -178,7 +181,11 @@ impl Turn<'_> {
         log(site, &format!("rolling back to the confirmed agent: {why}"));
         let launch_result = installation::launch(site);
         let returned_to = State::read(&site.deploy)?.deployment()?.clone();
-        let failed = FailedTrial { trial: open.timed.trial, why: why.to_owned(), returned_to };
+        let failed = FailedDeployment {
+            unconfirmed: open.timed.unconfirmed,
+            why: why.to_owned(),
+            returned_to,
+        };
         let _ = self.write(Record::Failed(failed));
         end_result.and(launch_result)
     }
@@ -196,8 +203,8 @@ impl Turn<'_> {
     /// running.
     pub(crate) fn keep(&mut self) -> Result<()> {
         let Some(open) = self.open() else { return Ok(()) };
-        let tried = installation::stored(self.site, &open.timed.trial.deployment)?;
-        boot::remove_trial_unit(self.site, &open.unit, || {
+        let tried = installation::stored(self.site, &open.timed.unconfirmed.deployment)?;
+        boot::remove_temporary_unit(self.site, &open.unit, || {
             installation::install(self.site, &tried)
         })?;
         let _ = self.write(Record::None);
@@ -206,7 +213,7 @@ impl Turn<'_> {
 }
 
 /// Stops the unconfirmed agent, killing it if necessary. Returns whether its node was running.
-fn stop_unconfirmed_agent(site: &Site, open: &OpenTrial) -> Result<bool> {
+fn stop_unconfirmed_agent(site: &Site, open: &PendingDeployment) -> Result<bool> {
     // If the agent does not stop on request, assume that its node was running.
     let was_running = installation::stop_agent(site).unwrap_or(true);
     // Any process could have these arguments, so do not send the signal as root.
@@ -216,13 +223,13 @@ fn stop_unconfirmed_agent(site: &Site, open: &OpenTrial) -> Result<bool> {
         }
         Ok(())
     })?;
-    boot::remove_trial_unit(site, &open.unit, || Ok(()))?;
+    boot::remove_temporary_unit(site, &open.unit, || Ok(()))?;
     Ok(was_running)
 }
 
 /// Finds the unconfirmed agent by its command line.
-fn processes_of(site: &Site, trial_id: &str) -> Vec<Pid> {
-    let arguments = format!("\0watch\0{}\0{trial_id}\0", site.deploy.path.display());
+fn processes_of(site: &Site, deployment_id: &str) -> Vec<Pid> {
+    let arguments = format!("\0watch\0{}\0{deployment_id}\0", site.deploy.path.display());
     let has_arguments =
         |pid: &u32| system_text(format!("/proc/{pid}/cmdline")).ends_with(&arguments);
     let found = process::all_pids().filter(has_arguments);

@@ -21,8 +21,10 @@ fn main() -> ExitCode {
         ["serve", "owner", deploy, data] => serve::run(Rights::Owner, deploy.into(), data.into()),
         ["serve", "login", deploy, data] => serve::run(Rights::Login, deploy.into(), data.into()),
         ["watch", deploy] => agent::run(Path::new(deploy), false),
-        ["watch", deploy, _trial_id] => agent::run(Path::new(deploy), true),
-        ["guard", deploy, data, trial_id] => guard::run(deploy.into(), data.into(), trial_id),
+        ["watch", deploy, _deployment_id] => agent::run(Path::new(deploy), true),
+        ["guard", deploy, data, deployment_id] => {
+            guard::run(deploy.into(), data.into(), deployment_id)
+        }
         ["node", ref rest @ ..] => node::run_for_operator(rest),
         ["--version"] => {
             let (version, protocol) = (env!("CARGO_PKG_VERSION"), protocol::VERSION);

@@ -112,8 +112,8 @@ requests! {
     SetUp -> Boot, needs_lock: true;
     Select -> (), needs_lock: true;
     Start -> Started, needs_lock: true;
-    Confirm -> Option<FailedTrial>, needs_lock: true;
-    Undo -> Option<FailedTrial>, needs_lock: true;
+    Confirm -> Option<FailedDeployment>, needs_lock: true;
+    Undo -> Option<FailedDeployment>, needs_lock: true;
     Stop -> Stopped, needs_lock: true;
     Hold -> Stopped, needs_lock: true;
     KeepStopped -> (), needs_lock: true;

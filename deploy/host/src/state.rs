@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::failure::{Result, fail};
 use crate::files::{Dir, Readers};
-use crate::protocol::{Boot, Deployment, Setup, Trial};
+use crate::protocol::{Boot, Deployment, Setup, UnconfirmedDeployment};
 use crate::{digest, layout};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,7 +23,8 @@ pub(crate) struct State {
     pub(crate) previous: Option<Deployment>,
     /// The last unconfirmed deployment that an operator started. No other one can be confirmed,
     /// because the node can send requests to its agent too.
-    pub(crate) allowed_trial: Option<Trial>,
+    #[serde(rename = "allowed_trial")]
+    pub(crate) allowed_unconfirmed: Option<UnconfirmedDeployment>,
     /// True if an operator stopped the node.
     pub(crate) is_stopped: bool,
     /// True from a `Hold` request until the next `Start` or `Select`.
@@ -102,10 +103,10 @@ impl State {
 
     /// Makes the unconfirmed deployment the current one. Confirming a rollback leaves no previous
     /// deployment.
-    pub(crate) fn confirm(&mut self, trial: &Trial) {
-        self.allowed_trial = None;
-        let before = self.current.replace(trial.deployment.clone());
-        if trial.is_rollback {
+    pub(crate) fn confirm(&mut self, unconfirmed: &UnconfirmedDeployment) {
+        self.allowed_unconfirmed = None;
+        let before = self.current.replace(unconfirmed.deployment.clone());
+        if unconfirmed.is_rollback {
             self.previous = None;
         } else if before != self.current {
             self.previous = before;

@@ -3,13 +3,15 @@
 
 use std::time::Instant;
 
-use crate::agent::link::{Order, Report, Running, TimedTrial};
+use crate::agent::link::{Order, Report, Running, TimedDeployment};
 use crate::failure::{Result, fail};
 use crate::guard::Turn;
 use crate::installation::{self, STARTS_WITHIN, ends_at_once};
 use crate::node::{ASK_EVERY, report};
 use crate::poll::Poll;
-use crate::protocol::{Boot, Deployment, FailedTrial, STOP_BOUND, Start, Started, Stopped, Trial};
+use crate::protocol::{
+    Boot, Deployment, FailedDeployment, STOP_BOUND, Start, Started, Stopped, UnconfirmedDeployment,
+};
 use crate::site::Site;
 use crate::state::{Installation, State};
 use crate::{layout, node, volume};
@@ -18,26 +20,28 @@ use crate::{layout, node, volume};
 /// replace the agent first.
 pub(crate) fn start(
     site: &Site,
-    Start { restarts, keeps_clients, trial, trial_seconds }: Start,
+    Start { restarts, keeps_clients, unconfirmed, confirm_seconds }: Start,
 ) -> Result<Started> {
     let mut turn = Turn::take(site);
     let state = State::read(&site.deploy)?;
     // This fails if nothing is installed.
     state.deployment()?;
-    let unconfirmed_agent =
-        trial.as_ref().map(|trial| verified_agent(site, &trial.deployment)).transpose()?;
+    let unconfirmed_agent = unconfirmed
+        .as_ref()
+        .map(|unconfirmed| verified_agent(site, &unconfirmed.deployment))
+        .transpose()?;
     let old_pid = report(site, &Order::Report)?.and_then(|it| it.node).map(|node| node.pid);
     State::change(&site.deploy, |state| {
         state.is_stopped = false;
         state.is_held = false;
-        if trial.is_some() {
-            state.allowed_trial.clone_from(&trial);
+        if unconfirmed.is_some() {
+            state.allowed_unconfirmed.clone_from(&unconfirmed);
         }
     })?;
     // The operator has confirmed any volume change. Ignore errors, because a node must start even
     // on a full disk.
     let _ = volume::record(site);
-    if restarts || trial.is_some() || old_pid.is_none() {
+    if restarts || unconfirmed.is_some() || old_pid.is_none() {
         // A new node process is about to start, which ends any earlier unconfirmed agent
         // deployment.
         turn.abandon()?;
@@ -49,11 +53,12 @@ pub(crate) fn start(
         installation::stop_agent(site)?;
     }
     let has_agent = report(site, &Order::Report)?.is_some();
-    let timed = trial.map(|trial| TimedTrial { trial, seconds: trial_seconds });
+    let timed =
+        unconfirmed.map(|unconfirmed| TimedDeployment { unconfirmed, seconds: confirm_seconds });
     let restarts = restarts && has_agent && old_pid.is_some();
     let order = match timed.clone() {
         Some(timed) if keeps_clients => Order::StartBeside(timed),
-        trial => Order::Start { restarts, trial },
+        unconfirmed => Order::Start { restarts, unconfirmed },
     };
     let needs_new_agent = !has_agent || unconfirmed_agent != state.installation;
     let launched = match timed.zip(unconfirmed_agent) {
@@ -116,7 +121,10 @@ fn await_node(site: &Site, order: &Order) -> Result<Running> {
 
 /// Confirms the running unconfirmed deployment. Returns `None` on success, or the reason why the
 /// deployment failed.
-pub(crate) fn confirm(site: &Site, trial: &Trial) -> Result<Option<FailedTrial>> {
+pub(crate) fn confirm(
+    site: &Site,
+    unconfirmed: &UnconfirmedDeployment,
+) -> Result<Option<FailedDeployment>> {
     let mut turn = Turn::take(site);
     turn.go_back_if_failed()?;
     // The agent starts nothing while `answer` is alive, so it cannot roll back between this check
@@ -124,23 +132,24 @@ pub(crate) fn confirm(site: &Site, trial: &Trial) -> Result<Option<FailedTrial>>
     let answer = node::order(site, &Order::AwaitConfirmation)?;
     let report = answer.as_ref().map(|answer| &answer.report);
     let node = report.and_then(|report| report.node.as_ref());
-    let is_allowed = State::read(&site.deploy)?.allowed_trial.as_ref() == Some(trial);
-    if is_allowed && node.is_some_and(|node| node.trial.as_ref() == Some(trial)) {
-        State::change(&site.deploy, |state| state.confirm(trial))?;
+    let is_allowed = State::read(&site.deploy)?.allowed_unconfirmed.as_ref() == Some(unconfirmed);
+    if is_allowed && node.is_some_and(|node| node.unconfirmed.as_ref() == Some(unconfirmed)) {
+        State::change(&site.deploy, |state| state.confirm(unconfirmed))?;
         drop(answer);
         turn.keep()?;
         return Ok(None);
     }
-    forbid_trial(site, trial);
-    let reported_failure = report.and_then(|it| it.failed.clone()).filter(|it| it.trial == *trial);
-    if let Some(failed) = turn.failure_of(trial).or(reported_failure) {
+    forbid_retry(site, unconfirmed);
+    let reported_failure =
+        report.and_then(|it| it.failed.clone()).filter(|it| it.unconfirmed == *unconfirmed);
+    if let Some(failed) = turn.failure_of(unconfirmed).or(reported_failure) {
         return Ok(Some(failed));
     }
     let returned_to = State::read(&site.deploy)?.deployment()?.clone();
     let why = "the deployment was rolled back because the host or its agent restarted".to_owned();
     // Not a failure if the confirmed deployment is identical to the unconfirmed one.
-    Ok((returned_to != trial.deployment).then(|| FailedTrial {
-        trial: trial.clone(),
+    Ok((returned_to != unconfirmed.deployment).then(|| FailedDeployment {
+        unconfirmed: unconfirmed.clone(),
         why,
         returned_to,
     }))
@@ -148,20 +157,25 @@ pub(crate) fn confirm(site: &Site, trial: &Trial) -> Result<Option<FailedTrial>>
 
 /// Rolls back an unconfirmed deployment, and waits until the confirmed one is running. Returns
 /// `None` if there was no such deployment.
-pub(crate) fn undo(site: &Site, trial: &Trial) -> Result<Option<FailedTrial>> {
+pub(crate) fn undo(
+    site: &Site,
+    unconfirmed: &UnconfirmedDeployment,
+) -> Result<Option<FailedDeployment>> {
     let mut turn = Turn::take(site);
-    let answer = report(site, &Order::Undo(trial.clone()));
+    let answer = report(site, &Order::Undo(unconfirmed.clone()));
     // The agent is unconfirmed too, so restore the confirmed agent.
-    if turn.is_open(trial) {
+    if turn.is_open(unconfirmed) {
         turn.go_back_if_failed()?;
         turn.go_back("the new agent (paxos-host) did not roll back when asked to")?;
     }
-    let failed = match turn.failure_of(trial) {
-        None => answer?.and_then(|report| report.failed).filter(|it| it.trial == *trial),
+    let failed = match turn.failure_of(unconfirmed) {
+        None => {
+            answer?.and_then(|report| report.failed).filter(|it| it.unconfirmed == *unconfirmed)
+        }
         failed => failed,
     };
     if failed.is_some() {
-        forbid_trial(site, trial);
+        forbid_retry(site, unconfirmed);
         await_node(site, &Order::Report)?;
     }
     Ok(failed)
@@ -169,9 +183,10 @@ pub(crate) fn undo(site: &Site, trial: &Trial) -> Result<Option<FailedTrial>> {
 
 /// Prevents a retry of a deployment that was rolled back. Ignores errors, because the disk may be
 /// full.
-fn forbid_trial(site: &Site, trial: &Trial) {
-    let _ =
-        State::change(&site.deploy, |state| drop(state.allowed_trial.take_if(|it| it == trial)));
+fn forbid_retry(site: &Site, unconfirmed: &UnconfirmedDeployment) {
+    let _ = State::change(&site.deploy, |state| {
+        drop(state.allowed_unconfirmed.take_if(|it| it == unconfirmed))
+    });
 }
 
 /// Stops the node and its agent, and records that they must stay down after a reboot.
@@ -181,8 +196,8 @@ pub(crate) fn stop(site: &Site) -> Result<Stopped> {
     let is_recorded = !site.deploy.has(layout::STATE)
         || State::change(&site.deploy, |state| state.is_stopped = true).is_ok();
     let began = Instant::now();
-    let was_on_trial = turn.abandon()?;
-    let was_running = installation::stop_agent(site)? || was_on_trial;
+    let was_unconfirmed_running = turn.abandon()?;
+    let was_running = installation::stop_agent(site)? || was_unconfirmed_running;
     // Ignore errors: without this record, moving the data merely requires a confirmation.
     let _ = volume::record_stop(site);
     Ok(Stopped { was_running, was_killed: began.elapsed() >= STOP_BOUND, is_recorded })

@@ -33,13 +33,16 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
     if let Some(node) = report.as_mut().and_then(|report| report.node.as_mut()) {
         // Ignore an unconfirmed deployment that no operator started, or that has been confirmed
         // since.
-        node.trial.take_if(|trial| state.allowed_trial.as_ref() != Some(trial));
+        node.unconfirmed
+            .take_if(|unconfirmed| state.allowed_unconfirmed.as_ref() != Some(unconfirmed));
     }
     let running = report.as_ref().and_then(|report| report.node.as_ref());
     // While a deployment is unconfirmed, it counts as current and the confirmed one counts as
     // previous.
-    let (current, previous) = match running.and_then(|node| node.trial.as_ref()) {
-        Some(trial) if state.current.is_some() => (Some(&trial.deployment), &state.current),
+    let (current, previous) = match running.and_then(|node| node.unconfirmed.as_ref()) {
+        Some(unconfirmed) if state.current.is_some() => {
+            (Some(&unconfirmed.deployment), &state.current)
+        }
         _ => (state.current.as_ref(), &state.previous),
     };
     let read_settings = |name: &str| deploy.read(&layout::settings(name));
@@ -199,7 +202,7 @@ fn supervisor(
         can_start_beside: report.is_some_and(|report| report.can_start_beside),
         retired_count: report
             .map_or(0, |it| it.old_processes.iter().filter(|it| !it.is_ending).count()),
-        trial: running.and_then(|node| node.trial.clone()),
+        unconfirmed: running.and_then(|node| node.unconfirmed.clone()),
         ..SupervisorState::default()
     }
 }
@@ -217,7 +220,7 @@ fn describe_agent(
     let stored = current.and_then(|current| installation::stored(site, current).ok());
     supervisor.setup = Some(stored.as_ref().unwrap_or(installed).setup.clone());
     // A power failure may have struck between a confirmation and the installation of its agent.
-    let is_installed = supervisor.trial.is_some() || stored.as_ref() == Some(installed);
+    let is_installed = supervisor.unconfirmed.is_some() || stored.as_ref() == Some(installed);
     supervisor.can_start_beside &= stored.as_ref() == Some(installed);
     supervisor.is_outdated = !is_installed || stored.is_none_or(|it| it.binary != own_digest);
     supervisor.is_changed = !installation::can_run(site, installed);

@@ -55,7 +55,7 @@ impl<'a> Run<'a> {
 
     /// Returns how long a host waits for confirmation before it rolls back a deployment, in
     /// seconds.
-    pub(crate) fn trial_seconds(&self) -> u64 {
+    pub(crate) fn confirm_timeout_seconds(&self) -> u64 {
         (self.healthy_within + TO_CONFIRM).as_secs()
     }
 

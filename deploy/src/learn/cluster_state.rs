@@ -131,7 +131,7 @@ pub enum NodeState {
     OlderCopy,
     /// An interrupted command left an unconfirmed deployment on the host, which may therefore
     /// restart the node soon.
-    OnTrial,
+    Unconfirmed,
     /// The node is running but not responding. It may still be voting, so the quorum may depend on
     /// it.
     Silent,
@@ -180,7 +180,7 @@ impl fmt::Display for NodeState {
             NodeState::CutOff => f.write_str("has no contact with the leader"),
             NodeState::LostData => f.write_str("has lost its data directory"),
             NodeState::OlderCopy => f.write_str("was rejected because its data directory is stale"),
-            NodeState::OnTrial => f.write_str(
+            NodeState::Unconfirmed => f.write_str(
                 "may restart soon, because an interrupted `up` or `rollback` left its deployment \
                  unconfirmed (run that command again)",
             ),

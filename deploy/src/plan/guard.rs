@@ -57,15 +57,15 @@ pub fn voters(
 }
 
 /// Returns the state of each voter according to `facts`. A voter that has caught up but has an
-/// unconfirmed deployment is [`NodeState::OnTrial`].
+/// unconfirmed deployment is [`NodeState::Unconfirmed`].
 pub fn voters_in_facts(inventory: &hosts::Inventory, facts: &AllFacts) -> Vec<Voter> {
     let max_lag_slots = inventory.guard.max_lag_slots;
     let mut voters = voters(&inventory.hosts, &facts::by_node(facts), max_lag_slots, None);
     for voter in &mut voters {
         let Some(found) = facts.get(&voter.id) else { continue };
-        let runs_on_trial = found.process.is_some() && found.supervisor.trial.is_some();
-        if runs_on_trial && voter.state == NodeState::CaughtUp {
-            voter.state = NodeState::OnTrial;
+        let is_unconfirmed = found.process.is_some() && found.supervisor.unconfirmed.is_some();
+        if is_unconfirmed && voter.state == NodeState::CaughtUp {
+            voter.state = NodeState::Unconfirmed;
         }
     }
     voters

@@ -34,7 +34,7 @@ pub fn start(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Result
 /// Plans restarting the nodes on `hosts`. Nodes that are down are simply started.
 pub fn restart(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Result<Plan> {
     let mut plan = plan(inventory, hosts, facts, Goal::Restarted, restart_steps)?;
-    plan.confirm_trials_of_others(hosts, facts);
+    plan.confirm_unselected_deployments(hosts, facts);
     Ok(plan)
 }
 
@@ -46,7 +46,7 @@ pub(super) fn restart_steps(host: &Host, facts: &Facts) -> Result<Vec<Step>> {
     }
     // An interrupted run may have left the node's deployment unconfirmed. Confirm it first, or the
     // host will roll back to the previous release and settings.
-    let confirm = facts.supervisor.trial.as_ref().map(|_| Step::Confirm);
+    let confirm = facts.supervisor.unconfirmed.as_ref().map(|_| Step::Confirm);
     let restart = Step::Restart { because: Vec::new(), keeps_clients: false };
     Ok(confirm.into_iter().chain([restart]).collect())
 }
@@ -58,7 +58,7 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
     // While a rollback is unconfirmed, the host's previous release is the one it is rolling back
     // from.
     let previous = |host: &Host| {
-        facts.get(&host.id).filter(|f| !is_rollback_on_trial(f)).and_then(rollback_target)
+        facts.get(&host.id).filter(|f| !has_unconfirmed_rollback(f)).and_then(rollback_target)
     };
     let versions_in_use: BTreeSet<_> = facts.values().filter_map(present).collect();
     let returns_to_version_in_use =
@@ -66,7 +66,7 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
     // If an interrupted rollback left a selected node unconfirmed, only finish that rollback. Do
     // not move the other nodes to an even older release.
     let resumes_rollback =
-        hosts.iter().any(|host| facts.get(&host.id).is_some_and(is_rollback_on_trial));
+        hosts.iter().any(|host| facts.get(&host.id).is_some_and(has_unconfirmed_rollback));
     let only_to_version_in_use =
         resumes_rollback || hosts.iter().any(|host| returns_to_version_in_use(host));
     let target = |host: &Host| {
@@ -74,7 +74,7 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
     };
     same_version(hosts, facts, target)?;
     let mut plan = plan(inventory, hosts, facts, Goal::Restarted, |host, facts| {
-        if is_rollback_on_trial(facts) {
+        if has_unconfirmed_rollback(facts) {
             return Ok(vec![Step::Confirm]);
         }
         let Some(previous) = target(host) else {
@@ -120,7 +120,7 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
              `paxosctl rollback -n {not_rolled_back}`"
         ));
     }
-    plan.confirm_trials_of_others(hosts, facts);
+    plan.confirm_unselected_deployments(hosts, facts);
     Ok(plan)
 }
 
@@ -174,8 +174,8 @@ fn same_version<'a>(
 }
 
 /// Returns whether an interrupted command left a rollback unconfirmed on the node.
-pub(super) fn is_rollback_on_trial(facts: &Facts) -> bool {
-    facts.supervisor.trial.as_ref().is_some_and(|trial| trial.is_rollback)
+pub(super) fn has_unconfirmed_rollback(facts: &Facts) -> bool {
+    facts.supervisor.unconfirmed.as_ref().is_some_and(|unconfirmed| unconfirmed.is_rollback)
 }
 
 /// Returns a node's current [`Version`].

@@ -29,7 +29,7 @@ pub fn reboot(
         }
         preconditions::can_start_again(host, facts)?;
         starts_at_boot(host, found)?;
-        Ok(match (&found.process, &found.supervisor.trial) {
+        Ok(match (&found.process, &found.supervisor.unconfirmed) {
             (None, _) => vec![Step::Start, reboot],
             (_, Some(_)) => vec![Step::Confirm, reboot],
             (_, None) => vec![reboot],
@@ -40,7 +40,7 @@ pub fn reboot(
         let name = &host.name;
         plan.notes.push(message!("an operator stopped {name}, so it stays stopped").about(name));
     }
-    plan.confirm_trials_of_others(hosts, facts);
+    plan.confirm_unselected_deployments(hosts, facts);
     Ok(plan)
 }
 

@@ -53,10 +53,14 @@ fn obstacle(plan: &HostPlan, facts: &Facts) -> Option<&'static str> {
     let (Some(process), Some(status)) = (&facts.process, &facts.service_status) else {
         return Some("it is not responding");
     };
-    let Some(trial) = plan.new_trial() else { return Some("its binary was modified") };
-    let (old, new) = (&process.deployment, &trial.deployment);
+    let Some(unconfirmed) = plan.new_unconfirmed_deployment() else {
+        return Some("its binary was modified");
+    };
+    let (old, new) = (&process.deployment, &unconfirmed.deployment);
     let (settings, versions) = match &facts.previous {
-        Some(previous) if trial.is_rollback => (&previous.text, facts.previous_store_versions),
+        Some(previous) if unconfirmed.is_rollback => {
+            (&previous.text, facts.previous_store_versions)
+        }
         _ => (&plan.node_toml, plan.release.as_ref().and_then(|release| release.store_versions)),
     };
     let wanted = Values::parse(settings);
@@ -65,9 +69,9 @@ fn obstacle(plan: &HostPlan, facts: &Facts) -> Option<&'static str> {
         Some("release 0.2 cannot share its port with another process")
     } else if !status.can_share_ports {
         Some("its socket in data_dir is missing")
-    } else if facts.supervisor.trial.is_some() {
+    } else if facts.supervisor.unconfirmed.is_some() {
         Some("another deployment is still unconfirmed")
-    } else if facts.supervisor.retired_count >= RETIRED_MAX + usize::from(trial.is_rollback) {
+    } else if facts.supervisor.retired_count >= RETIRED_MAX + usize::from(unconfirmed.is_rollback) {
         Some("two draining processes still have clients")
     } else if changes("listen.client") || changes("listen.http") {
         Some("its addresses are changing")

@@ -61,9 +61,15 @@ impl Plan {
         // roll back while another node is restarting. The host of a stopped node can reboot at any
         // time.
         restarts.sort_by_key(|it| {
-            let is_on_trial = it.hosts.iter().any(|host| host.restarts() && host.trial.is_some());
+            let is_unconfirmed =
+                it.hosts.iter().any(|host| host.restarts() && host.unconfirmed.is_some());
             let is_stopped = it.hosts.iter().all(|host| host.stays_out);
-            (!is_on_trial, !is_stopped, it.hosts.iter().any(|host| host.is_leader), it.hosts[0].id)
+            (
+                !is_unconfirmed,
+                !is_stopped,
+                it.hosts.iter().any(|host| host.is_leader),
+                it.hosts[0].id,
+            )
         });
         schedule.splice(restarts_index..restarts_index, restarts);
         schedule

@@ -4,7 +4,7 @@ use api::messages::message;
 use hosts::{Host, Inventory, Role};
 
 use super::installed::{
-    check_installed, is_rollback_on_trial, restart_steps, rollback_steps, rollback_target,
+    check_installed, has_unconfirmed_rollback, restart_steps, rollback_steps, rollback_target,
 };
 use super::{
     Goal, HostPlan, Operation, Plan, Quorum, Request, Risk, RiskKind, Step, Transition, needs_stop,
@@ -132,7 +132,7 @@ fn start_step(host: &Host, facts: &Facts) -> Result<Option<Step>> {
 /// rollback.
 fn roll_back(own: &mut HostPlan, all: &AllFacts) -> Result<()> {
     let facts = &all[&own.id];
-    if is_rollback_on_trial(facts) {
+    if has_unconfirmed_rollback(facts) {
         own.steps.push(Step::Confirm);
         return Ok(());
     }

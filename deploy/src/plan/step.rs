@@ -115,8 +115,9 @@ pub enum Activation {
     /// Immediately, because the host has nothing to roll back to.
     AtOnce,
     /// Once the node has started with them and become healthy, which confirms the deployment.
-    OnTrial,
-    /// Like `OnTrial`, but for the release and settings from before the last change.
+    #[serde(rename = "on_trial")]
+    Unconfirmed,
+    /// Like `Unconfirmed`, but for the release and settings from before the last change.
     Rollback,
 }
 
@@ -347,7 +348,8 @@ impl Step {
 
 /// Returns the plan line for the change from the release `from` to the release `to`.
 fn deployment(from: Option<&str>, to: &str, activation: Activation) -> String {
-    let trial = if activation == Activation::OnTrial { " (rolls back unless healthy)" } else { "" };
+    let suffix =
+        if activation == Activation::Unconfirmed { " (rolls back unless healthy)" } else { "" };
     match (from, activation) {
         (Some(from), Activation::Rollback) if from == to => {
             "select the previous settings".to_owned()
@@ -355,8 +357,8 @@ fn deployment(from: Option<&str>, to: &str, activation: Activation) -> String {
         (Some(from), Activation::Rollback) => {
             format!("select the previous release {to} and its settings instead of {from}")
         }
-        (Some(from), _) if from == to => format!("select the new settings{trial}"),
-        (Some(from), _) => format!("select release {to} instead of {from}{trial}"),
+        (Some(from), _) if from == to => format!("select the new settings{suffix}"),
+        (Some(from), _) => format!("select release {to} instead of {from}{suffix}"),
         (None, _) => format!("select release {to}, and write its settings"),
     }
 }

@@ -54,7 +54,7 @@ pub fn finish(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
 /// automatically.
 fn settled_status<'a>(member: &Member, facts: &'a AllFacts) -> Result<&'a NodeStatus> {
     let found = facts.get(&member.id);
-    if found.is_some_and(|found| found.supervisor.trial.is_some()) {
+    if found.is_some_and(|found| found.supervisor.unconfirmed.is_some()) {
         return Err(cannot_finish(member, "its deployment is still unconfirmed")
             .hint("first run the interrupted `paxosctl up` or `paxosctl rollback` again"));
     }

@@ -123,7 +123,7 @@ pub(super) fn host_plan(
     let activation = if is_deployed(facts, running, &deployment) {
         None
     } else if running.is_some() || (!must_stop_first && can_return(host, facts, &node_toml)) {
-        Some(Activation::OnTrial)
+        Some(Activation::Unconfirmed)
     } else {
         Some(Activation::AtOnce)
     };
@@ -216,7 +216,7 @@ fn steps_if_down(facts: &Facts, activation: Option<Activation>, access: &str) ->
     if lacks_access_settings(facts, access) {
         steps.push(Step::WriteAccess { reloads: false });
     }
-    if activation == Some(Activation::OnTrial) {
+    if activation == Some(Activation::Unconfirmed) {
         // `Plan::schedule` puts this step after the start.
         steps.push(Step::Confirm);
     }
@@ -241,7 +241,7 @@ fn steps_if_running(
         steps.push(Step::WriteAccess { reloads: answers || !restarts });
     }
     // An interrupted run may have left the node's deployment unconfirmed.
-    if facts.supervisor.trial.is_some() && is_deployed(facts, Some(process), deployment) {
+    if facts.supervisor.unconfirmed.is_some() && is_deployed(facts, Some(process), deployment) {
         steps.push(Step::Confirm);
     }
     if restarts {

@@ -1,7 +1,7 @@
 //! Tests against a real sshd on this machine: successful commands, failed connections, error
 //! messages, and `deploy` steps that need a host.
 
-mod trials;
+mod unconfirmed_deployments;
 
 use std::fs;
 use std::io::Write;

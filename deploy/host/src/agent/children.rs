@@ -7,7 +7,7 @@ use rustix::process::{Pid, Signal};
 use tokio::time::Instant;
 
 use super::backup_job::BackupJobs;
-use super::link::{Running, TimedTrial};
+use super::link::{Running, TimedDeployment};
 use crate::protocol::{Deployment, STOP_BOUND};
 
 /// A node, gateway or monitor process.
@@ -17,7 +17,7 @@ pub(super) struct Node {
     pub(super) deployment: Deployment,
     pub(super) is_gateway: bool,
     pub(super) began: Instant,
-    pub(super) trial: Option<TimedTrial>,
+    pub(super) unconfirmed: Option<TimedDeployment>,
     /// When to kill the process, if it has been asked to exit.
     pub(super) kill_at: Option<Instant>,
     pub(super) _backups: BackupJobs,
@@ -36,7 +36,7 @@ pub(super) struct OldProcesses {
 impl Node {
     /// Returns the deadline for confirming this deployment, or `None` if it is already confirmed.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        let seconds = self.trial.as_ref()?.seconds.min(u32::MAX.into());
+        let seconds = self.unconfirmed.as_ref()?.seconds.min(u32::MAX.into());
         Some(self.began + Duration::from_secs(seconds))
     }
 
@@ -46,7 +46,7 @@ impl Node {
             // A process stopped by SIGSTOP handles SIGTERM only after SIGCONT.
             self.signal(Signal::TERM);
             self.signal(Signal::CONT);
-            self.trial = None;
+            self.unconfirmed = None;
             self.kill_at = Some(Instant::now() + STOP_BOUND);
         }
     }
@@ -70,7 +70,7 @@ impl Node {
             pid: self.pid,
             deployment: self.deployment.clone(),
             uptime_seconds: self.began.elapsed().as_secs(),
-            trial: self.trial.as_ref().map(|timed| timed.trial.clone()),
+            unconfirmed: self.unconfirmed.as_ref().map(|timed| timed.unconfirmed.clone()),
             is_ending: self.kill_at.is_some(),
         }
     }

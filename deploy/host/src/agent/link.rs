@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::digest;
 use crate::failure::{Context, Result, fail};
 use crate::files::real_path;
-use crate::protocol::{Deployment, FailedTrial, Trial};
+use crate::protocol::{Deployment, FailedDeployment, UnconfirmedDeployment};
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 pub(super) const MESSAGE_BYTES_MAX: u64 = 64 << 10;
@@ -30,22 +30,24 @@ pub(crate) enum Order {
     /// Start the node now. If `restarts` is true, stop a running node first.
     Start {
         restarts: bool,
-        trial: Option<TimedTrial>,
+        #[serde(rename = "trial")]
+        unconfirmed: Option<TimedDeployment>,
     },
     /// Start an unconfirmed deployment alongside the running gateway. Any other kind of process is
     /// restarted instead.
-    StartBeside(TimedTrial),
+    StartBeside(TimedDeployment),
     /// Start nothing until this connection closes. Then treat the running deployment as confirmed
     /// if the state file says so.
     AwaitConfirmation,
-    Undo(Trial),
+    Undo(UnconfirmedDeployment),
     /// Stop the node, then the agent.
     Stop,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct TimedTrial {
-    pub(crate) trial: Trial,
+pub(crate) struct TimedDeployment {
+    #[serde(rename = "trial")]
+    pub(crate) unconfirmed: UnconfirmedDeployment,
     pub(crate) seconds: u64,
 }
 
@@ -60,7 +62,7 @@ pub(crate) struct Report {
     /// True if a gateway is running and the agent supports [`Order::StartBeside`].
     pub(crate) can_start_beside: bool,
     /// The last unconfirmed deployment, if it failed.
-    pub(crate) failed: Option<FailedTrial>,
+    pub(crate) failed: Option<FailedDeployment>,
     /// The data directory that the agent is waiting for, because it contains no node data.
     pub(crate) waits_for: Option<String>,
 }
@@ -70,7 +72,8 @@ pub(crate) struct Running {
     pub(crate) pid: u32,
     pub(crate) deployment: Deployment,
     pub(crate) uptime_seconds: u64,
-    pub(crate) trial: Option<Trial>,
+    #[serde(rename = "trial")]
+    pub(crate) unconfirmed: Option<UnconfirmedDeployment>,
     /// True if the agent has asked the node to exit.
     pub(crate) is_ending: bool,
 }

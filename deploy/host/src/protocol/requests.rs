@@ -6,7 +6,7 @@ use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 
-use super::values::{Deployment, Holder, Setup, Trial};
+use super::values::{Deployment, Holder, Setup, UnconfirmedDeployment};
 use crate::layout;
 
 /// Reads the host's state without changing anything.
@@ -260,19 +260,21 @@ pub struct Start {
     /// Whether a running gateway keeps serving alongside the unconfirmed deployment. It starts
     /// draining at the confirmation.
     pub keeps_clients: bool,
-    pub trial: Option<Trial>,
+    #[serde(rename = "trial")]
+    pub unconfirmed: Option<UnconfirmedDeployment>,
     /// The host rolls back unless it receives a [`Confirm`] within this many seconds.
-    pub trial_seconds: u64,
+    #[serde(rename = "trial_seconds")]
+    pub confirm_seconds: u64,
 }
 
 /// Confirms the running unconfirmed deployment. The response is `Some` if it has already failed.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Confirm(pub Trial);
+pub struct Confirm(pub UnconfirmedDeployment);
 
 /// Rolls back an unconfirmed deployment, and waits until the confirmed one is running. The response
 /// is `None` if there was no such deployment.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Undo(pub Trial);
+pub struct Undo(pub UnconfirmedDeployment);
 
 /// Stops the node and discards any unconfirmed deployment. The node stays stopped until a
 /// [`Start`], even across reboots.

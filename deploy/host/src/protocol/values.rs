@@ -28,7 +28,7 @@ pub struct Deployment {
 
 /// A deployment that is rolled back when the node exits, unless `paxosctl` confirms it first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Trial {
+pub struct UnconfirmedDeployment {
     pub deployment: Deployment,
     /// True for a rollback. Confirming it makes the host forget the previous deployment, because a
     /// second rollback would otherwise undo the first.
@@ -36,8 +36,9 @@ pub struct Trial {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FailedTrial {
-    pub trial: Trial,
+pub struct FailedDeployment {
+    #[serde(rename = "trial")]
+    pub unconfirmed: UnconfirmedDeployment,
     /// The reason, followed by the node's last output.
     pub why: String,
     /// The deployment that the host rolled back to.
@@ -200,7 +201,8 @@ pub struct SupervisorState {
     pub can_start_beside: bool,
     /// Number of old gateway processes that are still running and have not been told to exit.
     pub retired_count: usize,
-    pub trial: Option<Trial>,
+    #[serde(rename = "trial")]
+    pub unconfirmed: Option<UnconfirmedDeployment>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

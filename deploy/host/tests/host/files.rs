@@ -58,7 +58,7 @@ fn old_releases_and_settings_are_removed_unless_they_are_in_use() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
     let second = host.update(&mut serve, "second");
-    let on_trial = host.begin_trial(&mut serve, "third").deployment;
+    let unconfirmed = host.deploy_unconfirmed(&mut serve, "third").deployment;
     let mut unused = Vec::new();
     for day in 1..=5 {
         // Files written in quick succession may have the same mtime.
@@ -68,7 +68,7 @@ fn old_releases_and_settings_are_removed_unless_they_are_in_use() {
         unused.push(host.deployment(&mut serve, &format!("unused {day}")));
     }
     let survey = serve.ask(SURVEY);
-    for kept in [&first, &second, &on_trial].into_iter().chain(&unused[2..]) {
+    for kept in [&first, &second, &unconfirmed].into_iter().chain(&unused[2..]) {
         assert!(survey.releases.contains(&kept.release), "{kept:?}");
         assert!(host.deploy.join(format!("node-{}.toml", kept.settings)).exists(), "{kept:?}");
     }

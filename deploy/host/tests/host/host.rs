@@ -11,7 +11,7 @@ use std::sync::LazyLock;
 use paxos_host::digest;
 use paxos_host::protocol::{
     Confirm, Deployment, Format, Place, Process, ReadSurvey, Select, SetUp, Setup, Start, Survey,
-    Trial, WriteAccess, WriteSettings,
+    UnconfirmedDeployment, WriteAccess, WriteSettings,
 };
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 
@@ -25,9 +25,9 @@ pub(crate) const OUTSIDER: u32 = 61_003;
 const NOBODY: u32 = 65_534;
 
 pub(crate) const START: Start =
-    Start { restarts: false, keeps_clients: false, trial: None, trial_seconds: 0 };
+    Start { restarts: false, keeps_clients: false, unconfirmed: None, confirm_seconds: 0 };
 pub(crate) const RESTART: Start =
-    Start { restarts: true, keeps_clients: false, trial: None, trial_seconds: 0 };
+    Start { restarts: true, keeps_clients: false, unconfirmed: None, confirm_seconds: 0 };
 pub(crate) const SURVEY: ReadSurvey = ReadSurvey { allows_systemd: false, forbids_cron: false };
 
 /// The simulated node binary. `cc` must be available, because Cargo used it to link this test.
@@ -184,16 +184,21 @@ impl Host {
     }
 
     /// Restarts the node with a new, unconfirmed deployment.
-    pub(crate) fn begin_trial(&self, serve: &mut Serve, word: &str) -> Trial {
-        let trial = Trial { deployment: self.deployment(serve, word), is_rollback: false };
-        serve.ask(on_trial(&trial, 600));
-        trial
+    pub(crate) fn deploy_unconfirmed(
+        &self,
+        serve: &mut Serve,
+        word: &str,
+    ) -> UnconfirmedDeployment {
+        let unconfirmed =
+            UnconfirmedDeployment { deployment: self.deployment(serve, word), is_rollback: false };
+        serve.ask(start_unconfirmed(&unconfirmed, 600));
+        unconfirmed
     }
 
     pub(crate) fn update(&self, serve: &mut Serve, word: &str) -> Deployment {
-        let trial = self.begin_trial(serve, word);
-        assert_eq!(serve.ask(Confirm(trial.clone())), None);
-        trial.deployment
+        let unconfirmed = self.deploy_unconfirmed(serve, word);
+        assert_eq!(serve.ask(Confirm(unconfirmed.clone())), None);
+        unconfirmed.deployment
     }
 
     /// Waits until a node is running this deployment and has installed its signal handlers.
@@ -266,8 +271,16 @@ pub(crate) fn name(bytes: &[u8]) -> String {
     digest::name(&digest::of_bytes(bytes)).to_owned()
 }
 
-pub(crate) fn on_trial(trial: &Trial, trial_seconds: u64) -> Start {
-    Start { restarts: true, keeps_clients: false, trial: Some(trial.clone()), trial_seconds }
+pub(crate) fn start_unconfirmed(
+    unconfirmed: &UnconfirmedDeployment,
+    confirm_seconds: u64,
+) -> Start {
+    Start {
+        restarts: true,
+        keeps_clients: false,
+        unconfirmed: Some(unconfirmed.clone()),
+        confirm_seconds,
+    }
 }
 
 /// Returns the deployment that a rollback would select.

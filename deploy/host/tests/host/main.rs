@@ -4,6 +4,7 @@
 
 mod agent;
 mod data;
+mod deployments;
 mod files;
 mod host;
 mod lock;
@@ -12,4 +13,3 @@ mod reboot;
 mod retirement;
 mod root;
 mod serve;
-mod trials;

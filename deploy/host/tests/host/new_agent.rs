@@ -2,17 +2,17 @@
 
 use std::fs;
 
-use paxos_host::protocol::{Confirm, Deployment, SetUp, Stop, Trial, Undo};
+use paxos_host::protocol::{Confirm, Deployment, SetUp, Stop, UnconfirmedDeployment, Undo};
 use paxos_host::{digest, layout};
 use rustix::process::Signal;
 
-use crate::host::{Host, START, SURVEY, name, on_trial, previous, signal};
+use crate::host::{Host, START, SURVEY, name, previous, signal, start_unconfirmed};
 use crate::serve::Serve;
 use test_support::wait::blocking::eventually;
 
 /// Returns a host that is running its first deployment and has a new agent stored, but not yet
 /// started.
-fn prepared() -> (Host, Serve, Deployment, Trial) {
+fn prepared() -> (Host, Serve, Deployment, UnconfirmedDeployment) {
     let host = Host::plain();
     let (mut serve, first) = host.up();
     serve.await_end();
@@ -20,8 +20,11 @@ fn prepared() -> (Host, Serve, Deployment, Trial) {
     let mut serve = host.locked();
     assert!(serve.ask(SURVEY).supervisor.is_outdated);
     serve.ask(SetUp(host.setup()));
-    let trial = Trial { deployment: host.deployment(&mut serve, "first"), is_rollback: false };
-    (host, serve, first, trial)
+    let unconfirmed = UnconfirmedDeployment {
+        deployment: host.deployment(&mut serve, "first"),
+        is_rollback: false,
+    };
+    (host, serve, first, unconfirmed)
 }
 
 fn installed(host: &Host) -> String {
@@ -44,18 +47,19 @@ fn await_confirmed(host: &Host, deployment: &Deployment) {
 #[test]
 #[ignore = "slow"]
 fn new_agent_is_installed_on_confirmation_and_reverted_by_rollback() {
-    let (host, mut serve, first, trial) = prepared();
-    let pid = serve.ask(on_trial(&trial, 600)).pid;
+    let (host, mut serve, first, unconfirmed) = prepared();
+    let pid = serve.ask(start_unconfirmed(&unconfirmed, 600)).pid;
     assert_eq!(installed(&host), first.agent);
-    assert_eq!(serve.ask(Confirm(trial.clone())), None);
-    await_confirmed(&host, &trial.deployment);
+    assert_eq!(serve.ask(Confirm(unconfirmed.clone())), None);
+    await_confirmed(&host, &unconfirmed.deployment);
     let survey = serve.ask(SURVEY);
     assert!(!survey.supervisor.is_outdated && !survey.supervisor.is_changed);
     assert_eq!(survey.process.as_ref().unwrap().pid, pid);
 
     host.kill_agent();
-    let rollback = Trial { deployment: previous(survey).unwrap(), is_rollback: true };
-    serve.ask(on_trial(&rollback, 600));
+    let rollback =
+        UnconfirmedDeployment { deployment: previous(survey).unwrap(), is_rollback: true };
+    serve.ask(start_unconfirmed(&rollback, 600));
     assert_eq!(serve.ask(Confirm(rollback)), None);
     await_confirmed(&host, &first);
 }
@@ -63,13 +67,13 @@ fn new_agent_is_installed_on_confirmation_and_reverted_by_rollback() {
 #[test]
 #[ignore = "slow"]
 fn agent_that_crashes_hangs_or_is_not_confirmed_is_rolled_back_without_paxosctl() {
-    let (host, mut serve, first, trial) = prepared();
+    let (host, mut serve, first, unconfirmed) = prepared();
     for (fault, seconds, says) in [
         (Some(Signal::KILL), 600, "(paxos-host) exited"),
         (Some(Signal::STOP), 600, "is not responding"),
         (None, 1, "did not confirm"),
     ] {
-        serve.ask(on_trial(&trial, seconds));
+        serve.ask(start_unconfirmed(&unconfirmed, seconds));
         serve.await_end();
         if let Some(fault) = fault {
             signal(host.agents()[0], fault);
@@ -77,7 +81,7 @@ fn agent_that_crashes_hangs_or_is_not_confirmed_is_rolled_back_without_paxosctl(
         await_confirmed(&host, &first);
         assert!(host.read("disk/data/trace/node.out.1").contains(says));
         serve = host.locked();
-        let failed = serve.ask(Confirm(trial.clone())).unwrap();
+        let failed = serve.ask(Confirm(unconfirmed.clone())).unwrap();
         assert!(failed.why.contains(says), "{failed:?}");
     }
 }
@@ -85,8 +89,8 @@ fn agent_that_crashes_hangs_or_is_not_confirmed_is_rolled_back_without_paxosctl(
 #[test]
 #[ignore = "slow"]
 fn agent_that_never_responds_is_killed() {
-    let (host, mut serve, first, trial) = prepared();
-    let Deployment { agent, setup, .. } = &trial.deployment;
+    let (host, mut serve, first, unconfirmed) = prepared();
+    let Deployment { agent, setup, .. } = &unconfirmed.deployment;
     let [binary, setup] =
         [layout::agent(agent), layout::setup(agent, setup)].map(|it| host.deploy.join(it));
     let hangs = b"#!/bin/sh\nkill -STOP $$\n";
@@ -96,7 +100,7 @@ fn agent_that_never_responds_is_killed() {
     serve.as_node(&format!("mv watchers/{agent} watchers/{}", name(hangs)));
     let deployment = Deployment { agent: name(hangs), ..first.clone() };
     serve.assert_rejected(
-        on_trial(&Trial { deployment, is_rollback: false }, 600),
+        start_unconfirmed(&UnconfirmedDeployment { deployment, is_rollback: false }, 600),
         "is not responding",
     );
     await_confirmed(&host, &first);
@@ -105,17 +109,17 @@ fn agent_that_never_responds_is_killed() {
 #[test]
 #[ignore = "slow"]
 fn undo_stop_and_power_failure_roll_back_an_unconfirmed_agent() {
-    let (host, mut serve, first, trial) = prepared();
-    serve.ask(on_trial(&trial, 600));
-    assert!(serve.ask(Undo(trial.clone())).unwrap().why.contains("not healthy"));
+    let (host, mut serve, first, unconfirmed) = prepared();
+    serve.ask(start_unconfirmed(&unconfirmed, 600));
+    assert!(serve.ask(Undo(unconfirmed.clone())).unwrap().why.contains("not healthy"));
     await_confirmed(&host, &first);
 
-    serve.ask(on_trial(&trial, 600));
+    serve.ask(start_unconfirmed(&unconfirmed, 600));
     assert!(serve.ask(Stop).was_running);
     eventually("the guard exits", || host.processes("guard").is_empty().then_some(()));
     assert!(!serve.ask(SURVEY).supervisor.is_watched);
 
-    serve.ask(on_trial(&trial, 600));
+    serve.ask(start_unconfirmed(&unconfirmed, 600));
     host.cut_power();
     serve.ask(START);
     await_confirmed(&host, &first);

@@ -3,10 +3,10 @@
 
 use std::path::Path;
 
-use paxos_host::protocol::{Confirm, Process, Start, Stop, Trial, Undo};
+use paxos_host::protocol::{Confirm, Process, Start, Stop, UnconfirmedDeployment, Undo};
 use test_support::wait::blocking::until;
 
-use crate::host::{Host, RESTART, SURVEY, await_end, kill, on_trial};
+use crate::host::{Host, RESTART, SURVEY, await_end, kill, start_unconfirmed};
 use crate::serve::Serve;
 
 const GATEWAY: &str = "\n[companion.gateway]";
@@ -18,17 +18,17 @@ fn gateway(host: &Host) -> (Serve, Process) {
     (serve, process)
 }
 
-fn try_beside(host: &Host, serve: &mut Serve, word: &str, seconds: u64) -> Trial {
+fn try_beside(host: &Host, serve: &mut Serve, word: &str, seconds: u64) -> UnconfirmedDeployment {
     let deployment = host.deployment(serve, &format!("{word}{GATEWAY}"));
-    let trial = Trial { deployment, is_rollback: false };
-    serve.ask(Start { keeps_clients: true, ..on_trial(&trial, seconds) });
-    trial
+    let unconfirmed = UnconfirmedDeployment { deployment, is_rollback: false };
+    serve.ask(Start { keeps_clients: true, ..start_unconfirmed(&unconfirmed, seconds) });
+    unconfirmed
 }
 
 fn update(host: &Host, serve: &mut Serve, word: &str) -> Process {
-    let trial = try_beside(host, serve, word, 600);
-    let process = host.await_node(serve, &trial.deployment);
-    assert_eq!(serve.ask(Confirm(trial)), None);
+    let unconfirmed = try_beside(host, serve, word, 600);
+    let process = host.await_node(serve, &unconfirmed.deployment);
+    assert_eq!(serve.ask(Confirm(unconfirmed)), None);
     process
 }
 
@@ -58,18 +58,18 @@ fn retired_process_keeps_its_release_and_outlives_its_successors() {
 
 #[test]
 #[ignore = "slow"]
-fn failed_trials_leave_the_confirmed_process_alone() {
+fn failed_deployments_leave_the_confirmed_process_alone() {
     let host = Host::plain();
     let (mut serve, old) = gateway(&host);
     for (word, seconds) in [("crashes", 600), ("unhealthy", 600), ("unconfirmed", 1)] {
-        let trial = try_beside(&host, &mut serve, word, seconds);
+        let unconfirmed = try_beside(&host, &mut serve, word, seconds);
         if word == "unhealthy" {
-            let new = host.await_node(&mut serve, &trial.deployment);
-            serve.ask(Undo(trial.clone()));
+            let new = host.await_node(&mut serve, &unconfirmed.deployment);
+            serve.ask(Undo(unconfirmed.clone()));
             await_end(new.pid);
         }
         assert_eq!(host.await_node(&mut serve, &old.deployment).pid, old.pid, "{word}");
-        assert!(serve.ask(Confirm(trial)).is_some() && !has_retired(&host, &old), "{word}");
+        assert!(serve.ask(Confirm(unconfirmed)).is_some() && !has_retired(&host, &old), "{word}");
     }
 }
 
@@ -83,8 +83,8 @@ fn restart_and_stop_end_all_processes() {
 
     let retired = host.await_node(&mut serve, &second.deployment);
     let confirmed = update(&host, &mut serve, "third");
-    let trial = try_beside(&host, &mut serve, "fourth", 600);
-    let all = [retired, confirmed, host.await_node(&mut serve, &trial.deployment)];
+    let unconfirmed = try_beside(&host, &mut serve, "fourth", 600);
+    let all = [retired, confirmed, host.await_node(&mut serve, &unconfirmed.deployment)];
     assert!(all.iter().all(runs));
     serve.ask(Stop);
     assert!(!all.iter().any(runs));

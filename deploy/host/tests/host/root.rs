@@ -13,7 +13,7 @@ use config::owners::is_of_root;
 use paxos_host::digest;
 use paxos_host::protocol::{
     AskNode, Bootstrap, Cause, ClearRecovery, Confirm, Directory, Failure, Format, Place, ReadLogs,
-    Retire, SetAside, Stop, Trial, Trouble, Wipe,
+    Retire, SetAside, Stop, Trouble, UnconfirmedDeployment, Wipe,
 };
 use rustix::process::Uid;
 use serde_json::{Value, json};
@@ -143,9 +143,9 @@ fn forged_agent_report_cannot_access_a_root_process() {
 fn forged_agent_report_cannot_name_other_files() {
     let Some(host) = Host::with_root() else { return };
     let deployment = json!({ "release": "0123456789ab", "settings": "/../../../secret" });
-    let trial = json!({ "deployment": deployment, "is_rollback": false });
+    let unconfirmed = json!({ "deployment": deployment, "is_rollback": false });
     let node = json!({
-        "pid": 1, "deployment": deployment, "trial": trial, "uptime_seconds": 1, "is_ending": false
+        "pid": 1, "deployment": deployment, "trial": unconfirmed, "uptime_seconds": 1, "is_ending": false
     });
     impersonate_agent(&host, PAXOS, json!({ "node": node }));
     host.connect().assert_rejected(SURVEY, "12 hex digits");
@@ -153,13 +153,13 @@ fn forged_agent_report_cannot_name_other_files() {
 
 #[test]
 #[ignore = "needs root"]
-fn trial_that_the_node_has_ordered_is_never_confirmed() {
+fn deployment_requested_by_the_node_is_never_confirmed() {
     let Some(host) = Host::with_root() else { return };
     let (mut serve, first) = host.up();
     let second = host.update(&mut serve, "second");
-    let trial = Trial { deployment: first.clone(), is_rollback: false };
+    let unconfirmed = UnconfirmedDeployment { deployment: first.clone(), is_rollback: false };
     let order =
-        json!({ "Start": { "restarts": true, "trial": { "trial": trial, "seconds": 600 } } });
+        json!({ "Start": { "restarts": true, "trial": { "trial": unconfirmed, "seconds": 600 } } });
     let address = agent_socket(&host);
     let send = move || {
         let mut stream = UnixStream::connect_addr(&address).unwrap();
@@ -168,8 +168,8 @@ fn trial_that_the_node_has_ordered_is_never_confirmed() {
     };
     as_account(PAXOS, send).join().unwrap();
     host.await_node(&mut serve, &first);
-    assert_eq!(serve.ask(SURVEY).supervisor.trial, None);
-    assert!(serve.ask(Confirm(trial)).is_some());
+    assert_eq!(serve.ask(SURVEY).supervisor.unconfirmed, None);
+    assert!(serve.ask(Confirm(unconfirmed)).is_some());
     assert_eq!(serve.ask(SURVEY).current, Some(second));
 }
 

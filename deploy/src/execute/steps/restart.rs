@@ -20,11 +20,11 @@ use std::time::{Duration, Instant};
 
 use api::format::mebibytes;
 use api::status::NodeStatus;
-use paxos_host::protocol::{Confirm, FailedTrial, Trial, Undo};
+use paxos_host::protocol::{Confirm, FailedDeployment, UnconfirmedDeployment, Undo};
 
 use crate::error::{Error, Kind, Result};
 use crate::execute::run::Run;
-use crate::execute::steps::wait_healthy::{self, TRIAL_WATCHED_FOR};
+use crate::execute::steps::wait_healthy::{self, MIN_HEALTHY_TIME};
 use crate::execute::steps::{change, connect_members, start_stop};
 use crate::learn::cluster_state;
 use crate::plan::{HostPlan, Step};
@@ -43,23 +43,26 @@ pub(crate) async fn restart(run: &Run<'_>, member: &Member, plan: &HostPlan) -> 
     if let Some((_, to)) = plan.new_addresses() {
         change::set_addresses(run, plan, to).await?;
     }
-    let Some(trial) = plan.new_trial() else {
+    let Some(unconfirmed) = plan.new_unconfirmed_deployment() else {
         start_stop::start(run, member, plan).await?;
         return wait_healthy::wait_for_all(run, Duration::ZERO).await.map(drop);
     };
-    let (failed_trial, restart_error) = match restart_on_trial_and_wait(run, member, plan).await {
-        Ok(()) => {
-            let still_open =
-                |error: Error| error.because(wait_healthy::describe_open_trial(run, plan));
-            (confirm(member, trial).await.map_err(still_open)?, None)
-        }
-        Err(FailedRestart { node, error }) => {
-            let (failed_trial, error) = end_trial(run, member, plan, trial, node, error).await?;
-            (failed_trial, Some(error))
-        }
-    };
-    if let Some(failed_trial) = failed_trial {
-        let mut error = report_failed_trial(run, plan, &failed_trial);
+    let (failed_deployment, restart_error) =
+        match restart_unconfirmed_and_wait(run, member, plan).await {
+            Ok(()) => {
+                let still_open = |error: Error| {
+                    error.because(wait_healthy::describe_unconfirmed_deployment(run, plan))
+                };
+                (confirm(member, unconfirmed).await.map_err(still_open)?, None)
+            }
+            Err(FailedRestart { node, error }) => {
+                let (failed_deployment, error) =
+                    confirm_or_roll_back(run, member, plan, unconfirmed, node, error).await?;
+                (failed_deployment, Some(error))
+            }
+        };
+    if let Some(failed_deployment) = failed_deployment {
+        let mut error = report_failed_deployment(run, plan, &failed_deployment);
         error.others.extend(restart_error);
         error.others.extend(restore_addresses(run, plan).await.err());
         return Err(error);
@@ -99,7 +102,7 @@ impl Restarted {
 
 /// Restarts the node with the new deployment and waits until the cluster is healthy. Leaves the
 /// deployment unconfirmed.
-async fn restart_on_trial_and_wait(
+async fn restart_unconfirmed_and_wait(
     run: &Run<'_>,
     member: &Member,
     plan: &HostPlan,
@@ -110,12 +113,12 @@ async fn restart_on_trial_and_wait(
         return Err(FailedRestart { node: Restarted::after(&error), error });
     }
     let deadline = Instant::now() + run.healthy_within;
-    let (statuses, cluster_error) = match wait_healthy::wait_for_all(run, TRIAL_WATCHED_FOR).await {
+    let (statuses, cluster_error) = match wait_healthy::wait_for_all(run, MIN_HEALTHY_TIME).await {
         Ok(statuses) => (statuses, None),
         Err(error) => {
             // Another node may be the cause, so check the restarted node alone.
             let is_restarted = |host: &hosts::Host| host.id == plan.id;
-            match wait_healthy::wait(run, deadline, TRIAL_WATCHED_FOR, is_restarted).await {
+            match wait_healthy::wait(run, deadline, MIN_HEALTHY_TIME, is_restarted).await {
                 Ok(statuses) => (statuses, Some(error)),
                 Err(own_error) => {
                     return Err(FailedRestart { node: Restarted::after(&own_error), error });
@@ -162,25 +165,25 @@ async fn restore_addresses(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
 ///
 /// If the node's state is unknown or the run was asked to stop, returns an error and leaves the
 /// deployment unconfirmed.
-async fn end_trial(
+async fn confirm_or_roll_back(
     run: &Run<'_>,
     member: &Member,
     plan: &HostPlan,
-    trial: Trial,
+    unconfirmed: UnconfirmedDeployment,
     state: Restarted,
     error: Error,
-) -> Result<(Option<FailedTrial>, Error)> {
+) -> Result<(Option<FailedDeployment>, Error)> {
     if state == Restarted::Unknown || run.progress.stopped_because().is_some() {
-        return Err(error.because(wait_healthy::describe_open_trial(run, plan)));
+        return Err(error.because(wait_healthy::describe_unconfirmed_deployment(run, plan)));
     }
     if state == Restarted::Healthy {
-        return match confirm(member, trial).await {
-            Ok(failed_trial) => Ok((failed_trial, error)),
+        return match confirm(member, unconfirmed).await {
+            Ok(failed_deployment) => Ok((failed_deployment, error)),
             Err(host_error) => Err(error.and(host_error)),
         };
     }
-    let mut error = match undo(member, trial).await {
-        Ok(Some(failed_trial)) => return Ok((Some(failed_trial), error)),
+    let mut error = match undo(member, unconfirmed).await {
+        Ok(Some(failed_deployment)) => return Ok((Some(failed_deployment), error)),
         // The restart failed before the deployment began.
         Ok(None) => error,
         Err(host_error) => error.and(host_error),
@@ -192,67 +195,77 @@ async fn end_trial(
 /// Waits until the started nodes are healthy. On failure, rolls back the unconfirmed deployment of
 /// each node that itself failed. The error reports the state of each deployment.
 pub(crate) async fn await_started(run: &Run<'_>) -> Result<()> {
-    let on_trial =
+    let unconfirmed_hosts =
         Vec::from_iter(run.plan.hosts.iter().filter(|it| it.steps.contains(&Step::Confirm)));
-    let steady_for = if on_trial.is_empty() { Duration::ZERO } else { TRIAL_WATCHED_FOR };
+    let steady_for = if unconfirmed_hosts.is_empty() { Duration::ZERO } else { MIN_HEALTHY_TIME };
     let Err(mut error) = wait_healthy::wait_for_all(run, steady_for).await else { return Ok(()) };
-    for plan in on_trial {
+    for plan in unconfirmed_hosts {
         // Such an error means that the node exited or that its agent is hung.
         let shows_node_failure =
             |it: &Error| it.kind == Kind::Remote && it.host.as_deref() == Some(&plan.name);
         if (shows_node_failure(&error) || error.others.iter().any(shows_node_failure))
             && let Some(member) = run.fleet.member(plan.id)
-            && let Ok(Some(failed)) = undo(member, trial_to_confirm(plan)).await
+            && let Ok(Some(failed)) = undo(member, deployment_to_confirm(plan)).await
         {
-            error = error.and(report_failed_trial(run, plan, &failed));
+            error = error.and(report_failed_deployment(run, plan, &failed));
         } else {
-            error = error.because(wait_healthy::describe_open_trial(run, plan));
+            error = error.because(wait_healthy::describe_unconfirmed_deployment(run, plan));
         }
     }
     Err(error)
 }
 
-fn trial_to_confirm(plan: &HostPlan) -> Trial {
-    let trial = plan.new_trial().or_else(|| plan.trial.clone());
-    trial.expect("a plan with a Confirm step has an unconfirmed deployment")
+fn deployment_to_confirm(plan: &HostPlan) -> UnconfirmedDeployment {
+    let unconfirmed = plan.new_unconfirmed_deployment().or_else(|| plan.unconfirmed.clone());
+    unconfirmed.expect("a plan with a Confirm step has an unconfirmed deployment")
 }
 
 /// Confirms a deployment begun by a start or left by an interrupted run. Rolls it back instead if
 /// it appears to have put the node at its memory limit.
-pub(crate) async fn confirm_trial(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
-    let trial = trial_to_confirm(plan);
+pub(crate) async fn confirm_deployment(
+    run: &Run<'_>,
+    member: &Member,
+    plan: &HostPlan,
+) -> Result<()> {
+    let unconfirmed = deployment_to_confirm(plan);
     // Whether the node was at its limit before the deployment is unknown, so use the other nodes as
     // the baseline.
-    let is_on_trial =
+    let is_unconfirmed =
         |id| run.plan.hosts.iter().any(|it| it.id == id && it.steps.contains(&Step::Confirm));
     let state = cluster_state::read(run.fleet).await;
     let nodes_without_memory = || state.statuses().filter(|status| status.lacks_memory());
     if let Some(own) = nodes_without_memory().find(|status| status.id == plan.id)
-        && nodes_without_memory().all(|status| is_on_trial(status.id))
+        && nodes_without_memory().all(|status| is_unconfirmed(status.id))
     {
         let error = without_memory(plan, own);
-        return Err(match undo(member, trial).await? {
-            Some(failed) => report_failed_trial(run, plan, &failed).and(error),
+        return Err(match undo(member, unconfirmed).await? {
+            Some(failed) => report_failed_deployment(run, plan, &failed).and(error),
             None => error,
         });
     }
-    match confirm(member, trial).await? {
-        Some(failed) => Err(report_failed_trial(run, plan, &failed)),
+    match confirm(member, unconfirmed).await? {
+        Some(failed) => Err(report_failed_deployment(run, plan, &failed)),
         None => Ok(()),
     }
 }
 
 /// Confirms the deployment. Returns `Some` if it has already failed and can no longer be confirmed.
-async fn confirm(member: &Member, trial: Trial) -> Result<Option<FailedTrial>> {
-    member.ask("confirm the new release and settings", Confirm(trial)).await
+async fn confirm(
+    member: &Member,
+    unconfirmed: UnconfirmedDeployment,
+) -> Result<Option<FailedDeployment>> {
+    member.ask("confirm the new release and settings", Confirm(unconfirmed)).await
 }
 
 /// Rolls back the unconfirmed deployment. Returns `None` if it never began.
-async fn undo(member: &Member, trial: Trial) -> Result<Option<FailedTrial>> {
-    member.ask("roll back to the previous release and settings", Undo(trial)).await
+async fn undo(
+    member: &Member,
+    unconfirmed: UnconfirmedDeployment,
+) -> Result<Option<FailedDeployment>> {
+    member.ask("roll back to the previous release and settings", Undo(unconfirmed)).await
 }
 
-fn report_failed_trial(run: &Run<'_>, plan: &HostPlan, failed: &FailedTrial) -> Error {
+fn report_failed_deployment(run: &Run<'_>, plan: &HostPlan, failed: &FailedDeployment) -> Error {
     let (name, previous) = (&plan.name, &failed.returned_to.release);
     run.progress.step(name, format!("rolled back to release {previous} and its previous settings"));
     let role = run.plan.role;

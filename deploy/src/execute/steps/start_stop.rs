@@ -19,8 +19,8 @@ pub(crate) async fn start(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Re
     let request = Start {
         restarts,
         keeps_clients: plan.keeps_clients(),
-        trial: plan.new_trial(),
-        trial_seconds: run.trial_seconds(),
+        unconfirmed: plan.new_unconfirmed_deployment(),
+        confirm_seconds: run.confirm_timeout_seconds(),
     };
     let doing = format!("{} the {}", if restarts { "restart" } else { "start" }, run.plan.role);
     let Started { pid, is_new } = match member.ask(&doing, request).await {

@@ -15,15 +15,19 @@ use crate::reach::fleet::Member;
 
 /// How long a new release or new settings must stay healthy before they are confirmed. This is the
 /// only fixed wait: a release that crashes later stays installed and needs a manual `rollback`.
-pub(crate) const TRIAL_WATCHED_FOR: Duration = Duration::from_secs(2);
+pub(crate) const MIN_HEALTHY_TIME: Duration = Duration::from_secs(2);
 /// Interval between calls to `connect_lost`, which reconnects nodes that know no current member.
 const CONNECT_EVERY: Duration = Duration::from_secs(2);
 const SAY_EVERY: Duration = Duration::from_millis(500);
 
 /// Explains what will happen to a deployment that this run leaves unconfirmed.
-pub(crate) fn describe_open_trial(run: &Run<'_>, plan: &HostPlan) -> String {
-    let (name, seconds) = (&plan.name, run.trial_seconds());
-    match plan.new_trial().or_else(|| plan.trial.clone()).is_some_and(|trial| trial.is_rollback) {
+pub(crate) fn describe_unconfirmed_deployment(run: &Run<'_>, plan: &HostPlan) -> String {
+    let (name, seconds) = (&plan.name, run.confirm_timeout_seconds());
+    match plan
+        .new_unconfirmed_deployment()
+        .or_else(|| plan.unconfirmed.clone())
+        .is_some_and(|unconfirmed| unconfirmed.is_rollback)
+    {
         true => format!(
             "{name} is running its previous release and settings, but the rollback is unconfirmed. \
              To confirm it, run `paxosctl rollback` again within {seconds} s of its start. \

@@ -84,7 +84,7 @@ fn stopped_cluster_rejects_the_release_and_runs_the_previous_one() {
 
 #[test]
 #[ignore = "needs root"]
-fn updated_node_fails_its_trial_or_is_outvoted_and_goes_back() {
+fn upgraded_node_that_fails_replay_or_diverges_is_rolled_back() {
     let Some(cluster) = Cluster::new("changed-one", 3) else { return };
     let site = &cluster.releases.site;
     cluster.add_100();

@@ -158,7 +158,7 @@ fn failures_reach_alertmanager(system: &System) {
 
 #[test]
 #[ignore = "needs root"]
-fn gateway_has_the_trials_and_the_commands_of_a_node() {
+fn gateway_supports_the_rollback_and_commands_of_a_node() {
     let Some(site) = Site::new("gwverbs", 2) else { return };
     let system = System::of(site);
     let site = system.site();

@@ -13,39 +13,39 @@ use test_support::wait::blocking::eventually;
 /// The path of the real node binary on each host, which `bad_node.c` uses.
 const GOOD: &str = "/var/lib/good/paxos-node";
 
-const TROUBLES: [fn(&Trials, &str); 8] = [
-    Trials::release_crashes_at_once,
-    Trials::release_crashes_after_a_second,
-    Trials::release_hangs,
-    Trials::release_never_becomes_healthy,
-    Trials::stopped_node_gets_a_bad_release,
-    Trials::nobody_confirms,
-    Trials::disk_is_full,
-    Trials::power_is_cut,
+const TROUBLES: [fn(&Deployments, &str); 8] = [
+    Deployments::release_crashes_at_once,
+    Deployments::release_crashes_after_a_second,
+    Deployments::release_hangs,
+    Deployments::release_never_becomes_healthy,
+    Deployments::stopped_node_gets_a_bad_release,
+    Deployments::nobody_confirms,
+    Deployments::disk_is_full,
+    Deployments::power_is_cut,
 ];
 
 /// Each failure hits one host.
 #[test]
 #[ignore = "needs root"]
 fn no_bad_release_stays() {
-    let Some(trials) = Trials::new(&MIXES[0]) else { return };
+    let Some(deployments) = Deployments::new(&MIXES[0]) else { return };
     for (trouble, host) in TROUBLES.iter().zip(FIRST_HOSTS.iter().cycle()) {
-        trials.survive(*trouble, host);
+        deployments.survive(*trouble, host);
     }
 }
 
-struct Trials {
+struct Deployments {
     net: Net,
     /// The name of the release that works.
     good: String,
 }
 
-impl Trials {
-    fn new(kinds: &[HostKind]) -> Option<Trials> {
-        Trials::named("trial", kinds)
+impl Deployments {
+    fn new(kinds: &[HostKind]) -> Option<Deployments> {
+        Deployments::named("trial", kinds)
     }
 
-    fn named(purpose: &str, kinds: &[HostKind]) -> Option<Trials> {
+    fn named(purpose: &str, kinds: &[HostKind]) -> Option<Deployments> {
         let net = Net::new(purpose, &kinds[..3], KILL_FIRST)?;
         let hosts = &net.hosts;
         for host in FIRST_HOSTS {
@@ -60,14 +60,14 @@ impl Trials {
         }
         hosts.ctl(&["up", "--allow=volatile-storage"]).expect(0);
         let good = hosts.release_of("n1");
-        Some(Trials { net, good })
+        Some(Deployments { net, good })
     }
 
     fn hosts(&self) -> &MixedHosts {
         &self.net.hosts
     }
 
-    fn survive(&self, trouble: fn(&Trials, &str), host: &str) {
+    fn survive(&self, trouble: fn(&Deployments, &str), host: &str) {
         trouble(self, host);
         self.until_good_release_runs(host);
         self.hosts().until_healthy();
@@ -100,7 +100,7 @@ impl Trials {
     }
 
     /// Deploys a working release, and kills `paxosctl` before it can confirm the deployment.
-    fn begin_trial(&self, host: &str, settle: &str) {
+    fn deploy_unconfirmed(&self, host: &str, settle: &str) {
         let MixedHosts { releases, .. } = self.hosts();
         let new = releases.build("a release that is never confirmed");
         self.hosts().reject_new_peers(host);
@@ -141,12 +141,12 @@ impl Trials {
     }
 
     fn nobody_confirms(&self, host: &str) {
-        self.begin_trial(host, "2s");
+        self.deploy_unconfirmed(host, "2s");
     }
 
     /// The host cannot record a confirmation, and must roll back without writing to disk.
     fn disk_is_full(&self, host: &str) {
-        self.begin_trial(host, "10m");
+        self.deploy_unconfirmed(host, "10m");
         let shrink =
             "mount -o remount,size=$(df -k --output=used /opt | tail -n 1 | tr -d ' ')k /opt";
         self.hosts().on(host, shrink);
@@ -160,7 +160,7 @@ impl Trials {
     /// This failure must be the last one on its host, because the disk for the binaries does not
     /// survive it.
     fn power_is_cut(&self, host: &str) {
-        self.begin_trial(host, "10m");
+        self.deploy_unconfirmed(host, "10m");
         self.hosts().on(host, "cp -a /opt/. /mnt/disk/opt");
         self.hosts().cut_power(host);
     }
@@ -176,12 +176,13 @@ mod long_runs {
         std::thread::scope(|scope| {
             for (number, kinds) in MIXES.iter().enumerate() {
                 scope.spawn(move || {
-                    let Some(trials) = Trials::named(&format!("trial{number}"), kinds) else {
+                    let Some(deployments) = Deployments::named(&format!("trial{number}"), kinds)
+                    else {
                         return;
                     };
                     for trouble in TROUBLES {
                         for host in FIRST_HOSTS {
-                            trials.survive(trouble, host);
+                            deployments.survive(trouble, host);
                         }
                     }
                 });

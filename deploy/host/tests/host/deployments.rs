@@ -1,83 +1,88 @@
 //! Tests that an unconfirmed deployment is rolled back unless `paxosctl` confirms it.
 
-use paxos_host::protocol::{Confirm, Failure, Stop, Trial, Undo, WriteAccess};
+use paxos_host::protocol::{Confirm, Failure, Stop, UnconfirmedDeployment, Undo, WriteAccess};
 use rustix::process::Signal;
 
-use crate::host::{Host, RESTART, START, SURVEY, await_end, kill, on_trial, previous, signal};
+use crate::host::{
+    Host, RESTART, START, SURVEY, await_end, kill, previous, signal, start_unconfirmed,
+};
 use test_support::wait::blocking::eventually;
 
 #[test]
-fn confirmed_trial_survives_a_crash_and_a_reboot() {
+fn confirmed_deployment_survives_a_crash_and_a_reboot() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
-    let trial = host.begin_trial(&mut serve, "second");
+    let unconfirmed = host.deploy_unconfirmed(&mut serve, "second");
     let survey = serve.ask(SURVEY);
-    assert_eq!(survey.supervisor.trial.as_ref(), Some(&trial));
-    assert_eq!(survey.current.as_ref(), Some(&trial.deployment));
+    assert_eq!(survey.supervisor.unconfirmed.as_ref(), Some(&unconfirmed));
+    assert_eq!(survey.current.as_ref(), Some(&unconfirmed.deployment));
     // A repeated confirmation changes nothing.
     for _ in 0..2 {
-        assert_eq!(serve.ask(Confirm(trial.clone())), None);
+        assert_eq!(serve.ask(Confirm(unconfirmed.clone())), None);
     }
     kill(survey.process.unwrap().pid);
-    host.await_node(&mut serve, &trial.deployment);
+    host.await_node(&mut serve, &unconfirmed.deployment);
     host.kill_agent();
     serve.ask(START);
-    host.await_node(&mut serve, &trial.deployment);
+    host.await_node(&mut serve, &unconfirmed.deployment);
     let survey = serve.ask(SURVEY);
-    assert_eq!((survey.supervisor.trial.clone(), previous(survey)), (None, Some(first)));
+    assert_eq!((survey.supervisor.unconfirmed.clone(), previous(survey)), (None, Some(first)));
 }
 
 #[test]
-fn crash_on_trial_returns_to_the_confirmed_deployment_and_keeps_the_way_back() {
+fn crash_before_confirmation_rolls_back_and_keeps_the_previous_deployment() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
     let second = host.update(&mut serve, "second");
-    let trial = host.begin_trial(&mut serve, "crashes");
+    let unconfirmed = host.deploy_unconfirmed(&mut serve, "crashes");
     host.await_node(&mut serve, &second);
-    let failed = serve.ask(Confirm(trial.clone())).unwrap();
+    let failed = serve.ask(Confirm(unconfirmed.clone())).unwrap();
     assert!(
         failed.why.contains("exited with code 1") && failed.why.contains("has crashed"),
         "{failed:?}"
     );
     assert_eq!(failed.returned_to, second);
-    assert_eq!(serve.ask(Undo(trial)), Some(failed));
+    assert_eq!(serve.ask(Undo(unconfirmed)), Some(failed));
     assert_eq!(previous(serve.ask(SURVEY)), Some(first));
 }
 
 #[test]
 #[ignore = "slow"]
-fn trial_ends_at_its_deadline_without_paxosctl() {
+fn deployment_is_rolled_back_at_its_deadline_without_paxosctl() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
-    let trial = Trial { deployment: host.deployment(&mut serve, "second"), is_rollback: false };
-    serve.send(on_trial(&trial, 1), &[]);
+    let unconfirmed = UnconfirmedDeployment {
+        deployment: host.deployment(&mut serve, "second"),
+        is_rollback: false,
+    };
+    serve.send(start_unconfirmed(&unconfirmed, 1), &[]);
     serve.await_end();
     let mut serve = host.locked();
     host.await_node(&mut serve, &first);
-    let failed = serve.ask(Confirm(trial)).unwrap();
+    let failed = serve.ask(Confirm(unconfirmed)).unwrap();
     assert!(failed.why.contains("did not confirm the change within 1 s"), "{failed:?}");
 }
 
 #[test]
-fn frozen_node_on_trial_is_undone() {
+fn frozen_unconfirmed_node_is_rolled_back() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
-    let trial = host.begin_trial(&mut serve, "second");
-    signal(host.await_node(&mut serve, &trial.deployment).pid, Signal::STOP);
-    let other = Trial { is_rollback: true, ..trial.clone() };
+    let unconfirmed = host.deploy_unconfirmed(&mut serve, "second");
+    signal(host.await_node(&mut serve, &unconfirmed.deployment).pid, Signal::STOP);
+    let other = UnconfirmedDeployment { is_rollback: true, ..unconfirmed.clone() };
     assert_eq!(serve.ask(Undo(other)), None);
-    assert_eq!(serve.ask(Undo(trial)).unwrap().returned_to, first);
+    assert_eq!(serve.ask(Undo(unconfirmed)).unwrap().returned_to, first);
     assert_eq!(serve.ask(SURVEY).process.unwrap().deployment, first);
 }
 
 #[test]
 #[ignore = "slow"]
-fn node_on_trial_that_ignores_sigterm_is_killed() {
+fn unconfirmed_node_that_ignores_sigterm_is_killed() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
-    let trial = host.begin_trial(&mut serve, "hangs");
-    host.await_node(&mut serve, &trial.deployment);
-    assert_eq!(serve.ask(Undo(trial)).unwrap().returned_to, first);
+    let unconfirmed = host.deploy_unconfirmed(&mut serve, "hangs");
+    host.await_node(&mut serve, &unconfirmed.deployment);
+    assert_eq!(serve.ask(Undo(unconfirmed)).unwrap().returned_to, first);
     assert_eq!(serve.ask(SURVEY).process.unwrap().deployment, first);
 }
 
@@ -85,37 +90,37 @@ fn node_on_trial_that_ignores_sigterm_is_killed() {
 fn killing_the_agent_kills_the_node_and_rolls_back() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
-    let trial = host.begin_trial(&mut serve, "second");
-    let node = host.await_node(&mut serve, &trial.deployment);
+    let unconfirmed = host.deploy_unconfirmed(&mut serve, "second");
+    let node = host.await_node(&mut serve, &unconfirmed.deployment);
     host.kill_agent();
     await_end(node.pid);
-    assert_eq!(serve.ask(Confirm(trial)).unwrap().returned_to, first);
+    assert_eq!(serve.ask(Confirm(unconfirmed)).unwrap().returned_to, first);
     serve.ask(START);
     host.await_node(&mut serve, &first);
 }
 
 #[test]
-fn stop_and_plain_restart_end_a_trial() {
+fn stop_and_plain_restart_discard_an_unconfirmed_deployment() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
-    let trial = host.begin_trial(&mut serve, "second");
+    let unconfirmed = host.deploy_unconfirmed(&mut serve, "second");
     assert!(serve.ask(Stop).was_running);
     let survey = serve.ask(SURVEY);
-    assert_eq!((survey.current, survey.supervisor.trial), (Some(first.clone()), None));
-    serve.ask(on_trial(&trial, 600));
+    assert_eq!((survey.current, survey.supervisor.unconfirmed), (Some(first.clone()), None));
+    serve.ask(start_unconfirmed(&unconfirmed, 600));
     serve.ask(RESTART);
-    assert_eq!(serve.ask(Confirm(trial)).unwrap().returned_to, first);
+    assert_eq!(serve.ask(Confirm(unconfirmed)).unwrap().returned_to, first);
 }
 
 #[test]
-fn second_change_during_a_trial_returns_to_the_confirmed_deployment() {
+fn second_unconfirmed_deployment_rolls_back_to_the_confirmed_one() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
-    let second = host.begin_trial(&mut serve, "second");
-    let third = host.begin_trial(&mut serve, "third");
+    let second = host.deploy_unconfirmed(&mut serve, "second");
+    let third = host.deploy_unconfirmed(&mut serve, "third");
     assert_eq!(serve.ask(Confirm(second)).unwrap().returned_to, first);
     assert_eq!(serve.ask(Undo(third)).unwrap().returned_to, first);
-    host.begin_trial(&mut serve, "second");
+    host.deploy_unconfirmed(&mut serve, "second");
     host.update(&mut serve, "third");
     assert_eq!(previous(serve.ask(SURVEY)), Some(first));
 }
@@ -125,32 +130,35 @@ fn rollback_is_possible_again_after_the_host_has_undone_it_but_only_once() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
     let second = host.update(&mut serve, "second");
-    let rollback = Trial { deployment: first.clone(), is_rollback: true };
-    kill(serve.ask(on_trial(&rollback, 600)).pid);
+    let rollback = UnconfirmedDeployment { deployment: first.clone(), is_rollback: true };
+    kill(serve.ask(start_unconfirmed(&rollback, 600)).pid);
     host.await_node(&mut serve, &second);
     assert_eq!(previous(serve.ask(SURVEY)), Some(first.clone()));
-    serve.ask(on_trial(&rollback, 600));
+    serve.ask(start_unconfirmed(&rollback, 600));
     assert_eq!(serve.ask(Confirm(rollback)), None);
     let survey = serve.ask(SURVEY);
     assert_eq!((survey.current.clone(), previous(survey)), (Some(first), None));
 }
 
 #[test]
-fn rollback_of_a_trial_never_undoes_two_changes() {
+fn rollback_of_an_unconfirmed_deployment_never_undoes_two_changes() {
     let host = Host::plain();
     let (mut serve, _) = host.up();
     let second = host.update(&mut serve, "second");
-    let third = host.begin_trial(&mut serve, "third");
-    let rollback = Trial { deployment: previous(serve.ask(SURVEY)).unwrap(), is_rollback: true };
+    let third = host.deploy_unconfirmed(&mut serve, "third");
+    let rollback = UnconfirmedDeployment {
+        deployment: previous(serve.ask(SURVEY)).unwrap(),
+        is_rollback: true,
+    };
     // The host rolls back between planning and execution.
     serve.ask(Undo(third));
-    serve.ask(on_trial(&rollback, 600));
+    serve.ask(start_unconfirmed(&rollback, 600));
     assert_eq!(serve.ask(Confirm(rollback)), None);
     assert_eq!(serve.ask(SURVEY).process.unwrap().deployment, second);
 }
 
 #[test]
-fn trial_of_a_stopped_node_never_runs_the_old_release_first_and_can_be_rolled_back() {
+fn deployment_to_a_stopped_node_skips_the_old_release_and_can_be_rolled_back() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
     serve.ask(Stop);
@@ -162,17 +170,20 @@ fn trial_of_a_stopped_node_never_runs_the_old_release_first_and_can_be_rolled_ba
 }
 
 #[test]
-fn trial_begins_even_if_the_node_has_just_crashed() {
+fn deployment_starts_even_if_the_node_has_just_crashed() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
-    let trial = Trial { deployment: host.deployment(&mut serve, "second"), is_rollback: false };
+    let unconfirmed = UnconfirmedDeployment {
+        deployment: host.deployment(&mut serve, "second"),
+        is_rollback: false,
+    };
     kill(host.await_node(&mut serve, &first).pid);
-    serve.ask(on_trial(&trial, 600));
-    assert_eq!(serve.ask(SURVEY).supervisor.trial, Some(trial));
+    serve.ask(start_unconfirmed(&unconfirmed, 600));
+    assert_eq!(serve.ask(SURVEY).supervisor.unconfirmed, Some(unconfirmed));
 }
 
 #[test]
-fn changed_files_get_no_trial_and_the_node_continues() {
+fn modified_files_are_not_deployed_and_the_node_keeps_running() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
     let before = host.await_node(&mut serve, &first).pid;
@@ -182,7 +193,7 @@ fn changed_files_get_no_trial_and_the_node_continues() {
             file.replace("RELEASE", &deployment.release).replace("SETTINGS", &deployment.settings);
         serve.as_node(&format!("echo >> {file}"));
         serve.assert_rejected(
-            on_trial(&Trial { deployment, is_rollback: false }, 600),
+            start_unconfirmed(&UnconfirmedDeployment { deployment, is_rollback: false }, 600),
             "was changed",
         );
     }
@@ -194,7 +205,7 @@ fn failed_deployment_does_not_revert_access_settings() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
     serve.ask(WriteAccess { text: "second key".to_owned(), reloads: true });
-    host.begin_trial(&mut serve, "crashes");
+    host.deploy_unconfirmed(&mut serve, "crashes");
     host.await_node(&mut serve, &first);
     assert_eq!(serve.ask(SURVEY).access.unwrap(), "second key");
     assert_eq!(host.sh("grep -rl 'first key' disk || true"), "");
@@ -214,15 +225,15 @@ fn rejected_reload_restores_the_access_file() {
 
 #[test]
 #[ignore = "needs root"]
-fn trial_is_undone_and_the_node_is_stopped_on_a_full_disk() {
+fn rollback_and_stop_work_on_a_full_disk() {
     let Some(mut host) = Host::with_root() else { return };
     host.mount("-t tmpfs -o size=64m,mode=755 disk", host.path("disk"));
     let (mut serve, first) = host.up();
-    let trial = host.begin_trial(&mut serve, "second");
-    let node = host.await_node(&mut serve, &trial.deployment);
+    let unconfirmed = host.deploy_unconfirmed(&mut serve, "second");
+    let node = host.await_node(&mut serve, &unconfirmed.deployment);
     host.sh("cat /dev/zero > disk/filler || true");
-    assert!(matches!(serve.try_ask(Confirm(trial.clone())), Err(Failure::Disk(_))));
-    assert_eq!(serve.ask(SURVEY).supervisor.trial, Some(trial));
+    assert!(matches!(serve.try_ask(Confirm(unconfirmed.clone())), Err(Failure::Disk(_))));
+    assert_eq!(serve.ask(SURVEY).supervisor.unconfirmed, Some(unconfirmed));
     kill(node.pid);
     eventually("the previous deployment", || {
         serve.ask(SURVEY).process.filter(|it| it.deployment == first)

@@ -10,7 +10,9 @@ use deploy::execute::run::Run;
 use deploy::learn::facts::{self, AllFacts, Facts};
 use deploy::plan::{self, HostPlan, Plan, Step};
 use deploy::progress::Progress;
-use deploy::protocol::{Deployment, Place, Start, TakeLock, Trial, Undo, WriteSettings};
+use deploy::protocol::{
+    Deployment, Place, Start, TakeLock, UnconfirmedDeployment, Undo, WriteSettings,
+};
 use deploy::reach::fleet::{Fleet, Member};
 use deploy::{digest, layout};
 use serde_json::json;
@@ -76,7 +78,8 @@ impl Cluster {
 
         let cluster = Cluster { inventory, fleet, old, new, sshd };
         cluster.set_status(HEALTHY);
-        let start = Start { restarts: false, keeps_clients: false, trial: None, trial_seconds: 0 };
+        let start =
+            Start { restarts: false, keeps_clients: false, unconfirmed: None, confirm_seconds: 0 };
         cluster.n1().session.ask("start", start).await.unwrap();
         Some(cluster)
     }
@@ -119,7 +122,7 @@ impl Drop for Cluster {
 /// n2 exits while n1 is restarting with its previous settings as an unconfirmed deployment. Only
 /// n1's state decides whether the deployment is confirmed.
 #[tokio::test]
-async fn trial_depends_only_on_the_restarted_node() {
+async fn confirmation_depends_only_on_the_restarted_node() {
     let Some(cluster) = Cluster::start().await else { return };
     let n1 = cluster.facts().await;
     let plan = cluster.rollback(&BTreeMap::from([(1, n1.clone()), (2, n1)]));
@@ -132,7 +135,7 @@ async fn trial_depends_only_on_the_restarted_node() {
         let error = cluster.execute(&plan, Duration::from_secs(seconds)).await.unwrap_err();
         assert!(error.to_string().contains(says), "{error:?}");
         let n1 = cluster.facts().await;
-        assert_eq!((&n1.process.unwrap().deployment, n1.supervisor.trial), (kept, None));
+        assert_eq!((&n1.process.unwrap().deployment, n1.supervisor.unconfirmed), (kept, None));
     }
 }
 
@@ -140,18 +143,18 @@ async fn trial_depends_only_on_the_restarted_node() {
 /// just before the operator's rollback. n1 is then already running the right deployment, and must
 /// not be rolled back any further.
 #[tokio::test]
-async fn rollback_of_a_trial_that_has_just_ended_undoes_no_second_change() {
+async fn rollback_just_after_an_automatic_rollback_undoes_no_second_change() {
     let Some(cluster) = Cluster::start().await else { return };
-    let trial = Trial { deployment: cluster.old.clone(), is_rollback: false };
+    let unconfirmed = UnconfirmedDeployment { deployment: cluster.old.clone(), is_rollback: false };
     let start = Start {
         restarts: true,
         keeps_clients: false,
-        trial: Some(trial.clone()),
-        trial_seconds: 600,
+        unconfirmed: Some(unconfirmed.clone()),
+        confirm_seconds: 600,
     };
     cluster.n1().session.ask("restart", start).await.unwrap();
     let plan = cluster.rollback(&BTreeMap::from([(1, cluster.facts().await)]));
-    cluster.n1().session.ask("undo", Undo(trial)).await.unwrap();
+    cluster.n1().session.ask("undo", Undo(unconfirmed)).await.unwrap();
     cluster.execute(&plan, Duration::from_secs(60)).await.unwrap();
     assert_eq!(cluster.facts().await.current.as_ref(), Some(&cluster.new));
 }
