@@ -300,10 +300,10 @@ impl LocalCluster {
         self.nodes.iter_mut().try_for_each(LocalNode::still_runs)
     }
 
-    /// Stops all nodes. Kills those that do not exit within `patience`, and returns their names.
-    pub async fn stop(&mut self, patience: Duration) -> Vec<String> {
+    /// Stops all nodes. Kills those that do not exit within `timeout`, and returns their names.
+    pub async fn stop(&mut self, timeout: Duration) -> Vec<String> {
         self.nodes.iter_mut().for_each(LocalNode::terminate);
-        let poll = Poll::within(patience, Duration::from_millis(5));
+        let poll = Poll::within(timeout, Duration::from_millis(5));
         let mut killed = Vec::new();
         for node in &mut self.nodes {
             while !node.has_ended() && poll.next_try().await {}

@@ -115,11 +115,11 @@ fn cluster(faults: &[Fault]) -> Nodes<FakeNode> {
         let name = format!("n{}", all.len() + 1);
         all.push(FakeNode { name, fault: Cell::new(fault), list, connections: Cell::new(0) });
     }
-    Nodes { all, patience: Duration::from_secs(120) }
+    Nodes { all, retry_timeout: Duration::from_secs(120) }
 }
 
-fn impatient_cluster(faults: &[Fault]) -> Nodes<FakeNode> {
-    Nodes { patience: Duration::ZERO, ..cluster(faults) }
+fn cluster_without_retries(faults: &[Fault]) -> Nodes<FakeNode> {
+    Nodes { retry_timeout: Duration::ZERO, ..cluster(faults) }
 }
 
 fn add(digest: &str) -> Edit {
@@ -148,7 +148,8 @@ async fn one_bad_host_cannot_block_a_removal() {
 
 #[tokio::test]
 async fn one_host_cannot_pretend_a_removal_or_hide_a_user() {
-    let nodes = impatient_cluster(&[Fault::Pretends, Fault::LosesRequest, Fault::Unreachable]);
+    let nodes =
+        cluster_without_retries(&[Fault::Pretends, Fault::LosesRequest, Fault::Unreachable]);
     assert_eq!(change(&nodes, "app", Edit::Remove).await.unwrap_err().kind, Kind::Unknown);
     assert!(names_at(&nodes.all[0]).is_empty());
     assert!(
@@ -190,7 +191,7 @@ async fn change_of_a_colleague_is_a_conflict_only_for_the_same_user() {
 
 #[tokio::test]
 async fn error_names_the_cause_at_each_node() {
-    let nodes = impatient_cluster(&[Fault::NoQuorum, Fault::Unreachable, Fault::Unreachable]);
+    let nodes = cluster_without_retries(&[Fault::NoQuorum, Fault::Unreachable, Fault::Unreachable]);
     let error = nodes.read().await.unwrap_err();
     assert_eq!(error.kind, Kind::Unavailable);
     let causes = Vec::from_iter(error.causes.iter().map(ToString::to_string));
@@ -228,7 +229,7 @@ async fn node_that_is_not_counted_does_not_pass_for_unused() {
         Fault::OldRelease,
     ] {
         assert_eq!(
-            risk_of_removal(&impatient_cluster(&[Fault::None, Fault::None, fault])).await,
+            risk_of_removal(&cluster_without_retries(&[Fault::None, Fault::None, fault])).await,
             expected
         );
     }

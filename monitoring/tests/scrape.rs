@@ -13,7 +13,7 @@ use monitoring::scrape::{Deadlines, Fallback, scrape_all};
 
 /// Long timeouts for tests in which every node responds, so that they do not fail on a slow
 /// machine.
-const PATIENT: Deadlines = Deadlines {
+const LONG_DEADLINES: Deadlines = Deadlines {
     http: Duration::from_secs(60),
     http_only: Duration::from_secs(60),
     total: Duration::from_secs(60),
@@ -135,7 +135,7 @@ async fn only_nodes_without_an_http_answer_are_read_through_ssh() {
         })
     };
     let targets = [target(1, silent), target(2, closed()), target(3, node(3))];
-    let deadlines = Deadlines { http: Duration::from_secs(3), ..PATIENT };
+    let deadlines = Deadlines { http: Duration::from_secs(3), ..LONG_DEADLINES };
     let samples = scrape_all(&targets, deadlines, Some(fallback)).await;
     assert_eq!(samples[0].outcome.as_ref().unwrap().via, Via::Ssh);
     assert!(matches!(samples[1].outcome, Err(Failure::Unreachable(_))), "{:?}", samples[1]);
@@ -152,7 +152,7 @@ async fn a_node_that_stops_while_it_is_read_is_not_other_software() {
         let (mut stream, _) = listener.accept().unwrap();
         assert!(stream.read(&mut [0; 1024]).unwrap() > 0);
     });
-    let samples = scrape_all(&[target(1, address)], PATIENT, None).await;
+    let samples = scrape_all(&[target(1, address)], LONG_DEADLINES, None).await;
     assert!(matches!(samples[0].outcome, Err(Failure::Silent(_))), "{:?}", samples[0].outcome);
 }
 
@@ -162,7 +162,7 @@ async fn an_endless_page_is_cut() {
         let body = "x".repeat(8 << 20);
         format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len())
     });
-    let samples = scrape_all(&[target(1, endless)], PATIENT, None).await;
+    let samples = scrape_all(&[target(1, endless)], LONG_DEADLINES, None).await;
     assert!(matches!(samples[0].outcome, Err(Failure::Unexpected(_))), "{:?}", samples[0].outcome);
 }
 
@@ -172,26 +172,26 @@ async fn an_endless_page_is_cut() {
 #[tokio::test]
 async fn all_nodes_are_asked_at_once() {
     let asked = Arc::new(Barrier::new(2));
-    let patient = |id: u32| {
+    let barrier_server = |id: u32| {
         let asked = Arc::clone(&asked);
         server(move |_| {
             asked.wait();
             response(200, &status(id))
         })
     };
-    let targets = [target(1, patient(1)), target(2, patient(2)), target(3, closed())];
-    let samples = scrape_all(&targets, PATIENT, None).await;
+    let targets = [target(1, barrier_server(1)), target(2, barrier_server(2)), target(3, closed())];
+    let samples = scrape_all(&targets, LONG_DEADLINES, None).await;
     assert!(samples[0].outcome.is_ok() && samples[1].outcome.is_ok(), "{samples:?}");
 }
 
 #[tokio::test]
 async fn nothing_to_read_is_no_sample() {
-    assert!(scrape_all(&[], PATIENT, None).await.is_empty());
+    assert!(scrape_all(&[], LONG_DEADLINES, None).await.is_empty());
 }
 
 #[tokio::test]
 async fn long_status_page_is_not_parsed() {
     let address = server(|_| response(200, &(status(1) + &" ".repeat(200 << 10))));
-    let samples = scrape_all(&[target(1, address)], PATIENT, None).await;
+    let samples = scrape_all(&[target(1, address)], LONG_DEADLINES, None).await;
     assert!(matches!(samples[0].outcome, Err(Failure::Unexpected(_))));
 }

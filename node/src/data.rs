@@ -456,9 +456,9 @@ impl Data {
 
     /// How long blocked clients and subscribers stay connected to a node that cannot serve. This
     /// exceeds the time it takes for leadership to move to a node that can reach all others.
-    fn patience_us(&self) -> u64 {
-        const PATIENCE_MS_MIN: u64 = 5_000;
-        self.behaviour.hold_ms.max(PATIENCE_MS_MIN) * 1_000
+    fn listener_timeout_us(&self) -> u64 {
+        const TIMEOUT_MS_MIN: u64 = 5_000;
+        self.behaviour.hold_ms.max(TIMEOUT_MS_MIN) * 1_000
     }
 
     fn is_tick_due(&self, now: Now) -> bool {
@@ -481,7 +481,7 @@ impl Data {
         }
         rule!(IdlePositionAdvances, self.messages.announce_position(&mut self.clients.table));
         let has_waiting = self.has_listeners() || self.messages.has_unauthenticated();
-        if has_waiting && now.mono_us > self.served_us + self.patience_us() {
+        if has_waiting && now.mono_us > self.served_us + self.listener_timeout_us() {
             self.close_sleepers();
             self.close_listeners("this node has lost contact with the cluster");
         }

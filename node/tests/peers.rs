@@ -33,7 +33,7 @@ use tokio::net::{TcpListener, TcpStream};
 const UUID: &str = "00112233445566778899aabbccddeeff";
 const OTHER_UUID: &str = "ffeeddccbbaa99887766554433221100";
 /// Timeout for one step of a test. Passing tests need much less.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// A formatted disk and its node's settings.
 struct Disk {
     dir: tempfile::TempDir,
@@ -122,7 +122,7 @@ struct End {
 
 impl End {
     async fn next(&mut self) -> LinkEvent {
-        let event = tokio::time::timeout(PATIENCE, self.events.recv()).await;
+        let event = tokio::time::timeout(TIMEOUT, self.events.recv()).await;
         event.expect("timed out waiting for an event").expect("the event channel was closed")
     }
 
@@ -223,7 +223,7 @@ fn run(test: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.expect("runtime");
     let bounded =
-        async { tokio::time::timeout(PATIENCE * 3, test).await.expect("the test timed out") };
+        async { tokio::time::timeout(TIMEOUT * 3, test).await.expect("the test timed out") };
     tokio::task::LocalSet::new().block_on(&runtime, bounded);
 }
 

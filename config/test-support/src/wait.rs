@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 /// Returns the timeout for a wait: one minute, or `PAXOS_PATIENCE_SECONDS`. Only a failing test
 /// waits this long. The full suite raises it, because it runs six tests on the same CPUs.
-pub fn patience() -> Duration {
+pub fn wait_timeout() -> Duration {
     let seconds = std::env::var("PAXOS_PATIENCE_SECONDS")
         .map_or(60, |text| text.parse().expect("PAXOS_PATIENCE_SECONDS must be an integer"));
     Duration::from_secs(seconds)
@@ -15,26 +15,26 @@ pub fn patience() -> Duration {
 
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Waits until `is_done` returns true. Panics with `what` after [`patience`].
+/// Waits until `is_done` returns true. Panics with `what` after [`timeout`].
 pub async fn until(what: &str, mut is_done: impl AsyncFnMut() -> bool) {
-    let (began, patience) = (Instant::now(), patience());
+    let (began, timeout) = (Instant::now(), wait_timeout());
     while !is_done().await {
-        assert!(began.elapsed() < patience, "timed out after {patience:?}: {what}");
+        assert!(began.elapsed() < timeout, "timed out after {timeout:?}: {what}");
         tokio::time::sleep(PAUSE).await;
     }
 }
 
 /// Blocking variants.
 pub mod blocking {
-    use super::{Duration, Instant, PAUSE, patience};
+    use super::{Duration, Instant, PAUSE, wait_timeout};
 
-    /// Calls `ask` until it returns a value. Returns `None` after `patience`.
-    pub fn within<T>(patience: Duration, mut ask: impl FnMut() -> Option<T>) -> Option<T> {
+    /// Calls `ask` until it returns a value. Returns `None` after `wait_timeout`.
+    pub fn within<T>(wait_timeout: Duration, mut ask: impl FnMut() -> Option<T>) -> Option<T> {
         let began = Instant::now();
         loop {
             let asked = Instant::now();
             let answer = ask();
-            if answer.is_some() || began.elapsed() >= patience {
+            if answer.is_some() || began.elapsed() >= wait_timeout {
                 return answer;
             }
             // Back off as the wait goes on. Back off further if the check is expensive, such as
@@ -44,16 +44,16 @@ pub mod blocking {
         }
     }
 
-    /// Calls `ask` until it returns a value. Panics with `what` after [`patience`].
+    /// Calls `ask` until it returns a value. Panics with `what` after [`wait_timeout`].
     #[track_caller]
     pub fn eventually<T>(what: &str, ask: impl FnMut() -> Option<T>) -> T {
-        match within(patience(), ask) {
+        match within(wait_timeout(), ask) {
             Some(answer) => answer,
-            None => panic!("timed out after {:?}: {what}", patience()),
+            None => panic!("timed out after {:?}: {what}", wait_timeout()),
         }
     }
 
-    /// Waits until `is_done` returns true. Panics with `what` after [`patience`].
+    /// Waits until `is_done` returns true. Panics with `what` after [`wait_timeout`].
     #[track_caller]
     pub fn until(what: &str, mut is_done: impl FnMut() -> bool) {
         eventually(what, || is_done().then_some(()));

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of clients in the idle-worker and Pub/Sub scenarios.
 const CROWD: usize = 1_000;
 const WORKERS_PER_NODE: usize = 4;
@@ -91,8 +91,8 @@ async fn wake_up(nodes: &Nodes, key: &str, has_rivals: bool, lasts: Duration) ->
     for node in (0..nodes.len()).filter(|node| has_rivals || *node == RECEIVER) {
         workers.add_worker(nodes, node, key).await?;
     }
-    let mut pusher = Connection::open(&nodes[SENDER], PATIENCE).await?;
-    let mut setter = Connection::open(&nodes[RECEIVER], PATIENCE).await?;
+    let mut pusher = Connection::open(&nodes[SENDER], TIMEOUT).await?;
+    let mut setter = Connection::open(&nodes[RECEIVER], TIMEOUT).await?;
     let (mut latencies, mut set_latencies) = (Latencies::default(), Latencies::default());
     let began = Instant::now();
     while began.elapsed() < lasts || latencies.count() < SAMPLES_MIN {
@@ -124,7 +124,7 @@ async fn shares(nodes: &Nodes, key: &str, open_jobs: usize, lasts: Duration) -> 
     for index in 0..WORKERS_PER_NODE * nodes.len() {
         workers.add_worker(nodes, index % nodes.len(), key).await?;
     }
-    let mut pusher = Connection::open(&nodes[SENDER], PATIENCE).await?;
+    let mut pusher = Connection::open(&nodes[SENDER], TIMEOUT).await?;
     let mut push = BytesMut::new();
     resp::encode(&mut push, &["RPUSH".as_bytes(), key.as_bytes(), PAYLOAD]);
     let (mut counts, mut missing) = ([0_u32; 3], open_jobs);
@@ -148,7 +148,7 @@ async fn shares(nodes: &Nodes, key: &str, open_jobs: usize, lasts: Duration) -> 
 }
 
 async fn idle_workers(nodes: &Nodes, key: &str, lasts: Duration) -> Result<Measured> {
-    let mut leader = Connection::open(&nodes[0], PATIENCE).await?;
+    let mut leader = Connection::open(&nodes[0], TIMEOUT).await?;
     // The last pops of an earlier measurement may still be in flight.
     sleep(Duration::from_millis(500)).await;
     let before = log_length(&mut leader).await?;
@@ -169,8 +169,8 @@ async fn message(nodes: &Nodes, channel: &str, lasts: Duration) -> Result<Measur
     for index in 0..CROWD {
         subscribers.add_subscriber(nodes, index % nodes.len(), channel).await?;
     }
-    let mut leader = Connection::open(&nodes[0], PATIENCE).await?;
-    let mut publisher = Connection::open(&nodes[SENDER], PATIENCE).await?;
+    let mut leader = Connection::open(&nodes[0], TIMEOUT).await?;
+    let mut publisher = Connection::open(&nodes[SENDER], TIMEOUT).await?;
     let (mut latencies, mut entry_counts) = (Latencies::default(), Vec::new());
     let began = Instant::now();
     while began.elapsed() < lasts || latencies.count() < SAMPLES_MIN {
@@ -209,7 +209,7 @@ impl Receivers {
     }
 
     async fn add_worker(&mut self, nodes: &Nodes, node: usize, key: &str) -> Result<()> {
-        let mut connection = Connection::open(&nodes[node], PATIENCE).await?;
+        let mut connection = Connection::open(&nodes[node], TIMEOUT).await?;
         let (key, sender) = (key.to_owned(), self.sender.clone());
         self.tasks.spawn(async move {
             loop {
@@ -224,7 +224,7 @@ impl Receivers {
 
     async fn add_subscriber(&mut self, nodes: &Nodes, node: usize, channel: &str) -> Result<()> {
         // The first subscriber gets no message until all others have subscribed.
-        let mut connection = Connection::open(&nodes[node], 10 * PATIENCE).await?;
+        let mut connection = Connection::open(&nodes[node], 10 * TIMEOUT).await?;
         succeeded(connection.call(&[b"SUBSCRIBE", channel.as_bytes()]).await?)?;
         let sender = self.sender.clone();
         self.tasks.spawn(async move {
@@ -239,7 +239,7 @@ impl Receivers {
     /// Waits for the next job or message. Fails if a client has failed.
     async fn next(&mut self) -> Result<Receipt> {
         tokio::select! {
-            receipt = timeout(PATIENCE, self.receipts.recv()) => {
+            receipt = timeout(TIMEOUT, self.receipts.recv()) => {
                 receipt.ok().flatten().ok_or_else(|| "timed out waiting for a job or message".into())
             }
             Some(ended) = self.tasks.join_next() => Err(ended?.expect_err("a client exits only on error")),

@@ -24,7 +24,7 @@ use test_support::wait::until;
 /// cores with other processes.
 pub const SOON: Duration = Duration::from_secs(120);
 /// Path of the node preset with long timeouts.
-pub const PATIENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/patient.toml");
+pub const LONG_TIMEOUTS_PRESET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/patient.toml");
 
 /// A cluster on this machine. Dropping it kills its processes and removes its directory.
 pub struct TestCluster {
@@ -76,7 +76,7 @@ impl Drop for TestCluster {
 pub fn spec(servers: u32, dir: &TempDir) -> Spec {
     let mut spec = Spec::new(servers, dir.path(), node_binary().to_owned());
     spec.address = own_address();
-    spec.behaviour = config::preset(PATIENT).unwrap();
+    spec.behaviour = config::preset(LONG_TIMEOUTS_PRESET).unwrap();
     // A node zero-fills each new journal segment, so small segments speed up startup.
     spec.behaviour.command_bytes_max = 1 << 20;
     spec.behaviour.segment_bytes = 4 << 20;
@@ -151,7 +151,7 @@ pub async fn start_with_users(servers: u32, users: &[User]) -> TestCluster {
 /// Starts three nodes with long timeouts. On a busy machine a leadership transfer may take a second
 /// instead of a few milliseconds, and the default timeouts would cancel it. With `STRICT`, the
 /// nodes use the default timeouts.
-pub async fn start_patient() -> TestCluster {
+pub async fn start_with_long_timeouts() -> TestCluster {
     if is_strict() {
         return start(3, as_by_default).await;
     }

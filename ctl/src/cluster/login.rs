@@ -32,7 +32,7 @@ impl Login {
         &self,
         inventory: &Inventory,
         selected: &[&Host],
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Target> {
         Ok(Target {
             nodes: selected.iter().map(|host| host.client_endpoint()).collect(),
@@ -40,7 +40,7 @@ impl Login {
             credentials: self.credentials()?,
             tls: tls(inventory)?,
             routes: Routes::find(inventory, Port::Client).await.public().clone(),
-            patience,
+            timeout,
         })
     }
 

@@ -69,7 +69,7 @@ pub const SERVERS_MIN: u32 = 3;
 /// would not show how soon the cluster accepts writes again.
 const CLIENTS_MIN: usize = 8;
 /// Time after which a direct client tries another node.
-const PATIENCE: Duration = Duration::from_millis(700);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(700);
 const LOADING_MAX: Duration = Duration::from_secs(60);
 /// After a fault, a node counts as recovered once it lags by at most this many slots. It never
 /// catches up completely while clients are writing.
@@ -118,7 +118,7 @@ pub async fn run(
     let command = command(args, seed, lasts, cluster);
     context.ui.say(format!("`{command}` replays this fault schedule"));
 
-    let target = Target { patience: PATIENCE, ..cluster.target() };
+    let target = Target { timeout: REQUEST_TIMEOUT, ..cluster.target() };
     // The mixed clients record the history, so that it covers the whole run.
     let spec = Spec { history_max: 0, ..load::spec("chaos", target.clone(), clients) };
     let load = Load::start(spec);
@@ -146,9 +146,9 @@ pub async fn run(
     context.ui.say("stopping the clients, then reading back all data to verify it");
     let ((mixed_results, history), mut finished) = tokio::join!(mixed_clients.stop(), load.stop());
     finished.history = history;
-    let patience = if run.problems.is_empty() { READ_WITHIN } else { READ_FROM_BROKEN_WITHIN };
-    let proof = finished.verify(&target, patience, Limits::default()).await;
-    let (delivery, delivery_record) = actors.finish(patience).await;
+    let read_timeout = if run.problems.is_empty() { READ_WITHIN } else { READ_FROM_BROKEN_WITHIN };
+    let proof = finished.verify(&target, read_timeout, Limits::default()).await;
+    let (delivery, delivery_record) = actors.finish(read_timeout).await;
     run.compare_nodes().await;
     let Run { routes, strikes, problems: node_problems, gave_up, .. } = run;
     // Data errors come first, because they show the impact on users.

@@ -80,7 +80,7 @@ pub enum Action {
 }
 
 /// Long enough for several elections.
-const PATIENCE: Duration = Duration::from_secs(15);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 const IS_OPEN: &str = "this cluster is open, so unauthenticated clients have all permissions";
 
 /// The state of the cluster before a change.
@@ -104,7 +104,7 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
     let (inventory, local) = discovery::load(context, cluster::load_inventory_quietly)?;
     let hosts = cluster::select(context, &inventory)?;
     if let Some(cluster) = local {
-        let nodes = Nodes { all: local::nodes(&cluster, &hosts)?, patience: PATIENCE };
+        let nodes = Nodes { all: local::nodes(&cluster, &hosts)?, retry_timeout: CHANGE_TIMEOUT };
         let users = unless_interrupted(nodes.read(), context).await??;
         context.ui.warn(IS_OPEN);
         let members = Vec::from_iter(inventory.hosts.iter().map(|host| host.name.clone()));
@@ -113,7 +113,7 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
         return prepared.send(&nodes, &users, None, context).await;
     }
     let all = HostNode::all(&inventory, &hosts, cluster::parallel(context, &inventory));
-    let nodes = Nodes { all, patience: PATIENCE };
+    let nodes = Nodes { all, retry_timeout: CHANGE_TIMEOUT };
     let users = unless_interrupted(nodes.read(), context).await??;
     let (members, is_open) = (nodes.members(&users), nodes.is_open(&users));
     if is_open {

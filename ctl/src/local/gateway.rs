@@ -30,7 +30,7 @@ impl LocalGateway {
     /// gateway holds a command, and they do not follow redirects.
     pub fn target(&self) -> Target {
         let open = Target::open(vec![self.address().to_string()]);
-        Target { patience: 2 * self.hold, redirects: Some(Vec::new()), ..open }
+        Target { timeout: 2 * self.hold, redirects: Some(Vec::new()), ..open }
     }
 
     /// Returns the number of reroutes, that is, how often a client lost its upstream connection.

@@ -176,7 +176,7 @@ impl<'a> Server<'a> {
             let name = tls_name.as_ref().map_or(address.clone(), |name| format!("{name}:0"));
             Connection::open_through(address, &name, tls.as_ref(), CONNECT_WITHIN).await
         };
-        let connection = opened.map_err(lost)?.with_patience(REPLY_WITHIN);
+        let connection = opened.map_err(lost)?.with_timeout(REPLY_WITHIN);
         let mut connection =
             connection.with_buffer(WINDOW_BYTES).with_replies_up_to(REPLY_BYTES_MAX);
         let rejected = |said| Error::ErrorReply(self.side, said);

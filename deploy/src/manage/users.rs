@@ -47,7 +47,7 @@ pub trait Node {
 pub struct Nodes<N> {
     pub all: Vec<N>,
     /// How long a request is retried.
-    pub patience: Duration,
+    pub retry_timeout: Duration,
 }
 
 /// The users of one cluster.
@@ -122,7 +122,7 @@ impl<N: Node> Nodes<N> {
             };
             answers.insert(index, answer);
             let has_enough_nodes = asking.len() + 1 >= self.witnesses();
-            if is_worth_retry && has_enough_nodes && began.elapsed() < self.patience {
+            if is_worth_retry && has_enough_nodes && began.elapsed() < self.retry_timeout {
                 asking.push(ask_after(BETWEEN_ATTEMPTS, index));
             }
         }

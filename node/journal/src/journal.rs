@@ -46,7 +46,7 @@ pub struct Leeway {
     /// Space for urgent records, without which the node cannot make progress.
     pub urgent_bytes: u64,
     /// Space for records that can be deferred. They must leave room for urgent records.
-    pub patient_bytes: u64,
+    pub deferrable_bytes: u64,
 }
 
 pub struct Journal {
@@ -268,7 +268,7 @@ impl Journal {
         let spare_bytes = if self.is_in_reserve { ordinary_bytes } else { ordinary_bytes.max(0) };
         Leeway {
             urgent_bytes: self.room_above(1, spare_bytes),
-            patient_bytes: self.room_above(2, spare_bytes),
+            deferrable_bytes: self.room_above(2, spare_bytes),
         }
     }
 

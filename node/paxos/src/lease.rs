@@ -169,18 +169,11 @@ struct Grant {
 
 impl Holder {
     /// Starts collecting lease grants for a new leader. Some nodes may still have to honor a grant
-    /// to an earlier leader, so missing grants do not make this leader step down during
-    /// `patience_us`.
-    pub(crate) fn begin(
-        &mut self,
-        ballot: Ballot,
-        terms: LeaseTerms,
-        patience_us: u64,
-        now_us: u64,
-    ) {
+    /// to an earlier leader, so missing grants do not make this leader step down during `grace_us`.
+    pub(crate) fn begin(&mut self, ballot: Ballot, terms: LeaseTerms, grace_us: u64, now_us: u64) {
         self.end();
         (self.ballot, self.terms) = (ballot, terms);
-        self.without_since_us = now_us + patience_us;
+        self.without_since_us = now_us + grace_us;
     }
 
     pub(crate) fn end(&mut self) {

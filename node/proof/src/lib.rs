@@ -20,9 +20,9 @@
 pub mod check;
 pub mod commands;
 pub mod delivery;
+mod disconnect;
 pub mod encodings;
 pub mod history;
-mod impatient;
 pub mod latencies;
 pub mod ledger;
 pub mod load;

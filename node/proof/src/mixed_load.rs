@@ -17,9 +17,9 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 use crate::commands;
+use crate::disconnect;
 use crate::encodings::{self, COUNTERS, Encoding, REGISTERS};
 use crate::history::{Action, Answer, History, Operation, Outcome};
-use crate::impatient;
 use crate::routes::{Route, Routes, Trouble};
 use crate::transactions;
 use crate::variety::Variety;
@@ -45,7 +45,7 @@ enum Kind {
     Followers,
     /// Counters and registers in all [`encodings`], and the commands of [`Variety`].
     AllTypes,
-    Impatient,
+    Disconnecting,
 }
 
 /// The number of direct clients and gateway clients of each kind.
@@ -171,9 +171,9 @@ impl Clients {
 
     /// Adds one client per route that disconnects during long scripts, which produces unknown
     /// outcomes.
-    pub fn with_impatient(mut self, runtime: &Handle, seed: u64) -> Clients {
+    pub fn with_disconnecting_clients(mut self, runtime: &Handle, seed: u64) -> Clients {
         for route in Route::ALL {
-            self.add(runtime, Kind::Impatient, route, seed);
+            self.add(runtime, Kind::Disconnecting, route, seed);
         }
         self
     }
@@ -238,7 +238,7 @@ impl Worker {
                 Kind::Transactions => self.transaction().await,
                 Kind::Followers => self.read_anywhere().await,
                 Kind::Pipelines => self.pipeline().await,
-                Kind::Impatient => self.hang_up().await,
+                Kind::Disconnecting => self.hang_up().await,
             }
             let pause = Duration::from_millis(self.rng.random_range(0..THINKS_MS));
             tokio::time::sleep(pause).await;
@@ -336,7 +336,7 @@ impl Worker {
     async fn hang_up(&mut self) {
         let invoked_ns = self.shared.now_ns();
         let key = Bytes::from(format!("h:{invoked_ns}:{}{}", self.index, encodings::LONG));
-        let result = impatient::increment(&mut self.client, &key, &mut self.rng).await;
+        let result = disconnect::increment(&mut self.client, &key, &mut self.rng).await;
         let result = result.unwrap_or(CommandResult::Unknown(HUNG_UP));
         self.record(key.clone(), Action::Incr, invoked_ns, result);
         self.one(key, Action::Incr).await;
@@ -401,7 +401,7 @@ impl Worker {
         let get = [commands::command(&key, &Action::Get)];
         let target = self.shared.routes.target(Route::Direct);
         let address = &target.nodes[self.rng.random_range(0..target.nodes.len())];
-        let Ok(mut connection) = Connection::open(address, target.patience).await else { return };
+        let Ok(mut connection) = Connection::open(address, target.timeout).await else { return };
         // Send several reads on one connection, so that some are pending when a fault starts.
         for _ in 0..20 {
             let invoked_ns = self.shared.now_ns();

@@ -30,13 +30,13 @@ pub struct Proof {
 }
 
 impl Finished {
-    /// Runs all checks. Reads the keys from the cluster for at most `patience`. If some keys cannot
+    /// Runs all checks. Reads the keys from the cluster for at most `timeout`. If some keys cannot
     /// be read, the verdict is *unknown*.
-    pub async fn verify(&mut self, target: &Target, patience: Duration, limits: Limits) -> Proof {
+    pub async fn verify(&mut self, target: &Target, timeout: Duration, limits: Limits) -> Proof {
         let keys = self.ledger.keys().cloned().collect();
         let now_ns = || self.stats.now_ns();
         let (values, unreadable) =
-            read_back(&mut self.history, keys, target, patience, now_ns).await;
+            read_back(&mut self.history, keys, target, timeout, now_ns).await;
         let recorded = self.history.operations.len();
         // The search is CPU-bound and slow, so it must not block the async runtime.
         let history = std::mem::take(&mut self.history);
@@ -57,14 +57,14 @@ pub async fn read_back(
     history: &mut History,
     mut keys: BTreeSet<Bytes>,
     target: &Target,
-    patience: Duration,
+    timeout: Duration,
     now_ns: impl Fn() -> u64,
 ) -> (HashMap<Bytes, Option<Bytes>>, usize) {
     let steps = history.operations.iter().flat_map(Operation::steps);
     let recorded: BTreeSet<Bytes> = steps.map(|(key, _)| key.clone()).collect();
     keys.extend(recorded.iter().cloned());
     let invoked_ns = now_ns();
-    let values = read(target, &keys, patience).await;
+    let values = read(target, &keys, timeout).await;
     let returned_ns = now_ns();
     let read = recorded.into_iter().filter_map(|key| Some((values.get(&key)?.clone(), key)));
     history.operations.extend(read.map(|(value, key)| Operation {
@@ -79,15 +79,15 @@ pub async fn read_back(
     (values, unreadable)
 }
 
-/// Reads `keys`, retrying failed reads until `patience` elapses. Keys that could not be read are
+/// Reads `keys`, retrying failed reads until `timeout` elapses. Keys that could not be read are
 /// omitted from the result.
 async fn read(
     target: &Target,
     keys: &BTreeSet<Bytes>,
-    patience: Duration,
+    timeout: Duration,
 ) -> HashMap<Bytes, Option<Bytes>> {
     let mut missing: Vec<Bytes> = keys.iter().cloned().collect();
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + timeout;
     let mut client = Client::new(target.clone(), 0);
     let mut values = HashMap::new();
     while !missing.is_empty() {

@@ -206,8 +206,8 @@ async fn waiters_and_subscribers_pass_and_deleted_elements_are_missed() {
         if deletes {
             Client::new(target, 0).call(&[b"FLUSHALL"]).await;
         }
-        let patience = Duration::from_secs(if deletes { 1 } else { 60 });
-        let (verdict, _) = actors.finish(patience).await;
+        let timeout = Duration::from_secs(if deletes { 1 } else { 60 });
+        let (verdict, _) = actors.finish(timeout).await;
         assert_eq!(matches!(verdict, Verdict::Violated(_)), deletes, "{verdict}");
         assert_eq!(verdict == Verdict::Holds, !deletes, "{verdict}");
     }
@@ -215,8 +215,8 @@ async fn waiters_and_subscribers_pass_and_deleted_elements_are_missed() {
 
 /// Reads the keys of a short history once more, and checks it.
 async fn final_verdict(redis: &Redis, mut history: History) -> Verdict {
-    let patience = Duration::from_secs(60);
-    read_back(&mut history, Default::default(), &redis.target, patience, || 1_000).await;
+    let timeout = Duration::from_secs(60);
+    read_back(&mut history, Default::default(), &redis.target, timeout, || 1_000).await;
     linearizable(&history, Limits { ok_min: 1, ..Limits::default() })
 }
 

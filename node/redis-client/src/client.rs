@@ -41,7 +41,7 @@ pub struct Target {
     /// `None` for unencrypted connections.
     pub tls: Option<Tls>,
     /// Timeout for each connection attempt and for each reply.
-    pub patience: Duration,
+    pub timeout: Duration,
 }
 
 impl Target {
@@ -55,7 +55,7 @@ impl Target {
             routes: BTreeMap::new(),
             credentials: None,
             tls: None,
-            patience: Duration::from_secs(6),
+            timeout: Duration::from_secs(6),
         }
     }
 
@@ -68,7 +68,7 @@ impl Target {
     pub async fn connect(&self, address: &str, within: Duration) -> Result<Connection, Lost> {
         let opened =
             Connection::open_through(self.route(address), address, self.tls.as_ref(), within);
-        Ok(opened.await?.with_patience(self.patience))
+        Ok(opened.await?.with_timeout(self.timeout))
     }
 }
 
@@ -213,7 +213,7 @@ impl Client {
 
     async fn open(&self) -> Result<Connection, String> {
         let word = |lost: Lost| lost.word().to_owned();
-        let opened = self.target.connect(&self.address, self.target.patience).await;
+        let opened = self.target.connect(&self.address, self.target.timeout).await;
         let mut connection = opened.map_err(word)?.with_replies_up_to(self.reply_bytes_max);
         if let Some((user, password)) = &self.target.credentials {
             let words: [&[u8]; 3] = [b"AUTH", user.as_bytes(), password.as_bytes()];

@@ -63,24 +63,24 @@ pub fn command(words: &[&[u8]]) -> Command {
 pub struct Connection {
     stream: Stream,
     input: BytesMut,
-    patience: Duration,
+    timeout: Duration,
     reply_bytes_max: usize,
 }
 
 impl Connection {
-    /// Connects to `address`. `patience` limits the connection attempt, and later each send and
-    /// each reply.
-    pub async fn open(address: &str, patience: Duration) -> Result<Connection, Lost> {
-        Connection::open_with(address, None, patience).await
+    /// Connects to `address`. `timeout` limits the connection attempt, and later each send and each
+    /// reply.
+    pub async fn open(address: &str, timeout: Duration) -> Result<Connection, Lost> {
+        Connection::open_with(address, None, timeout).await
     }
 
     /// Like [`Connection::open`]. With `tls`, the connection is either encrypted or fails.
     pub async fn open_with(
         address: &str,
         tls: Option<&Tls>,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Connection, Lost> {
-        Connection::open_through(address, address, tls, patience).await
+        Connection::open_through(address, address, tls, timeout).await
     }
 
     /// Connects to the node at `address` by way of `route`. The node's certificate must be valid
@@ -89,39 +89,39 @@ impl Connection {
         route: &str,
         address: &str,
         tls: Option<&Tls>,
-        patience: Duration,
+        io_timeout: Duration,
     ) -> Result<Connection, Lost> {
         let connect_error = |source| Lost::Connect { address: route.to_owned(), source };
-        let stream = match timeout(patience, TcpStream::connect(route)).await {
+        let stream = match timeout(io_timeout, TcpStream::connect(route)).await {
             Ok(connected) => connected.map_err(connect_error)?,
             Err(_) => return Err(connect_error(io::ErrorKind::TimedOut.into())),
         };
         stream.set_nodelay(true)?;
         let stream = match tls {
-            Some(tls) => timeout(patience, Stream::encrypt(stream, address, tls))
+            Some(tls) => timeout(io_timeout, Stream::encrypt(stream, address, tls))
                 .await
                 .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
                 .map_err(Lost::Handshake)?,
             None => Stream::Plain(stream),
         };
-        Ok(Connection::of(stream, patience))
+        Ok(Connection::of(stream, io_timeout))
     }
 
     /// Like [`Connection::open`], for a Unix socket path.
-    pub async fn open_unix(path: &str, patience: Duration) -> Result<Connection, Lost> {
+    pub async fn open_unix(path: &str, timeout: Duration) -> Result<Connection, Lost> {
         let connect_error = |source| Lost::Connect { address: path.to_owned(), source };
         let socket = UnixStream::connect(path).await.map_err(connect_error)?;
-        Ok(Connection::of(Stream::Unix(socket), patience))
+        Ok(Connection::of(Stream::Unix(socket), timeout))
     }
 
-    fn of(stream: Stream, patience: Duration) -> Connection {
+    fn of(stream: Stream, timeout: Duration) -> Connection {
         let input = BytesMut::with_capacity(4096);
-        Connection { stream, input, patience, reply_bytes_max: resp::REPLY_BYTES_MAX }
+        Connection { stream, input, timeout, reply_bytes_max: resp::REPLY_BYTES_MAX }
     }
 
     /// Sets the timeout for each send and each reply.
-    pub fn with_patience(self, patience: Duration) -> Connection {
-        Connection { patience, ..self }
+    pub fn with_timeout(self, timeout: Duration) -> Connection {
+        Connection { timeout, ..self }
     }
 
     /// Sets the read buffer size in bytes. A larger buffer is faster for long replies.
@@ -153,7 +153,7 @@ impl Connection {
 
     /// Sends one or more complete, encoded commands.
     pub async fn send(&mut self, commands: &[u8]) -> Result<(), Lost> {
-        within(self.patience, self.stream.write_all(commands)).await
+        within(self.timeout, self.stream.write_all(commands)).await
     }
 
     /// Returns the next reply. Replies arrive in command order.
@@ -166,11 +166,11 @@ impl Connection {
             if !self.input.is_empty() {
                 let waited = first_part.get_or_insert_with(Instant::now).elapsed();
                 let earned = Duration::from_secs(self.input.len() as u64 / BYTES_PER_SECOND_MIN);
-                if waited.saturating_sub(earned) > self.patience {
-                    return Err(Lost::Silent(self.patience));
+                if waited.saturating_sub(earned) > self.timeout {
+                    return Err(Lost::Silent(self.timeout));
                 }
             }
-            if within(self.patience, self.stream.read_buf(&mut self.input)).await? == 0 {
+            if within(self.timeout, self.stream.read_buf(&mut self.input)).await? == 0 {
                 return Err(Lost::Closed);
             }
         }
@@ -215,8 +215,11 @@ impl Connection {
     }
 }
 
-async fn within<T>(patience: Duration, io: impl Future<Output = io::Result<T>>) -> Result<T, Lost> {
-    Ok(timeout(patience, io).await.map_err(|_| Lost::Silent(patience))??)
+async fn within<T>(
+    io_timeout: Duration,
+    io: impl Future<Output = io::Result<T>>,
+) -> Result<T, Lost> {
+    Ok(timeout(io_timeout, io).await.map_err(|_| Lost::Silent(io_timeout))??)
 }
 
 #[cfg(test)]

@@ -34,7 +34,7 @@ const OPTIONS: Options = Options {
     keep_free_bytes: 0,
 };
 /// Test timeout, far longer than any successful run.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A single-node cluster, which is always its own quorum.
 pub(crate) struct Alone {
@@ -164,16 +164,16 @@ pub(crate) async fn ask(stream: &mut TcpStream, request: &str) -> String {
     String::from_utf8_lossy(&answer[..count]).into_owned()
 }
 
-fn within_patience(test: impl Future<Output = ()>) {
+fn with_timeout(test: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let test = async { tokio::time::timeout(PATIENCE, test).await.expect("the test timed out") };
+    let test = async { tokio::time::timeout(TIMEOUT, test).await.expect("the test timed out") };
     tokio::task::LocalSet::new().block_on(&runtime.expect("runtime"), test);
 }
 
 /// Runs a node with its journal on `disk`. Once the node is the leader, runs `course`, the body of
 /// the test.
 pub(crate) fn live(disk: &FaultyDisk, course: impl AsyncFnOnce(&Alone, JoinHandle<Result<()>>)) {
-    within_patience(async {
+    with_timeout(async {
         let (alone, ended) = Alone::start(disk, &FaultyDisk::new(9), 1 << 30);
         let status = async || alone.administer("status", &[]).await.expect("a status");
         // A leader's first entries are a no-op and a time mark. Further marks may correct its
@@ -208,7 +208,7 @@ fn failed_sync_stops_the_node_without_a_reply() {
 /// rely on a snapshot that may not be on disk.
 #[test]
 fn a_failed_sync_of_a_snapshot_ends_the_node() {
-    within_patience(async {
+    with_timeout(async {
         let files = FaultyDisk::new(9);
         files.fail_sync_after(0, FailedSync::DropsDirty);
         let (_alone, ended) = Alone::start(&FaultyDisk::new(1), &files, 1);

@@ -29,7 +29,7 @@ use store::commands::{self, CommandContext, ConnectionState, Spec};
 use store::resp::{Command, ProtocolError, Reply, RequestLimits, RequestParser};
 
 /// After the last reply, the node waits this long for the client to close the connection.
-const PATIENCE: Duration = Duration::from_secs(10);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Like `READ_BYTES`, for a gateway's heartbeat connection. Enough for one heartbeat in a TLS
 /// record.
 const HEARTBEAT_READ_BYTES: usize = 64;
@@ -137,7 +137,7 @@ fn welcome(handle: &Rc<Handle>, stream: TcpStream, peer: SocketAddr) {
             handle.mailboxes.wake_data.notify_one();
             if ended_here {
                 connection.transport.announce_end(&connection.stream);
-                sockets::say_goodbye(&connection.stream, PATIENCE, ignored_bytes_max).await;
+                sockets::say_goodbye(&connection.stream, CLOSE_TIMEOUT, ignored_bytes_max).await;
             }
         };
         tokio::select! {

@@ -206,7 +206,7 @@ impl SyncState {
 
     pub fn set_leeway(&self, leeway: Leeway) {
         self.accept_bytes.store(leeway.urgent_bytes, Relaxed);
-        self.learn_bytes.store(leeway.patient_bytes, Relaxed);
+        self.learn_bytes.store(leeway.deferrable_bytes, Relaxed);
     }
 
     /// Delays each fsync by this much. Only for tests, through the `chaos` admin request.

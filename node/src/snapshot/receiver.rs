@@ -21,8 +21,8 @@ use crate::wire::{FileId, TransferMessage};
 const PART_BYTES_MIN: u64 = 8 << 10;
 const REPORT_US: u64 = 250_000;
 /// A part is overdue after this time, or later on a slow link.
-const PATIENCE_US_MIN: u64 = 1_000_000;
-const PATIENCE_US_MAX: u64 = 4_000_000;
+const TIMEOUT_US_MIN: u64 = 1_000_000;
+const TIMEOUT_US_MAX: u64 = 4_000_000;
 /// How long offers of other files are ignored. After a partition, another peer may reconnect before
 /// the sender does. This is long enough for two connection attempts over a slow link.
 const OTHER_FILE_US: u64 = 4_000_000;
@@ -36,7 +36,7 @@ pub(super) struct Incoming {
     have: u64,
     stage: Stage,
     part_bytes: u64,
-    patience_us: u64,
+    timeout_us: u64,
     /// When a peer first offered a different file. Reset to `None` if the current file turns out to
     /// be available.
     other_since_us: Option<u64>,
@@ -66,11 +66,11 @@ impl Incoming {
     fn on_same_offer(&mut self, now_us: u64, from: NodeId, links: &dyn PartSender) {
         self.other_since_us = None;
         if let Stage::Asked { first_us, last_us } = self.stage
-            && now_us >= last_us + self.patience_us
+            && now_us >= last_us + self.timeout_us
         {
             self.stage = Stage::Asked { first_us, last_us: now_us };
             (self.from, self.part_bytes) = (from, PART_BYTES_MIN);
-            self.patience_us = (2 * self.patience_us).min(PATIENCE_US_MAX);
+            self.timeout_us = (2 * self.timeout_us).min(TIMEOUT_US_MAX);
             self.fetch(from, self.part_bytes, links);
         }
     }
@@ -90,7 +90,7 @@ impl Snapshots {
     /// Returns true if the snapshot thread is likely to have work for an incoming file soon.
     pub(super) fn receives(&self, now: Now) -> bool {
         self.incoming.as_ref().is_some_and(|incoming| match incoming.stage {
-            Stage::Asked { first_us, .. } => now.mono_us < first_us + PATIENCE_US_MIN,
+            Stage::Asked { first_us, .. } => now.mono_us < first_us + TIMEOUT_US_MIN,
             _ => true,
         })
     }
@@ -129,7 +129,7 @@ impl Snapshots {
             have: 0,
             stage: Stage::Opening,
             part_bytes: PART_BYTES_MIN,
-            patience_us: PATIENCE_US_MIN,
+            timeout_us: TIMEOUT_US_MIN,
             other_since_us: None,
             started_us: now_us,
             reported_us: 0,
@@ -150,7 +150,7 @@ impl Snapshots {
             _ => incoming.part_bytes,
         };
         incoming.part_bytes = part_bytes.clamp(PART_BYTES_MIN, PART_BYTES_MAX);
-        incoming.patience_us = (4 * took_us).clamp(PATIENCE_US_MIN, PATIENCE_US_MAX);
+        incoming.timeout_us = (4 * took_us).clamp(TIMEOUT_US_MIN, TIMEOUT_US_MAX);
         (incoming.stage, incoming.other_since_us) = (Stage::Writing, None);
         self.order(Job::Receive { file, offset, bytes });
     }

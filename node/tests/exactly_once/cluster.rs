@@ -236,8 +236,8 @@ impl Cluster {
 
     fn tell_leeway(&self, place: usize) {
         let urgent_bytes = (ROOM_BYTES / 2).saturating_sub(self.taken_bytes(place));
-        let patient_bytes = urgent_bytes.saturating_sub(ROOM_BYTES / 4);
-        self.disks[place].0.set_leeway(Leeway { urgent_bytes, patient_bytes });
+        let deferrable_bytes = urgent_bytes.saturating_sub(ROOM_BYTES / 4);
+        self.disks[place].0.set_leeway(Leeway { urgent_bytes, deferrable_bytes });
     }
 
     /// Returns the number of bytes that this node has written since its disk became full.

@@ -38,9 +38,9 @@ fn waiting_costs_no_log_entry_and_a_push_wakes_only_the_oldest_client() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let slot = cluster.nodes[leader].first_unapplied().0;
     let workers = [0; 5].map(|_| blocked(&mut cluster, follower, "BLPOP other jobs 0"));
-    let impatient = blocked(&mut cluster, follower, "BLPOP jobs 0.5");
+    let with_timeout = blocked(&mut cluster, follower, "BLPOP jobs 0.5");
     cluster.wait(20_000);
-    assert_eq!(cluster.replies(follower, impatient), "*-1");
+    assert_eq!(cluster.replies(follower, with_timeout), "*-1");
     assert_eq!(cluster.nodes[leader].first_unapplied().0, slot);
 
     tell(&mut cluster, leader, "RPUSH jobs a b");

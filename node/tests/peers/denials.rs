@@ -347,7 +347,7 @@ fn node_reports_its_durable_state_to_its_peers() {
                 }
             });
         }
-        let told = tokio::time::timeout(PATIENCE, told.recv()).await;
+        let told = tokio::time::timeout(TIMEOUT, told.recv()).await;
         assert_eq!(told, Ok(Some(())), "the peer received no report");
     });
 }

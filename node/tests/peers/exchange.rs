@@ -256,7 +256,7 @@ fn busy_node_slows_its_peers_down() {
         let mut settings = one.settings(PeerSecurity::Tls);
         // This timeout is longer than the test, because a closed TCP window alone must not close
         // the connection.
-        settings.limits.idle = PATIENCE * 3;
+        settings.limits.idle = TIMEOUT * 3;
         settings.limits.control_bytes_max = 1 << 20;
         let mut end_one = one.start_as(one.begin_process(), &listed, settings.clone());
         settings.listen = two.config.listen.peer;

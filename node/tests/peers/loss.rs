@@ -12,7 +12,7 @@ fn end_and_return_of_a_peer_are_noticed_at_once() {
             let mut settings = one.settings(security);
             // No keep-alive is sent and no timeout expires during this test, so only the closed
             // connection can reveal that the process has exited.
-            settings.limits.idle = PATIENCE * 10;
+            settings.limits.idle = TIMEOUT * 10;
             let mut end_one = one.start_as(one.begin_process(), &listed, settings);
             for round in 1..=5 {
                 let mut end_two = two.start(&listed, security);

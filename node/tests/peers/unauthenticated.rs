@@ -27,7 +27,7 @@ fn connections_of_unauthenticated_clients_are_closed() {
                 let _ = unauthenticated_client.write_all(bytes).await;
                 let mut answer = Vec::new();
                 let closed =
-                    tokio::time::timeout(PATIENCE, unauthenticated_client.read_to_end(&mut answer));
+                    tokio::time::timeout(TIMEOUT, unauthenticated_client.read_to_end(&mut answer));
                 let _ =
                     closed.await.expect("the unauthenticated client's connection was not closed");
                 assert!(
@@ -50,7 +50,7 @@ fn long_tls_hello_of_an_unauthenticated_client_is_not_read() {
     run(async {
         let ([one, _two], listed) = format_cluster();
         let mut settings = one.settings(PeerSecurity::Tls);
-        settings.limits.handshake = PATIENCE * 3;
+        settings.limits.handshake = TIMEOUT * 3;
         let _end_one = one.start_as(one.begin_process(), &listed, settings);
         let mut unauthenticated_client =
             TcpStream::connect(one.config.listen.peer).await.expect("dial");
@@ -92,7 +92,7 @@ fn silent_unauthenticated_clients_cannot_keep_a_member_out() {
         let mut settings = one.settings(PeerSecurity::Tls);
         settings.limits.half_open_max = 8;
         // No unauthenticated client reaches the handshake timeout while this test runs.
-        settings.limits.handshake = PATIENCE * 3;
+        settings.limits.handshake = TIMEOUT * 3;
         let mut end_one = one.start_as(one.begin_process(), &listed, settings);
         let mut unauthenticated_clients = Vec::new();
         for _ in 0..40 {
@@ -124,7 +124,7 @@ fn unauthenticated_clients_do_not_take_the_places_of_members() {
     run(async {
         let ([one, two], listed) = format_cluster();
         let mut settings = one.settings(PeerSecurity::Plain);
-        (settings.limits.half_open_max, settings.limits.handshake) = (4, PATIENCE * 3);
+        (settings.limits.half_open_max, settings.limits.handshake) = (4, TIMEOUT * 3);
         let mut end_one = one.start_as(one.begin_process(), &listed, settings);
         let _end_two = two.start(&listed, PeerSecurity::Plain);
         end_one.until(LinkEvent::Connected(NodeId(2))).await;
@@ -169,7 +169,7 @@ fn hello_on(disk: &Disk, lane: Lane) -> Hello {
 
 pub(super) async fn is_closed(stream: &mut TcpStream) {
     let mut rest = Vec::new();
-    let closed = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut rest));
+    let closed = tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut rest));
     let _ = closed.await.expect("the connection was not closed");
 }
 
@@ -215,7 +215,7 @@ fn a_newer_connection_replaces_the_older_one() {
         let ([one, two], listed) = format_cluster();
         let mut settings = one.settings(PeerSecurity::Plain);
         // With this timeout, no silent connection is closed while the test runs.
-        settings.limits.idle = PATIENCE * 10;
+        settings.limits.idle = TIMEOUT * 10;
         let _end_one = one.start_as(one.begin_process(), &listed, settings);
         let mut older = welcomed(&one, hello_on(&two, Lane::Control)).await;
         let mut bulk = welcomed(&one, hello_on(&two, Lane::Bulk)).await;

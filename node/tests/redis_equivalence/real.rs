@@ -10,7 +10,7 @@ use super::frames;
 use crate::addresses::own_address;
 
 /// Timeout for startup and for each reply. Passing tests need much less.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) struct Real {
     child: Child,
@@ -56,7 +56,7 @@ impl Real {
     }
 
     fn wait_until_it_listens(&mut self) {
-        let (address, deadline) = (self.address, Instant::now() + PATIENCE);
+        let (address, deadline) = (self.address, Instant::now() + TIMEOUT);
         while TcpStream::connect(address).is_err() {
             assert_eq!(self.child.try_wait().unwrap(), None, "redis-server on {address} exited");
             assert!(Instant::now() < deadline, "redis-server is not listening on {address}");
@@ -70,7 +70,7 @@ impl Real {
 
     pub(crate) fn connect(&self) -> Connection {
         let stream = TcpStream::connect(self.address()).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         Connection { stream, buffer: Vec::new() }
     }
 }

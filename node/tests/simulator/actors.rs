@@ -105,7 +105,7 @@ impl Simulation {
         let Some(own) = connected.get_mut(&connection) else { return };
         own.unread.extend_from_slice(bytes);
         while let Some(reply) = resp::take(&mut own.unread).expect("a node speaks RESP") {
-            self.clients.check_patience(own.server, own.asked_us, self.time_us, &reply);
+            self.clients.check_timeout(own.server, own.asked_us, self.time_us, &reply);
             own.actor.receive(record, self.time_us * 1_000, &reply);
             let survived = std::mem::take(&mut own.survived);
             if matches!(reply, Reply::Array(_) | Reply::Bulk(_)) {

@@ -197,7 +197,7 @@ impl Clients {
             };
             self.check_order(index, &asked.what, &reply);
             self.check_counter(index, &asked.what, &reply);
-            self.check_patience(self.all[index].server, self.all[index].asked_us, time_us, &reply);
+            self.check_timeout(self.all[index].server, self.all[index].asked_us, time_us, &reply);
             if let Some(to) = self.answered(index, time_us, &asked, &reply) {
                 turn = Some(to.or(turn.flatten()));
             }
@@ -259,7 +259,7 @@ impl Clients {
 
     /// Checks that a request is rejected only after its timeout. A leader change alone must not
     /// cause an error.
-    pub fn check_patience(&mut self, server: Server, asked_us: u64, time_us: u64, reply: &Reply) {
+    pub fn check_timeout(&mut self, server: Server, asked_us: u64, time_us: u64, reply: &Reply) {
         if let Server::Gateway(_) = server {
             self.violation = forbidden_error(reply).or(self.violation.take());
             return;

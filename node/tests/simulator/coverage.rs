@@ -157,7 +157,7 @@ rare! {
     ExperimentCorruptMajority: "experiment: the cluster recovered after all nodes crashed and all but one had corrupt \
          files",
     ClosedUnanswered: "a connection closed with requests pending",
-    ImpatientLongScript: "a client with a short timeout sent a long script",
+    LongScriptWithShortTimeout: "a client with a short timeout sent a long script",
     ClientGaveUp: "a client timed out",
     Expired: "a key with a TTL had expired",
     NotYetExpired: "a key with a TTL still existed",

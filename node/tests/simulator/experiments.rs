@@ -80,7 +80,7 @@ const SEGMENT_BYTES_MIN: u64 = 64 << 10;
 /// Maximum time until a client gets a reply.
 const ANSWERED_WITHIN_US: u64 = 20 * SECOND;
 /// Until the first reply in an experiment, clients switch to another node after this timeout.
-const PATIENCE_US: u64 = 300 * MS;
+const CLIENT_TIMEOUT_US: u64 = 300 * MS;
 /// Time allowed for elections after a fault. There can be several, because two nodes may start one
 /// at the same time. After this time, the leader must not change.
 const SETTLED_WITHIN_US: u64 = 1_500 * MS;
@@ -270,7 +270,7 @@ impl Simulation {
             if self.time_us > end_us {
                 return self.fail_with_stand(&format!("{experiment:?}: no client got a reply"));
             }
-            let try_us = self.time_us + PATIENCE_US;
+            let try_us = self.time_us + CLIENT_TIMEOUT_US;
             self.run_while(|simulation| simulation.time_us < try_us && !is_answered(simulation));
             if !is_answered(self) {
                 (0..self.clients.all.len()).for_each(|client| self.give_up(client));

@@ -38,7 +38,7 @@ enum Return {
 fn three_quiet_nodes(plan: &mut Plan) {
     (plan.nodes, plan.spares, plan.clients, plan.gateways) = (3, 0, 1, 0);
     (plan.has_single_faults, plan.hints, plan.bulk_bytes_per_s) = (false, true, 0);
-    (plan.sync_us, plan.file_us, plan.patience_us) = ((80, 2_000), (50, 5_000), SECOND);
+    (plan.sync_us, plan.file_us, plan.client_timeout_us) = ((80, 2_000), (50, 5_000), SECOND);
     plan.behaviour.snapshot_every_bytes = 16 << 10;
     plan.behaviour.redirect = false;
 }

@@ -51,10 +51,10 @@ impl Simulation {
     /// others.
     fn new_host(&mut self) -> Host {
         let voters = self.checker.configuration().voters().take(*self.chance.pick(&[1, 5, 5]));
-        let is_impatient = !self.plan.has_single_faults && self.chance.one_in(3);
+        let has_short_timeout = !self.plan.has_single_faults && self.chance.one_in(3);
         let gateway = Gateway::new(Settings {
             seeds: voters.map(|id| member(id).client_address).collect(),
-            hold_us: if is_impatient { SECOND } else { 8 * SECOND },
+            hold_us: if has_short_timeout { SECOND } else { 8 * SECOND },
             memory_bytes_max: 64 << 20,
             secret: u128::from(self.chance.next()) << 64,
         });

@@ -53,7 +53,7 @@ pub struct Plan {
     pub pipeline: u64,
     pub think_us: u64,
     /// Time in µs after which a client without a reply closes its connection.
-    pub patience_us: u64,
+    pub client_timeout_us: u64,
     /// Whether clients send transactions (`MULTI`).
     pub transactions: bool,
     pub keys: u64,
@@ -299,7 +299,7 @@ impl Plan {
         self.pipeline = 4;
         self.think_us = 40 * MS;
         self.value_bytes = self.value_bytes.min(1_000);
-        self.patience_us = 5 * SECOND;
+        self.client_timeout_us = 5 * SECOND;
     }
 
     /// Makes about a quarter of the faults target the gateways.
@@ -348,7 +348,7 @@ impl Plan {
             file_us: *chance.pick(&[(50, 5_000), (1_000, 100_000)]),
             clients: chance.between(1, 5) as u32,
             pipeline: *chance.pick(&[1, 1, 2, 4]),
-            patience_us: *chance.pick(&[SECOND, 5 * SECOND, 15 * SECOND]),
+            client_timeout_us: *chance.pick(&[SECOND, 5 * SECOND, 15 * SECOND]),
             think_us: *chance.pick(&[2 * MS, 10 * MS, 40 * MS]),
             transactions: chance.one_in(2),
             keys: chance.between(1, 4),

@@ -28,19 +28,19 @@ impl Simulation {
             }
             let bytes = self.clients.ask(client, self.time_us, &self.plan, &mut self.chance);
             self.send(client, bytes);
-            self.shorten_patience(client);
+            self.shorten_timeout(client);
         }
     }
 
     /// Makes some clients disconnect during a long script. Random numbers are drawn only for such a
     /// script.
-    fn shorten_patience(&mut self, client: usize) {
+    fn shorten_timeout(&mut self, client: usize) {
         let allows_faults = !self.plan.has_single_faults && self.time_us < self.plan.faults_us;
         if !allows_faults || !self.clients.may_leave_long_script(client) {
             return;
         }
         let Client { server, replies, .. } = self.clients.all[client];
-        let patience_us = match server {
+        let timeout_us = match server {
             _ if self.chance.one_in(4) => {
                 self.chance.between(1, 4 * (self.plan.delay_us.1 + self.plan.sync_us.1))
             }
@@ -48,8 +48,8 @@ impl Simulation {
             Server::Gateway(_) => self.chance.between(100 * MS, 150 * MS),
             Server::Node(_) => return,
         };
-        self.coverage.count(Rare::ImpatientLongScript);
-        self.after(patience_us, Event::Impatient { client, replies });
+        self.coverage.count(Rare::LongScriptWithShortTimeout);
+        self.after(timeout_us, Event::ClientTimeout { client, replies });
     }
 
     pub(super) fn ask_leader(&mut self, key: &Bytes, action: Action) {
@@ -71,7 +71,7 @@ impl Simulation {
         self.clients.all[client].asked_us = self.time_us;
         self.transmit(self.process_at(server), connection, bytes);
         let replies = self.clients.all[client].replies;
-        self.after(self.plan.patience_us, Event::Impatient { client, replies });
+        self.after(self.plan.client_timeout_us, Event::ClientTimeout { client, replies });
     }
 
     pub(super) fn draw_server(&mut self) -> Server {
@@ -183,7 +183,7 @@ impl Simulation {
     }
 
     /// A client that has waited too long closes its connection.
-    pub(super) fn impatient(&mut self, client: usize, replies: u64) {
+    pub(super) fn on_timeout(&mut self, client: usize, replies: u64) {
         if self.clients.all[client].replies == replies {
             self.give_up(client);
         }

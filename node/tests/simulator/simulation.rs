@@ -104,7 +104,7 @@ pub enum Event {
     Act {
         client: usize,
     },
-    Impatient {
+    ClientTimeout {
         client: usize,
         replies: u64,
     },
@@ -541,7 +541,7 @@ impl Simulation {
             Event::Reply { connection, bytes } => self.reply(connection, &bytes),
             Event::Closed { connection } => self.closed(connection),
             Event::Act { client } => self.act(client),
-            Event::Impatient { client, replies } => self.impatient(client, replies),
+            Event::ClientTimeout { client, replies } => self.on_timeout(client, replies),
             Event::Round => self.begin_round(),
             Event::ActorSends { connection } => self.actor_sends(connection),
             Event::ActorLeaves { connection } => self.actor_leaves(connection),

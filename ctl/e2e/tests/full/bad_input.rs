@@ -34,8 +34,8 @@ async fn exchange(address: SocketAddr, bytes: &[u8]) -> (String, bool) {
     let mut answer = Vec::new();
     let mut chunk = [0; 4096];
     loop {
-        let patience = if answer.is_empty() { SOON } else { Duration::from_secs(3) };
-        match tokio::time::timeout(patience, stream.read(&mut chunk)).await {
+        let timeout = if answer.is_empty() { SOON } else { Duration::from_secs(3) };
+        match tokio::time::timeout(timeout, stream.read(&mut chunk)).await {
             Err(_) => return (String::from_utf8_lossy(&answer).into_owned(), false),
             Ok(Ok(0) | Err(_)) => return (String::from_utf8_lossy(&answer).into_owned(), true),
             Ok(Ok(count)) => answer.extend_from_slice(&chunk[..count]),

@@ -10,8 +10,8 @@ use redis_client::{Client, Connection, Lost};
 
 use crate::clients::{ClientProcess, python, script};
 use e2e::local_cluster::{
-    APP, PASSWORD, SOON, TestCluster, admin, as_by_default, call, counter, start, start_patient,
-    start_with_users, status_of,
+    APP, PASSWORD, SOON, TestCluster, admin, as_by_default, call, counter, start,
+    start_with_long_timeouts, start_with_users, status_of,
 };
 use test_support::wait::until;
 
@@ -102,7 +102,7 @@ async fn redis_py_with_sentinels_leaves_a_node_that_is_cut_off() {
 /// The follower is missing only a few slots, but they are large.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn returning_follower_is_not_ready_until_it_has_caught_up() {
-    let mut cluster = start_patient().await;
+    let mut cluster = start_with_long_timeouts().await;
     let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
     let follower = others(leader)[0];
     cluster.node(follower).kill();

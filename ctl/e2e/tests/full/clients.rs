@@ -51,9 +51,9 @@ impl ClientProcess {
         let lines = tokio::task::spawn_blocking(move || {
             out.lines().map_while(Result::ok).last().unwrap_or_default()
         });
-        let last = tokio::time::timeout(test_support::wait::patience(), lines).await;
+        let last = tokio::time::timeout(test_support::wait::wait_timeout(), lines).await;
         let last = last.unwrap_or_else(|_| {
-            panic!("{name} did not exit within {:?}", test_support::wait::patience())
+            panic!("{name} did not exit within {:?}", test_support::wait::wait_timeout())
         });
         let status = self.child.wait().unwrap();
         assert!(status.success(), "{name}: {status}");
@@ -251,7 +251,7 @@ async fn redis_rs() {
         }
     });
     let leader = kill_leader_when_a_third_is_done(&mut cluster, "counter:redis-rs").await;
-    tokio::time::timeout(test_support::wait::patience(), work)
+    tokio::time::timeout(test_support::wait::wait_timeout(), work)
         .await
         .expect("the client finishes in time")
         .unwrap();

@@ -11,7 +11,7 @@ use e2e::local_cluster::{
 use proof::load::{Load, Spec as LoadSpec};
 
 const CLOSE_SLOTS: u64 = 1_000;
-const CLIENT_PATIENCE: Duration = Duration::from_millis(100);
+const CLIENT_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The kind of failure. When a process is killed, the kernel closes its connections immediately. A
 /// paused process keeps its connections open, but is silent, like a host that has lost its network.
@@ -33,7 +33,7 @@ async fn writes_come_back_after_the_leader_is_killed_or_falls_silent() {
         // Use a short timeout so that clients quickly abandon the paused leader; otherwise the test
         // would measure their timeout. Writes that time out have an unknown outcome, which the
         // lost-write check below allows for.
-        target.patience = CLIENT_PATIENCE;
+        target.timeout = CLIENT_TIMEOUT;
         let load = Load::start(LoadSpec::new(target, 8));
         for _ in 0..rounds {
             gaps.push(lose_the_leader(&mut cluster, &load, loss).await);

@@ -50,7 +50,7 @@ async fn through_a_leader_change(name: &str, mut command: Command) {
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::inherit());
     let mut child = tokio::process::Command::from(command).kill_on_drop(true).spawn().unwrap();
     change_the_leader(&mut cluster, &key).await;
-    let status = tokio::time::timeout(test_support::wait::patience(), child.wait()).await;
+    let status = tokio::time::timeout(test_support::wait::wait_timeout(), child.wait()).await;
     assert!(status.expect("the client finishes in time").unwrap().success(), "{name}");
     followers_have_served_reads(&cluster, name);
 }
@@ -102,7 +102,7 @@ async fn redis_rs_reads_what_was_written() {
         }
     });
     change_the_leader(&mut cluster, "read:redis-rs").await;
-    tokio::time::timeout(test_support::wait::patience(), work)
+    tokio::time::timeout(test_support::wait::wait_timeout(), work)
         .await
         .expect("the client finishes in time")
         .unwrap();

@@ -12,7 +12,7 @@ use crate::show;
 use e2e::binaries::node_binary;
 use e2e::local_cluster::{
     SOON, TestCluster, admin, assert_no_lost_writes, number_from_env, show_times, start,
-    start_patient, wait_for_writes, within,
+    start_with_long_timeouts, wait_for_writes, within,
 };
 use monitoring::metrics::FAILOVERS;
 use proof::load::{Load, Spec as LoadSpec};
@@ -23,7 +23,7 @@ const CLOSE_SLOTS: u64 = 200;
 
 fn load_on(cluster: &TestCluster, clients: usize) -> LoadSpec {
     let mut target = cluster.target();
-    target.patience = SOON;
+    target.timeout = SOON;
     LoadSpec::new(target, clients)
 }
 
@@ -52,7 +52,7 @@ async fn assert_no_errors(loads: [Load; 2], target: &Target) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transfer_costs_clients_no_error() {
-    let mut cluster = start_patient().await;
+    let mut cluster = start_with_long_timeouts().await;
     let load = Load::start(load_on(&cluster, 8));
     let pipelines = Load::start(pipelined(&cluster));
     let (mut gaps, mut undisturbed) = (Vec::new(), Vec::new());
@@ -82,7 +82,7 @@ async fn transfer_costs_clients_no_error() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stopping_leader_transfers_its_leadership_first() {
-    let mut cluster = start_patient().await;
+    let mut cluster = start_with_long_timeouts().await;
     let load = Load::start(load_on(&cluster, 8));
     let pipelines = Load::start(pipelined(&cluster));
     let mut gaps = Vec::new();
@@ -119,7 +119,7 @@ async fn failovers(cluster: &mut TestCluster, id: u32) -> f64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rolling_restart_is_no_failover_but_a_crash_is() {
-    let mut cluster = start_patient().await;
+    let mut cluster = start_with_long_timeouts().await;
     // On a busy machine, cluster startup may have needed more than one election.
     let mut expected = BTreeMap::new();
     for id in 1..=3 {

@@ -10,7 +10,7 @@ use std::process::{Child, Command, Output, Stdio};
 
 use crate::skipped;
 use e2e::binaries::paxosctl_binary;
-use e2e::local_cluster::PATIENT;
+use e2e::local_cluster::LONG_TIMEOUTS_PRESET;
 
 use lab::{Lab, LabSettings};
 use rustix::process::{Pid, Signal, kill_process};
@@ -332,13 +332,14 @@ impl Site {
     pub(crate) fn open_inventory_with(&self, behaviour: &str) -> PathBuf {
         let inventory = self.lab.dir().join("open.toml");
         if !inventory.exists() {
-            let patient = self.path("patient.toml");
-            fs::write(&patient, fs::read_to_string(PATIENT).unwrap() + behaviour).unwrap();
+            let preset = self.path("patient.toml");
+            fs::write(&preset, fs::read_to_string(LONG_TIMEOUTS_PRESET).unwrap() + behaviour)
+                .unwrap();
             let text = fs::read_to_string(self.lab.inventory()).unwrap();
             let default = "config = \"default\"";
             assert!(text.contains(default), "{text}");
-            let patient = format!("config = \"{}\"", patient.display());
-            fs::write(&inventory, text.replace(default, &patient)).unwrap();
+            let preset = format!("config = \"{}\"", preset.display());
+            fs::write(&inventory, text.replace(default, &preset)).unwrap();
         }
         inventory
     }

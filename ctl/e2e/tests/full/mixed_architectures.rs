@@ -31,7 +31,7 @@ async fn run_load_of_all_types(cluster: &mut TestCluster, leader: u32) {
     until("the chosen leader", async || keep_leader(cluster, leader).await).await;
     // The direct clients wait for the slow ARM node, and check its replies.
     let address = vec![cluster.node(ARM).listen.client.to_string()];
-    let target = Target { patience: SOON, ..Target::open(address.clone()) };
+    let target = Target { timeout: SOON, ..Target::open(address.clone()) };
     call(&mut Client::new(target.clone(), 0), &[b"FLUSHALL"]).await;
     let options = Options::new(address, (cluster.spec.address, 0).into());
     let gateway = LocalGateway::start(Options { hold: SOON, ..options }).unwrap();

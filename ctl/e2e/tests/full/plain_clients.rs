@@ -9,7 +9,8 @@ use crate::clients::{
     ClientProcess, has_redis_cli, has_ruby_redis, node_js, path_of, python, run_redis_cli, script,
 };
 use e2e::local_cluster::{
-    APP, PASSWORD, SOON, TestCluster, admin, call, counter, start, start_patient, start_with_users,
+    APP, PASSWORD, SOON, TestCluster, admin, call, counter, start, start_with_long_timeouts,
+    start_with_users,
 };
 use redis_client::Client;
 use test_support::wait::until;
@@ -28,7 +29,7 @@ async fn transfer(cluster: &mut TestCluster) {
 async fn libraries_at_a_follower_count_exactly_when_the_leader_is_killed() {
     /// The test adds this number to each counter, to stop its client.
     const JUMP: &str = "1000000000";
-    let mut cluster = start_patient().await;
+    let mut cluster = start_with_long_timeouts().await;
     let follower = cluster.follower_addresses().await.remove(0);
     let commands = [
         ("redis-py", python().map(|python| script(python, "redis_py_exact.py"))),
@@ -74,7 +75,7 @@ async fn all_counters_grow(client: &mut Client, keys: &[&str]) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn redis_py_works_at_every_node_through_changes_of_leader() {
     let Some(python) = python() else { return };
-    let mut cluster = start_patient().await;
+    let mut cluster = start_with_long_timeouts().await;
     let clients: Vec<_> = (0..3)
         .map(|place| {
             let mut command = script(python, "redis_py_plain.py");

@@ -18,7 +18,7 @@ use ctl::local::setup::check_ports;
 use ctl::local::{ChildProcess, last_lines, spawn_child};
 
 pub(super) const START_WITHIN: Duration = Duration::from_secs(60);
-pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sets up a gateway the way `paxosctl up` does, and returns the command that runs it. Its HTTP
 /// port is the `listen` port minus one. The settings are written as literal TOML because a 0.2.0
@@ -92,7 +92,7 @@ pub(crate) async fn start_proxy(
     let log = dir.join("proxy.log");
     let proxy = start_process(command, &log)?;
     let ping = async || {
-        let mut connection = Connection::open(&listen.to_string(), PATIENCE).await?;
+        let mut connection = Connection::open(&listen.to_string(), REQUEST_TIMEOUT).await?;
         succeeded(connection.call(&[b"PING"]).await?)
     };
     until_ready("the proxy", &log, ping).await?;

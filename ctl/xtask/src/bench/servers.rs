@@ -18,7 +18,7 @@ use redis_client::resp::Reply;
 use redis_client::{Connection, Target};
 
 use super::Args;
-use super::processes::{self, PATIENCE, START_WITHIN, haproxy, start_process, until_ready};
+use super::processes::{self, REQUEST_TIMEOUT, START_WITHIN, haproxy, start_process, until_ready};
 use ctl::error::{Error, Result};
 use ctl::error::{file_error, internal};
 use ctl::files;
@@ -249,7 +249,7 @@ impl Server {
             _ => &running.addresses[..1],
         };
         speed::Server {
-            target: Target { patience: PATIENCE, ..Target::open(nodes.to_vec()) },
+            target: Target { timeout: REQUEST_TIMEOUT, ..Target::open(nodes.to_vec()) },
             key_prefix: "key:",
             wait: running.waits.first().copied(),
         }

@@ -38,7 +38,7 @@ impl<N: Node> Nodes<N> {
             }
         }
         let count = async |node: &N| {
-            let asking = count_at(node, users, self.patience.min(COUNT_WITHIN / 2));
+            let asking = count_at(node, users, self.retry_timeout.min(COUNT_WITHIN / 2));
             let answer = tokio::time::timeout(COUNT_WITHIN, asking).await;
             answer.unwrap_or_else(|_| {
                 Err(Error::new(Kind::Unavailable, "the host is not responding"))
@@ -67,9 +67,9 @@ impl<N: Node> Nodes<N> {
 async fn count_at(
     node: &impl Node,
     users: &Users,
-    patience: Duration,
+    retry_timeout: Duration,
 ) -> Result<BTreeMap<String, u32>> {
-    let poll = Poll::within(patience, BETWEEN_ATTEMPTS);
+    let poll = Poll::within(retry_timeout, BETWEEN_ATTEMPTS);
     loop {
         match count_once(node, users).await {
             Err(_) if node.is_stopped().await => return Ok(BTreeMap::new()),

@@ -8,12 +8,12 @@ use resp::gateway::{ChunkId, FURTHER_COUNT_MAX, Frame};
 use rules::{required, rule};
 
 use self::sharing::Sharing;
+use crate::abandonment::{AbandonmentDetector, Stall};
 use crate::events::{Event, Reason};
 use crate::link::{Awaited, Link};
 use crate::new_chunk::Form;
 use crate::nodes::{NodeKey, Nodes};
 use crate::offers::Key;
-use crate::patience::{Patience, Stall};
 use crate::requests::Requests;
 use crate::search::Search;
 use crate::sent_chunk::{Delay, Receipt, SentChunk};
@@ -70,7 +70,7 @@ pub(crate) struct Client {
     /// sent and queued individually.
     is_declined: bool,
     search: Search,
-    patience: Patience,
+    abandonment: AbandonmentDetector,
     /// The error reply for invalid input from the client. It is sent after the replies to all
     /// earlier commands.
     protocol_error: Vec<u8>,
@@ -105,19 +105,19 @@ impl Client {
             has_waited: false,
             is_declined: false,
             search: Search::default(),
-            patience: Patience::default(),
+            abandonment: AbandonmentDetector::default(),
             protocol_error: Vec::new(),
         }
     }
 
     /// Parses input from the client. Returns the number of bytes of `input` consumed.
     pub(crate) fn on_input(&mut self, input: &[u8], shared: &Shared) -> usize {
-        self.patience.note_input(shared.now_us);
+        self.abandonment.note_input(shared.now_us);
         if self.phase != Phase::Open {
             return input.len();
         }
         if self.requests.is_empty() || self.requests.unanswered_bytes() >= PAUSE_BYTES {
-            self.patience.begin_wait(shared.now_us);
+            self.abandonment.begin_wait(shared.now_us);
         }
         let cluster = shared.nodes.cluster();
         let bytes_max = cluster.map_or(FIRST_COMMAND_BYTES_MAX, |it| it.command_bytes_max);
@@ -134,7 +134,7 @@ impl Client {
 
     /// Call this when the client has closed its end of the connection.
     pub(crate) fn hang_up(&mut self, shared: &mut Shared) {
-        self.patience.note_hang_up(shared.now_us, &shared.stall, &mut shared.sockets);
+        self.abandonment.note_hang_up(shared.now_us, &shared.stall, &mut shared.sockets);
         self.end_input();
     }
 
@@ -172,9 +172,9 @@ impl Client {
         let is_idle = self.requests.is_empty() && self.chunk.is_none();
         // A client that timed out may send newer writes on another connection. Drop its old
         // commands, which would otherwise run once a node is serving again or a dry run completes.
-        let is_too_late = (self.patience.has_timed_out() && self.lacks_node(&shared.nodes))
+        let is_too_late = (self.abandonment.has_timed_out() && self.lacks_node(&shared.nodes))
             || (rule!(HangUpVoidsPostponedChunk, is_postponed)
-                && self.patience.has_left_while_waiting());
+                && self.abandonment.has_left_while_waiting());
         if self.phase == Phase::Draining && (is_blocked || is_idle || is_too_late) {
             if is_idle {
                 shared.sockets.send(self.socket, &self.protocol_error);
@@ -202,7 +202,7 @@ impl Client {
         // has been read.
         let reads_ahead = rule!(PostponedClientIsRead, is_postponed && shared.has_spare_memory);
         shared.sockets.set_may_read(self.socket, has_room || reads_ahead);
-        self.patience.note_reading(has_room || reads_ahead, shared.now_us);
+        self.abandonment.note_reading(has_room || reads_ahead, shared.now_us);
         if let Some(link) = &self.link {
             // Always read a chunk's replies, because nodes cache them only briefly.
             let may_read = unread_bytes < PAUSE_BYTES || self.chunk.is_some();
@@ -333,7 +333,7 @@ impl Client {
             self.requests.remove_first().expect("a sent command is kept until its reply arrives");
         shared.sockets.send(self.socket, reply);
         shared.answered_count += 1;
-        self.patience.begin_wait(shared.now_us);
+        self.abandonment.begin_wait(shared.now_us);
         self.first_sent_us = None;
         self.sharing = Sharing::No;
         self.is_declined = false;
@@ -348,7 +348,7 @@ impl Client {
     fn on_executed(&mut self, reply: &[u8], shared: &mut Shared) {
         match self.chunk.as_mut().expect("a chunk is in flight").note_reply() {
             Receipt::New => {
-                self.patience.note_write(shared.now_us, &mut shared.sockets);
+                self.abandonment.note_write(shared.now_us, &mut shared.sockets);
                 self.answer(reply, shared);
             }
             Receipt::Needless => {}
@@ -428,7 +428,7 @@ impl Client {
             shared.sockets.send(self.socket, error);
         }
         if self.chunk.is_some() && self.delay() != Some(Delay::Blocked) {
-            self.patience.note_write(shared.now_us, &mut shared.sockets);
+            self.abandonment.note_write(shared.now_us, &mut shared.sockets);
         }
         self.close(Some(reason), shared);
     }

@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 
 use resp::gateway::{Frame, InvalidFrame};
 
+use crate::abandonment::Stall;
 use crate::client::{Client, Shared};
 use crate::clients::Clients;
 use crate::events::{Condition, Event, Reason};
 use crate::nodes::Nodes;
-use crate::patience::Stall;
 use crate::sessions::Sessions;
 use crate::shared_links::SharedLinks;
 use crate::sockets::{Buffer, Output, Role, Socket, Sockets};

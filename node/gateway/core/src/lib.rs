@@ -27,6 +27,7 @@
 
 #![forbid(unsafe_code)]
 
+mod abandonment;
 mod client;
 mod clients;
 mod events;
@@ -36,7 +37,6 @@ mod losses;
 mod new_chunk;
 mod nodes;
 mod offers;
-mod patience;
 mod requests;
 #[cfg(debug_assertions)]
 mod rule;

@@ -96,15 +96,14 @@ impl Election {
         stalled: bool,
         bound: bool,
     ) -> Decision {
-        let patience_us = 2 * self.settings.timing.heartbeat_us;
+        let timeout_us = 2 * self.settings.timing.heartbeat_us;
         let alone = configuration.voters().count() == 1;
         let reaches_quorum = alone || self.is_quorum_connected(now_us, configuration);
         if reaches_quorum {
             self.quorum_connected_us = now_us;
         }
-        let is_recent = |peer: &Peer| {
-            peer.received_us.is_some_and(|at| now_us.saturating_sub(at) < patience_us)
-        };
+        let is_recent =
+            |peer: &Peer| peer.received_us.is_some_and(|at| now_us.saturating_sub(at) < timeout_us);
         // A peer could become leader if it can accept proposals, can reach a quorum, knows from the
         // newest configuration that it is a voter, and has sent a heartbeat recently.
         let could_lead = |peer: &Peer| {
@@ -134,7 +133,7 @@ impl Election {
         );
         let waits = leader_uses_leases || leader_is_higher || now_us < self.waits_until_us();
         // After startup, give the other nodes time to report whether they can reach a quorum.
-        let just_started = now_us.saturating_sub(self.started_us) < 2 * patience_us;
+        let just_started = now_us.saturating_sub(self.started_us) < 2 * timeout_us;
         let cut_off_us = now_us.saturating_sub(self.quorum_connected_us);
         let is_cut_off = cut_off_us >= self.settings.timing.silence_us;
         match proposer_state {

@@ -220,8 +220,8 @@ impl Leading {
     /// older messages with the same value may still be in the send queue.
     pub(crate) fn is_stalled(&self, now_us: u64, stalled_us: u64) -> bool {
         let Some((_, next)) = self.in_flight.first_key_value() else { return false };
-        let patience_us = stalled_us + travel_us(3 * next.value.len_bytes());
-        now_us.saturating_sub(self.progress_us) >= patience_us
+        let timeout_us = stalled_us + travel_us(3 * next.value.len_bytes());
+        now_us.saturating_sub(self.progress_us) >= timeout_us
     }
 
     pub(crate) fn extend_deadlines(&mut self, pause_us: u64, now_us: u64) {

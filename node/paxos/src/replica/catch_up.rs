@@ -131,9 +131,11 @@ impl Replica {
     }
 
     pub(super) fn ask_for_configuration(&mut self, peer: NodeId) {
-        let patience_us = self.settings.timing.resend_us / 4;
+        let retry_interval_us = self.settings.timing.resend_us / 4;
         let last = self.catch_up.asked_configuration;
-        if last.is_none_or(|(asked, at_us)| asked != peer || self.since_us(at_us) >= patience_us) {
+        if last
+            .is_none_or(|(asked, at_us)| asked != peer || self.since_us(at_us) >= retry_interval_us)
+        {
             self.catch_up.asked_configuration = Some((peer, self.now.mono_us));
             self.ask_for_entries(peer);
         }

@@ -38,8 +38,8 @@ impl Replica {
         let previous_us =
             self.membership.previous.as_ref().map_or(0, |previous| of(previous).lease_us);
         let own_us = self.grant_us();
-        let patience_us = if own_us == 0 { 0 } else { own_us.max(previous_us) };
-        self.leases.holder.begin(ballot, self.lease_terms(), patience_us, self.now.mono_us);
+        let grace_us = if own_us == 0 { 0 } else { own_us.max(previous_us) };
+        self.leases.holder.begin(ballot, self.lease_terms(), grace_us, self.now.mono_us);
     }
 
     /// Replies to a working leader's heartbeat that requests a lease grant. This acceptor must have

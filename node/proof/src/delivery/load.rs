@@ -51,15 +51,15 @@ impl Actors {
         self.shared.record().clone()
     }
 
-    /// Ends the run and checks it. Call this after the last fault. `patience` limits the wait for a
+    /// Ends the run and checks it. Call this after the last fault. `timeout` limits the wait for a
     /// missing reply or message.
-    pub async fn finish(self, patience: Duration) -> (Verdict, Record) {
+    pub async fn finish(self, timeout: Duration) -> (Verdict, Record) {
         let shared = &self.shared;
         shared.record().end();
-        let mut verdict = shared.settle(patience).await;
+        let mut verdict = shared.settle(timeout).await;
         if verdict == Verdict::Holds {
             verdict = match shared.run_last_producer().await {
-                true => shared.settle(patience).await,
+                true => shared.settle(timeout).await,
                 false => Verdict::Unknown("no node accepted the final pushes".to_owned()),
             };
         }
@@ -174,9 +174,9 @@ impl Shared {
     }
 
     /// Reads the queues and checks the record, until nothing is overdue.
-    async fn settle(&self, patience: Duration) -> Verdict {
+    async fn settle(&self, timeout: Duration) -> Verdict {
         let (deadline, mut client) =
-            (Instant::now() + patience, Client::new(self.direct().clone(), 0));
+            (Instant::now() + timeout, Client::new(self.direct().clone(), 0));
         let mut previous = None;
         loop {
             // Copy the record first, so that the reads see the effects of all its replies.

@@ -111,11 +111,11 @@ impl Server {
 
     /// Opens and authenticates the connection for the client with this number.
     pub async fn connect(&self, number: usize) -> Result<Connection> {
-        let Target { nodes, credentials, patience, .. } = &self.target;
+        let Target { nodes, credentials, timeout, .. } = &self.target;
         let address = &nodes[number % nodes.len()];
         let mut connection = match address.starts_with('/') {
-            true => Connection::open_unix(address, *patience).await?,
-            false => self.target.connect(address, *patience).await?,
+            true => Connection::open_unix(address, *timeout).await?,
+            false => self.target.connect(address, *timeout).await?,
         };
         if let Some((user, password)) = credentials {
             succeeded(connection.call(&[b"AUTH", user.as_bytes(), password.as_bytes()]).await?)?;

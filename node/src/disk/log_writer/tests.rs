@@ -142,7 +142,7 @@ fn needed_node_with_a_full_disk_accepts_values_in_flight() {
     ];
     let state = SyncState::default();
     let taken = || messages.each_ref().map(|message| takes_in(&state, message));
-    state.set_leeway(Leeway { urgent_bytes: 1_120, patient_bytes: 410 });
+    state.set_leeway(Leeway { urgent_bytes: 1_120, deferrable_bytes: 410 });
     state.set_full(true);
     assert_eq!(taken(), [false, false]);
     state.set_participates_when_full(true);

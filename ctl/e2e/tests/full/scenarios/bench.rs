@@ -8,7 +8,7 @@ use std::process::{Command, Output, Stdio};
 
 use crate::make_target::free_base_port;
 use e2e::binaries::{node_binary, xtask_binary};
-use e2e::local_cluster::PATIENT;
+use e2e::local_cluster::LONG_TIMEOUTS_PRESET;
 use serde_json::Value;
 
 const CURRENT_SERVERS: &str = "--installed=../target/servers";
@@ -21,7 +21,7 @@ fn bench(path: &str, dir: &Path, only: &str, more: &[&str]) -> Output {
         .args(["-o", "json", "bench", "--only", only, "--binary"])
         .arg(node_binary())
         .args(more)
-        .args(["--config", PATIENT])
+        .args(["--config", LONG_TIMEOUTS_PRESET])
         .args(["--base-port", &free_base_port().to_string(), "--dir"])
         .arg(dir)
         .env("PATH", path)

@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::lab_site::Said;
 use crate::make_target::{documented, free_base_port, make};
 use test_support::wait::blocking::{until, within};
-use test_support::wait::patience;
+use test_support::wait::wait_timeout;
 
 const SERVERS: u32 = 5;
 
@@ -69,7 +69,7 @@ impl Project {
 
     /// Waits until `count` nodes report the same leader, and this leader is not `previous`.
     fn wait_for_leader(&self, count: usize, previous: Option<u64>) -> u64 {
-        let agreed = within(patience(), || {
+        let agreed = within(wait_timeout(), || {
             let leaders = Vec::from_iter(self.leaders().into_values().flatten());
             let votes = |id: u64| leaders.iter().filter(|leader| **leader == id).count();
             leaders.iter().copied().find(|id| Some(*id) != previous && votes(*id) >= count)
@@ -107,10 +107,10 @@ fn said(output: &Output) -> String {
 
 /// Requests `/status` from a node, with a timeout of half a second.
 fn page(address: &str) -> Option<serde_json::Value> {
-    let patience = Duration::from_millis(500);
+    let timeout = Duration::from_millis(500);
     let address: SocketAddr = address.parse().unwrap();
-    let mut stream = TcpStream::connect_timeout(&address, patience).ok()?;
-    stream.set_read_timeout(Some(patience)).ok()?;
+    let mut stream = TcpStream::connect_timeout(&address, timeout).ok()?;
+    stream.set_read_timeout(Some(timeout)).ok()?;
     stream
         .write_all(b"GET /status HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")
         .ok()?;

@@ -24,7 +24,7 @@ use test_support::wait::blocking::eventually;
 /// The client timeout. It is short, because otherwise the test would measure how long clients wait
 /// for the unreachable node. Commands that time out have an unknown outcome, which the consistency
 /// check allows.
-const CLIENT_PATIENCE: Duration = Duration::from_millis(100);
+const CLIENT_TIMEOUT: Duration = Duration::from_millis(100);
 const DAY: Duration = Duration::from_secs(86_400);
 const CLIENTS: usize = 8;
 /// The number of rounds between cluster restarts. After three elections within a minute, the nodes
@@ -53,7 +53,7 @@ async fn writes_come_back_after_the_leaders_packets_are_dropped() {
     let hosts = ["n1", "n2", "n3"];
     let nodes = hosts.iter().map(|host| format!("{}:6379", site.address(host))).collect();
     let mut target = Target::open(nodes);
-    target.patience = CLIENT_PATIENCE;
+    target.timeout = CLIENT_TIMEOUT;
     let load = Load::start(LoadSpec::new(target.clone(), CLIENTS));
     let mut seen = Vec::new();
     for round in 0..rounds {
@@ -74,7 +74,7 @@ async fn writes_come_back_after_the_leaders_packets_are_dropped() {
     within("median without a leader", median, Duration::from_millis(300));
     within("worst without a leader", worst, Duration::from_millis(800));
 
-    target.patience = SOON;
+    target.timeout = SOON;
     assert_no_lost_writes(load.stop().await, &target).await;
 }
 

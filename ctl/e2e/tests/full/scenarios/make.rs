@@ -8,7 +8,7 @@ use crate::lab_site::Said;
 use crate::make_target::{checkout, documented, documented_xtask, free_base_port, make};
 use crate::skipped;
 use e2e::binaries::{binary_dir, node_binary, paxosctl_binary, static_binary_dir};
-use e2e::local_cluster::PATIENT;
+use e2e::local_cluster::LONG_TIMEOUTS_PRESET;
 use lab::{Lab, LabSettings};
 use test_support::wait::blocking::eventually;
 
@@ -88,7 +88,8 @@ fn bench_and_greedy_show_their_numbers() {
     let (dir, port) = (dir.path().to_str().unwrap(), free_base_port().to_string());
     let place = ["--dir", dir, "--base-port", &port, "--binary", node_binary().to_str().unwrap()];
     // A benchmark fails if the leader changes, so the cluster gets long timeouts.
-    let short = ["--duration=300ms", "--rounds=1", "--only=1 client", "--config", PATIENT];
+    let short =
+        ["--duration=300ms", "--rounds=1", "--only=1 client", "--config", LONG_TIMEOUTS_PRESET];
     let made = documented_xtask("cargo xtask bench", &[&short[..], &place].concat());
     made.expect(0).says("1 client").says("operations/s");
     std::fs::remove_dir_all(dir).unwrap();

@@ -85,7 +85,7 @@ impl Cluster {
         let mut target = Target::open(nodes.collect());
         // Use a long timeout, because a timed-out request has an unknown outcome, which these tests
         // do not allow.
-        target.patience = Duration::from_secs(30);
+        target.timeout = Duration::from_secs(30);
         target
     }
 

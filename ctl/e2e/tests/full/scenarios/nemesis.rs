@@ -65,7 +65,7 @@ const SECONDS: u64 = 75;
 const RECOVERY: Duration = Duration::from_secs(180);
 const WRITES_AFTER: u64 = 20;
 /// After the last fault, each waiter and subscriber must get its elements and messages within this time.
-const DELIVERY_PATIENCE: Duration = Duration::from_secs(60);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Each kind of operation must succeed at least this many times for the run to be meaningful.
 const OK_MIN: usize = 40;
 /// Each outcome that is tracked for waiters and subscribers must occur at least this many times.
@@ -96,7 +96,8 @@ fn history_is_linearizable_under_all_faults() {
     let runtime = fleet.runtime.handle().clone();
     let gateway = behind_gateway::start(&fleet);
     let routes = Routes::new(target.clone(), gateway.target(), Stats::new(0));
-    let clients = Clients::start(&runtime, &routes, seed).with_impatient(&runtime, seed);
+    let clients =
+        Clients::start(&runtime, &routes, seed).with_disconnecting_clients(&runtime, seed);
     let actors = Actors::start(&runtime, &routes, seed);
     writes_come(&fleet, &clients, "before the first fault");
 
@@ -105,7 +106,7 @@ fn history_is_linearizable_under_all_faults() {
     let missing = clients.shared.missing();
 
     let (shared, mut history) = runtime.block_on(clients.stop());
-    let (delivery, record) = runtime.block_on(actors.finish(DELIVERY_PATIENCE));
+    let (delivery, record) = runtime.block_on(actors.finish(DELIVERY_TIMEOUT));
     show(&format!("waiters and subscribers: {delivery}; {:?}", record.effects()));
     behind_gateway::show_counts(&gateway, &routes);
     fleet.eventually("full replication of the last write", || replicated(&fleet));
@@ -262,9 +263,9 @@ fn actors_had_an_effect(record: &Record, leader_changes_ns: &[Range<u64>]) {
 
 /// Reads every key of the history, and adds these reads to the history.
 async fn read_back(shared: &Shared, target: &Target, history: &mut History) {
-    let (patience, now_ns) = (Duration::from_secs(600), || shared.now_ns());
+    let (timeout, now_ns) = (Duration::from_secs(600), || shared.now_ns());
     let (_, unreadable) =
-        verify::read_back(history, BTreeSet::new(), target, patience, now_ns).await;
+        verify::read_back(history, BTreeSet::new(), target, timeout, now_ns).await;
     assert_eq!(unreadable, 0, "some keys cannot be read");
 }
 
@@ -324,8 +325,8 @@ fn meddling_is_found(fleet: &Fleet, shared: &Shared, target: &Target, history: H
     let object = judge::one_that_is_there(&history);
     let key = object.operations[0].key.clone();
     // Use a long timeout. No more faults are injected, so every reply will arrive.
-    let patient = Target { patience: fleet::SOON, ..target.clone() };
-    let mut meddler = Client::new(patient, 0);
+    let long_timeout_target = Target { timeout: fleet::SOON, ..target.clone() };
+    let mut meddler = Client::new(long_timeout_target, 0);
     let mut object = object;
     fleet.runtime.block_on(async {
         let mut deleted = CommandResult::Rejected("not sent yet".to_owned());

@@ -14,7 +14,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::lab_site::{HEALTHY, Releases, Said, Site, read_until};
 use e2e::binaries::paxosctl_binary;
-use e2e::local_cluster::PATIENT;
+use e2e::local_cluster::LONG_TIMEOUTS_PRESET;
 use test_support::wait::blocking::eventually;
 
 /// A command must not report success after a failed step, and its error must name the host.
@@ -239,8 +239,11 @@ fn pitfall_97_command_that_would_lose_quorum_or_data_is_rejected() {
     site.ctl(inventory, &["stop", "-n", "n2", "--dry-run"]).expect(7);
     // A setting changed, so `up` has to restart n2, which is rejected because n1 is down. If all
     // nodes are in a crash loop, only `stop --all` helps, so the hint must mention it.
-    fs::write(site.path("patient.toml"), fs::read_to_string(PATIENT).unwrap() + "hold_ms = 4000\n")
-        .unwrap();
+    fs::write(
+        site.path("patient.toml"),
+        fs::read_to_string(LONG_TIMEOUTS_PRESET).unwrap() + "hold_ms = 4000\n",
+    )
+    .unwrap();
     site.ctl(inventory, &["up", "-n", "n2"]).expect(7).says(" stop --all` first");
 
     // n1 has lost its data, and with it its promises. `up` must refuse to reformat the disk.

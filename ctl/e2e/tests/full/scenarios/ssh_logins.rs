@@ -326,12 +326,12 @@ fn proxy_command_has_the_terminal_and_its_memory(site: &Site, inventory: &Path) 
                   exec 3<>\"/dev/tcp/$1/$2\"; cat <&3 & cat >&3; kill $!\n";
     fs::write(&proxy, script).unwrap();
     fs::write(&config, format!("ProxyCommand bash {} %h %p", proxy.display())).unwrap();
-    let patient = inventory.with_file_name("patient-login.toml");
+    let long_timeout = inventory.with_file_name("patient-login.toml");
     let text = fs::read_to_string(inventory).unwrap();
     let text = text.replace("[defaults.ssh]", "[defaults.ssh]\nconnect_timeout = \"60s\"");
-    fs::write(&patient, text).unwrap();
+    fs::write(&long_timeout, text).unwrap();
 
-    let typed = format!("{} -i {} exec true", paxosctl_binary(), patient.display());
+    let typed = format!("{} -i {} exec true", paxosctl_binary(), long_timeout.display());
     let mut terminal = under_ssh_config(&config);
     terminal.args(["script", "-qec", &typed, "/dev/null"]);
     let mut terminal = terminal.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();

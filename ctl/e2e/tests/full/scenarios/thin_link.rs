@@ -17,7 +17,7 @@ use rand::{RngCore, SeedableRng};
 use redis_client::{Client, CommandResult, Target};
 use serde_json::Value;
 use test_support::wait::blocking::eventually;
-use test_support::wait::{patience, until};
+use test_support::wait::{until, wait_timeout};
 use tokio::task::JoinHandle;
 
 const LINE_BYTES_PER_S: u64 = 2_000_000;
@@ -146,7 +146,7 @@ async fn fill(target: &Target) {
         let commands: Vec<_> = (first..first + PIPELINE)
             .map(|key| vec!["SET".into(), key_of(key).into(), value(key as u64).into()])
             .collect();
-        let deadline = Instant::now() + patience();
+        let deadline = Instant::now() + wait_timeout();
         while !client
             .run(&commands)
             .await

@@ -10,7 +10,7 @@ use test_support::wait::blocking::within;
 pub(crate) const ROWS: usize = 24;
 /// A screen usually appears within a second, or within ten when nine nodes are starting on a busy
 /// machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const SCREEN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Dropping this value closes the terminal, which kills its processes.
 pub(crate) struct Tmux {
@@ -94,9 +94,9 @@ impl Tmux {
     /// Waits for a screen for which `is_wanted` returns true, and returns it.
     #[track_caller]
     pub(crate) fn until(&self, what: &str, is_wanted: impl Fn(&str) -> bool) -> String {
-        match within(PATIENCE, || Some(self.screen()).filter(|screen| is_wanted(screen))) {
+        match within(SCREEN_TIMEOUT, || Some(self.screen()).filter(|screen| is_wanted(screen))) {
             Some(screen) => screen,
-            None => panic!("not within {PATIENCE:?}: {what}\n{}", self.screen()),
+            None => panic!("not within {SCREEN_TIMEOUT:?}: {what}\n{}", self.screen()),
         }
     }
 

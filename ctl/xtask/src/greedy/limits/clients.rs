@@ -77,7 +77,7 @@ async fn connect(address: SocketAddr) -> Result<Connection> {
 /// Runs the other client. It uses a different database, so it never shares an upstream connection
 /// with the greedy client.
 async fn read_and_count(address: SocketAddr, has_ended: &AtomicBool) -> Result<Measured> {
-    let target = Target { patience: LIBRARY_TIMEOUT, ..Target::open(vec![address.to_string()]) };
+    let target = Target { timeout: LIBRARY_TIMEOUT, ..Target::open(vec![address.to_string()]) };
     let mut client = Client::new(target, 0);
     client.select(1);
     let mut measured = Measured::default();

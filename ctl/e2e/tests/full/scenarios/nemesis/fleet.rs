@@ -120,7 +120,7 @@ impl Fleet {
         let hosts = self.site.lab.host_names();
         let address = |host: &String| format!("{}:6379", self.site.address(host));
         let mut target = Target::open(hosts.iter().map(address).collect());
-        target.patience = Duration::from_millis(1_200);
+        target.timeout = Duration::from_millis(1_200);
         target
     }
 

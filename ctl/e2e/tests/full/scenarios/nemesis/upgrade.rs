@@ -35,7 +35,7 @@ use tokio::runtime::Runtime;
 
 use super::fleet::SOON;
 use super::guardian::Guardian;
-use super::{DELIVERY_PATIENCE, LIMITS, actors_had_an_effect, clients_had_an_effect, read_back};
+use super::{DELIVERY_TIMEOUT, LIMITS, actors_had_an_effect, clients_had_an_effect, read_back};
 use crate::gateway::process::Gateway;
 use crate::lab_site::{Releases, Said, Site};
 use crate::scenarios::backup::SNAPSHOT;
@@ -83,7 +83,7 @@ mod long_runs {
         let actor_routes = Routes::new(cluster.target(), target(&gateways[1]), clock);
         let seed = std::process::id().into();
         let clients = Clients::start(cluster.runtime.handle(), &routes, seed)
-            .with_impatient(cluster.runtime.handle(), seed);
+            .with_disconnecting_clients(cluster.runtime.handle(), seed);
         let actors = Actors::start(cluster.runtime.handle(), &actor_routes, seed);
 
         let load = Arc::clone(&clients.shared);
@@ -93,7 +93,7 @@ mod long_runs {
 
         let missing = clients.shared.missing();
         let (shared, mut history) = cluster.runtime.block_on(clients.stop());
-        let (delivery, record) = cluster.runtime.block_on(actors.finish(DELIVERY_PATIENCE));
+        let (delivery, record) = cluster.runtime.block_on(actors.finish(DELIVERY_TIMEOUT));
         let waits_ns = history.operations.iter().map(|it| it.returned_ns - it.invoked_ns);
         show(&format!("longest request: {:.2?}", Duration::from_nanos(waits_ns.max().unwrap())));
         let backed_up = keys_unused_since(backup_ns, &history);
@@ -351,7 +351,7 @@ fn build_newer(releases: &Releases) {
 
 fn target(gateway: &Gateway) -> Target {
     let open = Target::open(vec![gateway.address().to_string()]);
-    Target { patience: 2 * SOON, redirects: Some(Vec::new()), ..open }
+    Target { timeout: 2 * SOON, redirects: Some(Vec::new()), ..open }
 }
 
 /// Returns the keys whose last operation completed before `time_ns`.

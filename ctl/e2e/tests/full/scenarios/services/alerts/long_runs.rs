@@ -15,7 +15,7 @@ const NODES: [&str; 3] = ["n1", "n2", "n3"];
 const GATEWAYS: [&str; 2] = ["n4", "n5"];
 const MONITOR: &str = "n6";
 const NODE_DISK: &str = "/var/lib/paxos";
-const PATIENCE: Duration = Duration::from_secs(420);
+const ALERT_TIMEOUT: Duration = Duration::from_secs(420);
 /// Long enough that any warnings about the fault's symptoms would also have arrived.
 const FAULT_LASTS: Duration = Duration::from_secs(170);
 
@@ -65,7 +65,7 @@ impl Watched {
         let await_message = |state: &str| {
             let wanted = format!("{state} critical {alert}");
             let came =
-                within(PATIENCE, || self.messages()[before..].contains(&wanted).then_some(()));
+                within(ALERT_TIMEOUT, || self.messages()[before..].contains(&wanted).then_some(()));
             assert!(came.is_some(), "{way}: no message `{wanted}` in {:?}", self.messages());
         };
         let began = Instant::now();
@@ -212,6 +212,6 @@ fn planned_work_and_single_failures_send_no_critical_message() {
     lab.system.with_queue(GATEWAYS, || _ = lab.system.ctl("restart -l kind=node --yes").expect(0));
     lab.system.ctl("member lead n1").expect(0);
     lab.switch_off(&["n3", GATEWAYS[0]]);
-    within(PATIENCE, || lab.messages().pop());
+    within(ALERT_TIMEOUT, || lab.messages().pop());
     assert_eq!(lab.messages(), ["firing warning several"]);
 }

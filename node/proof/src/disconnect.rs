@@ -18,9 +18,9 @@ pub(crate) async fn increment(
     rng: &mut SmallRng,
 ) -> Option<CommandResult> {
     // A gateway cancels a request only if its client has waited for 100 ms, as during a fault.
-    let patience_ms = if rng.random_bool(0.5) { rng.random_range(0..5) } else { 150 };
+    let timeout_ms = if rng.random_bool(0.5) { rng.random_range(0..5) } else { 150 };
     let request = [commands::command(key, &Action::Incr)];
     // The future owns the connection, so the timeout closes it.
-    let call = tokio::time::timeout(Duration::from_millis(patience_ms), client.run(&request));
+    let call = tokio::time::timeout(Duration::from_millis(timeout_ms), client.run(&request));
     call.await.ok()?.pop()
 }

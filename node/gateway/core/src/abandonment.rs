@@ -40,7 +40,7 @@ impl Stall {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Patience {
+pub(crate) struct AbandonmentDetector {
     last_input_us: u64,
     /// When the client started waiting for its next reply.
     waits_since_us: u64,
@@ -53,7 +53,7 @@ pub(crate) struct Patience {
     is_reported: bool,
 }
 
-impl Patience {
+impl AbandonmentDetector {
     pub(crate) fn note_input(&mut self, now_us: u64) {
         self.last_input_us = now_us;
     }
@@ -95,8 +95,8 @@ impl Patience {
         self.has_closed_long_after(self.last_input_us)
     }
 
-    /// Like [`Patience::has_timed_out`], but ignores input that arrived while the client was
-    /// waiting for a reply. That input may be a `QUIT`, or commands from other threads of the
+    /// Like [`AbandonmentDetector::has_timed_out`], but ignores input that arrived while the client
+    /// was waiting for a reply. That input may be a `QUIT`, or commands from other threads of the
     /// application.
     pub(crate) fn has_left_while_waiting(&self) -> bool {
         self.has_timed_out()
