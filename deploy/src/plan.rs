@@ -361,8 +361,8 @@ impl Plan {
         facts: &AllFacts,
     ) -> Result<()> {
         let rejection = |plan: &HostPlan| {
-            let trouble = facts.get(&plan.id)?.troubles.first()?;
-            Some(diagnosis::of(plan.host(inventory)?, trouble).into_error())
+            let problem = facts.get(&plan.id)?.problems.first()?;
+            Some(diagnosis::of(plan.host(inventory)?, problem).into_error())
         };
         let installing_hosts =
             self.hosts.iter().filter(|host| host.steps.iter().any(Step::installs));

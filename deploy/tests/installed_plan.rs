@@ -2,7 +2,7 @@
 //! real host is used.
 
 use crate::world::{
-    World, assert_plan_rejected, configure, data_trouble, leave_unconfirmed, select_release,
+    World, assert_plan_rejected, configure, data_problem, leave_unconfirmed, select_release,
     steps_of, text,
 };
 use deploy::learn::facts::{Data, Facts, PreviousDeployment};
@@ -201,11 +201,11 @@ fn a_start_uses_what_is_installed() {
     let data = std::mem::take(&mut world.of(2).data);
     let error = start(&world).unwrap_err();
     assert!(error.advice().to_string().contains("a volume that is not mounted"), "{error:?}");
-    world.of(2).troubles = data_trouble("/var/lib/paxos", Cause::Unmounted);
+    world.of(2).problems = data_problem("/var/lib/paxos", Cause::Unmounted);
     let error = start(&world).unwrap_err();
     assert!(error.advice().to_string().contains("run `mount -a`"), "{error:?}");
     world.of(2).data = data;
-    world.of(2).troubles.clear();
+    world.of(2).problems.clear();
 
     world.of(2).current = None;
     assert!(start(&world).unwrap_err().to_string().contains("no node is installed"));

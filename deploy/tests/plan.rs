@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::world::{
-    UUID, World, assert_plan_rejected, data_trouble, identity, leave_unconfirmed, select_release,
+    UUID, World, assert_plan_rejected, data_problem, identity, leave_unconfirmed, select_release,
     text,
 };
 use deploy::digest;
@@ -361,7 +361,7 @@ fn new_addresses_are_found_while_all_nodes_are_down() {
 #[test]
 fn a_node_that_is_down_needs_usable_directories() {
     let mut world = World::running();
-    world.of(2).troubles = data_trouble("/data", Cause::ReadOnly);
+    world.of(2).problems = data_problem("/data", Cause::ReadOnly);
     world.plan().unwrap();
     world.of(2).process = None;
     assert_plan_rejected(

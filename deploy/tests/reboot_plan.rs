@@ -5,7 +5,7 @@ use deploy::learn::facts::{Data, Facts};
 use deploy::plan::{self, Plan, Step};
 use deploy::protocol::{Boot, Cause, Machine};
 
-use crate::world::{World, data_trouble, leave_unconfirmed, steps_of, text};
+use crate::world::{World, data_problem, leave_unconfirmed, steps_of, text};
 
 const OUTERMOST: &str = "pid:[4026531836]";
 
@@ -112,7 +112,7 @@ fn reboot_is_rejected_for_the_local_machine_or_a_node_that_would_not_restart() {
         "bad identity",
     );
     assert_rejected(
-        |it| it.troubles = data_trouble("/var", Cause::Closed),
+        |it| it.problems = data_problem("/var", Cause::Closed),
         "no permission to enter /var",
     );
 }

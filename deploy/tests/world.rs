@@ -8,7 +8,7 @@ use deploy::artifacts::release::Release;
 use deploy::artifacts::render;
 use deploy::learn::facts::{Data, Facts, Identity, Process, SETTINGS};
 use deploy::plan::{self, DesiredState, Plan, Step};
-use deploy::protocol::{Cause, Deployment, Directory, Trouble, UnconfirmedDeployment};
+use deploy::protocol::{Cause, Deployment, Directory, DirectoryProblem, UnconfirmedDeployment};
 use deploy::{digest, layout};
 
 pub(crate) const UUID: &str = "00112233445566778899aabbccddeeff";
@@ -85,8 +85,8 @@ pub(crate) fn leave_unconfirmed(facts: &mut Facts, is_rollback: bool) {
         Some(UnconfirmedDeployment { deployment: facts.current.clone().unwrap(), is_rollback });
 }
 
-pub(crate) fn data_trouble(place: &str, cause: Cause) -> Vec<Trouble> {
-    vec![Trouble { directory: Directory::Data, place: place.to_owned(), cause }]
+pub(crate) fn data_problem(place: &str, cause: Cause) -> Vec<DirectoryProblem> {
+    vec![DirectoryProblem { directory: Directory::Data, place: place.to_owned(), cause }]
 }
 
 /// An inventory with three hosts, a binary, and each host's facts.

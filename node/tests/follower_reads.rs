@@ -236,7 +236,7 @@ impl Run {
 
     fn go(&mut self) -> Verdict {
         for _ in 0..1_500 {
-            self.trouble();
+            self.inject_fault();
             (0..self.clients.len()).for_each(|index| self.ask(index));
             self.cluster.step();
             (0..self.clients.len()).for_each(|index| self.hear(index));
@@ -251,7 +251,7 @@ impl Run {
         linearizable(&self.history, Limits::default())
     }
 
-    fn trouble(&mut self) {
+    fn inject_fault(&mut self) {
         let place = self.random.random_range(0..3);
         match self.random.random_range(0..400) {
             0..=2 => self.cluster.cut_off(place),

@@ -176,16 +176,17 @@ impl End {
 
     /// Waits until this node reports a connection error for the peer that contains all these
     /// strings.
-    async fn until_trouble(&self, peer: NodeId, words: &[&str]) {
-        let mut trouble = None;
+    async fn until_error(&self, peer: NodeId, words: &[&str]) {
+        let mut last_error = None;
         for _ in 0..12_000 {
-            trouble = self.links.counters(peer).expect("a peer").trouble();
-            if trouble.as_ref().is_some_and(|text| words.iter().all(|word| text.contains(word))) {
+            last_error = self.links.counters(peer).expect("a peer").last_error();
+            if last_error.as_ref().is_some_and(|text| words.iter().all(|word| text.contains(word)))
+            {
                 return;
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        panic!("the last error for {peer} is {trouble:?}, which does not contain {words:?}");
+        panic!("the last error for {peer} is {last_error:?}, which does not contain {words:?}");
     }
 
     fn disconnects(&self, peer: NodeId) -> u64 {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use config::validate;
 use deploy::artifacts::certificates::Trust;
-use gateway::{Mistake, Options, StartError};
+use gateway::{Misconfiguration, Options, StartError};
 
 use crate::error::{Error, Kind, Result};
 use crate::job::Context;
@@ -99,7 +99,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
             () = tokio::time::sleep(LOOK_EVERY) => {}
         }
     }
-    running.stop().map_err(explain_mistakes)
+    running.stop().map_err(explain_misconfiguration)
 }
 
 /// Converts a gateway startup failure into an error whose hint names the option to change.
@@ -125,9 +125,9 @@ fn explain_start(error: StartError) -> Error {
     })
 }
 
-fn explain_mistakes(mistakes: Vec<Mistake>) -> Error {
+fn explain_misconfiguration(problems: Vec<Misconfiguration>) -> Error {
     let mut error = Error::usage("the gateway cannot work with these addresses and options");
-    for Mistake { text, hint } in mistakes {
+    for Misconfiguration { text, hint } in problems {
         error = error.because(text).and_hint(hint);
     }
     error

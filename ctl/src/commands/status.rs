@@ -471,11 +471,11 @@ impl StatusReader {
                     .modification_warning(&member.host.name)
                     .filter(|_| !has_reported_change)
                     .map(|it| it.hint());
-                let hint = |trouble| Hint::from(diagnosis::of(&member.host, trouble).message());
+                let hint = |problem| Hint::from(diagnosis::of(&member.host, problem).message());
                 let failed_start = FailedStart::of(&member.host, &found).filter(|_| is_unread);
                 let is_explained = failed_start.is_some_and(|it| it.explains_directories());
-                let troubles = found.troubles.iter().filter(|_| !is_explained);
-                let hints = Vec::from_iter(troubles.map(hint).chain(corruption_hint));
+                let problems = found.problems.iter().filter(|_| !is_explained);
+                let hints = Vec::from_iter(problems.map(hint).chain(corruption_hint));
                 Some((hints, Some((id, found))))
             };
             reads.spawn(async move {

@@ -10,92 +10,97 @@ use rustix::fs::{Access, access, statvfs};
 
 use crate::failure::Result;
 use crate::files::{nearest, real_path, system_text};
-use crate::protocol::{Cause, Directory, Disk, Failure, Trouble};
+use crate::protocol::{Cause, Directory, DirectoryProblem, Disk, Failure};
 use crate::site::Site;
 use crate::storage::{self, Mount};
 
 /// Returns the first problem found for each directory. Writes nothing.
-pub(crate) fn troubles(site: &Site) -> Vec<Trouble> {
+pub(crate) fn find_problems(site: &Site) -> Vec<DirectoryProblem> {
     let first =
-        |directory| mount_trouble(site, directory).or_else(|| owner_trouble(site, directory));
+        |directory| mount_problem(site, directory).or_else(|| owner_problem(site, directory));
     [Directory::Deploy, Directory::Data].into_iter().filter_map(first).collect()
 }
 
 /// Fails if it is unsafe or impossible to create files in `directory`.
 pub(crate) fn ensure_usable(site: &Site, directory: Directory) -> Result<()> {
-    let trouble = mount_trouble(site, directory).or_else(|| owner_trouble(site, directory));
-    trouble.map_or(Ok(()), |trouble| Err(Failure::Trouble(trouble)))
+    let problem = mount_problem(site, directory).or_else(|| owner_problem(site, directory));
+    problem.map_or(Ok(()), |problem| Err(Failure::DirectoryProblem(problem)))
 }
 
-fn trouble_at(directory: Directory, place: &Path, cause: Cause) -> Option<Trouble> {
-    Some(Trouble { directory, place: place.display().to_string(), cause })
+fn problem_at(directory: Directory, place: &Path, cause: Cause) -> Option<DirectoryProblem> {
+    Some(DirectoryProblem { directory, place: place.display().to_string(), cause })
 }
 
-fn mount_trouble(site: &Site, directory: Directory) -> Option<Trouble> {
+fn mount_problem(site: &Site, directory: Directory) -> Option<DirectoryProblem> {
     let (mounts, fstab) = (system_text("/proc/self/mounts"), system_text("/etc/fstab"));
     judge_mounts(directory, &real_path(site.path_of(directory)), &mounts, &fstab)
 }
 
 /// Returns a problem if the file system of `path` is not mounted, is read-only, or is mounted
 /// `noexec` (deploy directory only). `mounts` and `fstab` are the contents of the two mount tables.
-fn judge_mounts(directory: Directory, path: &Path, mounts: &str, fstab: &str) -> Option<Trouble> {
+fn judge_mounts(
+    directory: Directory,
+    path: &Path,
+    mounts: &str,
+    fstab: &str,
+) -> Option<DirectoryProblem> {
     let mounted = storage::mounts(mounts);
     for Mount { place, options, .. } in storage::mounts(fstab) {
         let is_expected = path.starts_with(place) && !options.contains(&"noauto");
         if is_expected && mounted.iter().all(|other| other.place != place) {
-            return trouble_at(directory, place, Cause::Unmounted);
+            return problem_at(directory, place, Cause::Unmounted);
         }
     }
     let Mount { place, options, .. } = storage::holder(path, &mounted)?;
     // After a disk error, ext4 on newer kernels keeps `rw` and adds `emergency_ro`.
     if options.contains(&"ro") || options.contains(&"emergency_ro") {
-        return trouble_at(directory, place, Cause::ReadOnly);
+        return problem_at(directory, place, Cause::ReadOnly);
     }
     if directory == Directory::Deploy && options.contains(&"noexec") {
-        return trouble_at(directory, place, Cause::NoExec);
+        return problem_at(directory, place, Cause::NoExec);
     }
     None
 }
 
 /// Returns a problem if ownership or permissions prevent this account from using or creating the
 /// directory.
-fn owner_trouble(site: &Site, directory: Directory) -> Option<Trouble> {
+fn owner_problem(site: &Site, directory: Directory) -> Option<DirectoryProblem> {
     let path = site.path_of(directory);
     let place = nearest(path);
     if !place.is_dir() {
-        return trouble_at(directory, place, Cause::NotADirectory);
+        return problem_at(directory, place, Cause::NotADirectory);
     }
     if site.is_root() {
-        return owner_trouble_for_root(site, directory);
+        return owner_problem_for_root(site, directory);
     }
     let is_writable = access(place, Access::WRITE_OK | Access::EXEC_OK).is_ok();
-    if is_writable { None } else { trouble_at(directory, place, Cause::Unwritable) }
+    if is_writable { None } else { problem_at(directory, place, Cause::Unwritable) }
 }
 
 /// Returns a problem if another account could replace the directory, or if the node could not use
 /// it.
-fn owner_trouble_for_root(site: &Site, directory: Directory) -> Option<Trouble> {
+fn owner_problem_for_root(site: &Site, directory: Directory) -> Option<DirectoryProblem> {
     let path = site.path_of(directory);
     // The owner of a symlink could point it at another node's data.
     let is_data_dir = |place: &Path| {
         directory == Directory::Data && !place.is_symlink() && real_path(place) == real_path(path)
     };
     match obstacle(path) {
-        Some((place, Obstacle::Open)) => return trouble_at(directory, &place, Cause::Open),
+        Some((place, Obstacle::Open)) => return problem_at(directory, &place, Cause::Open),
         Some((place, _)) if !is_data_dir(&place) => {
-            return trouble_at(directory, &place, Cause::Foreign);
+            return problem_at(directory, &place, Cause::Foreign);
         }
         _ => {}
     }
     if let Some(place) = closed_to_node(site, directory) {
-        return trouble_at(directory, &place, Cause::Closed);
+        return problem_at(directory, &place, Cause::Closed);
     }
     let found = path.metadata().ok()?;
     let is_of_node = site.node.as_ref().is_some_and(|node| node.uid == found.uid());
     match directory {
-        Directory::Deploy if is_open(&found) => trouble_at(directory, path, Cause::Open),
+        Directory::Deploy if is_open(&found) => problem_at(directory, path, Cause::Open),
         Directory::Data if !is_of_node && !is_new_disk(site) => {
-            trouble_at(directory, path, Cause::DataOfOtherAccount)
+            problem_at(directory, path, Cause::DataOfOtherAccount)
         }
         _ => None,
     }
@@ -152,7 +157,7 @@ pub(crate) fn try_to_write<T: Send>(
                     return Failure::Other(format!("cannot write to {}: {error}", place.display()));
                 }
             };
-            crate::site::trouble(directory, place, cause)
+            crate::site::problem(directory, place, cause)
         })
     };
     let is_of_root = place.metadata().is_ok_and(|found| found.uid() == 0);
@@ -174,8 +179,8 @@ mod tests {
     fn mount_option_that_stops_a_node_is_reported() {
         let judge = |directory, mounts: &str, fstab: &str| {
             let mounts = format!("/dev/a / ext4 rw 0 0\n/dev/b /op ext4 ro 0 0\n{mounts}");
-            let trouble = judge_mounts(directory, Path::new("/opt/paxos"), &mounts, fstab)?;
-            Some((trouble.place, trouble.cause))
+            let problem = judge_mounts(directory, Path::new("/opt/paxos"), &mounts, fstab)?;
+            Some((problem.place, problem.cause))
         };
         let found = |cause| Some(("/opt".to_owned(), cause));
         assert_eq!(judge(Directory::Deploy, "", "# /dev/c /opt ext4 rw\n/dev/a / ext4 rw"), None);

@@ -15,7 +15,7 @@ use crate::failure::{Context, Result, fail};
 use crate::files::{Dir, Readers, real_path};
 use crate::protocol::{BackupEnvironment, Secret, WriteBackupJob};
 use crate::protocol::{Boot, Bootstrap, Cause, Deployment, Directory, Setup, TextFile};
-use crate::site::{Site, trouble};
+use crate::site::{Site, problem};
 use crate::state::State;
 use crate::{boot, diagnosis, digest, installation, layout, node, process, supervisor, volume};
 
@@ -66,7 +66,7 @@ fn give(directory: Directory, path: &Path, account: &Account) -> Result<()> {
     let dir = Dir::at(path);
     for name in dir.list("")?.iter().filter(|name| !config::is_name_of_disk(name)) {
         if directory == Directory::Data {
-            return Err(trouble(directory, path, Cause::DataOfOtherAccount));
+            return Err(problem(directory, path, Cause::DataOfOtherAccount));
         }
         lchown(dir.join(name), Some(account.uid), Some(account.gid)).cannot(&doing)?;
     }
@@ -122,7 +122,7 @@ fn may_give(site: &Site, directory: Directory, name: &str, uid: Option<u32>) -> 
         ))
     };
     match obstacle(path) {
-        Some((place, Obstacle::Open)) => return Err(trouble(directory, &place, Cause::Open)),
+        Some((place, Obstacle::Open)) => return Err(problem(directory, &place, Cause::Open)),
         Some((place, _)) if place.symlink_metadata().ok().map(|it| it.uid()) == uid => {
             return Ok(());
         }

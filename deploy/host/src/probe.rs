@@ -42,17 +42,17 @@ pub(crate) fn run(site: &Site, RunProbe { listen, ports, syncs }: &RunProbe) -> 
         deploy_disk: diagnosis::disk(&site.deploy.path),
         ..Probe::default()
     };
-    let known_troubles = diagnosis::troubles(site);
+    let known_problems = diagnosis::find_problems(site);
     for (directory, syncs) in [(Directory::Deploy, 0), (Directory::Data, *syncs)] {
         if storage::is_mounted_by_hand(site.path_of(directory)) {
             probe.mounted_by_hand.push(directory);
         }
-        if known_troubles.iter().any(|trouble| trouble.directory == directory) {
+        if known_problems.iter().any(|problem| problem.directory == directory) {
             continue;
         }
         match diagnosis::try_to_write(site, directory, |file| measure_syncs(&file, syncs)) {
             Ok(syncs_us) => probe.syncs_us.extend(syncs_us),
-            Err(Failure::Trouble(trouble)) => probe.troubles.push(trouble),
+            Err(Failure::DirectoryProblem(problem)) => probe.problems.push(problem),
             Err(failure) => return Err(failure),
         }
     }

@@ -17,7 +17,7 @@ use crate::account::{Account, own_uid};
 use crate::failure::{Result, fail};
 use crate::files::{Dir, is_same_file};
 use crate::layout;
-use crate::protocol::{Cause, Directory, Failure, NODE_ACCOUNT, Trouble};
+use crate::protocol::{Cause, Directory, DirectoryProblem, Failure, NODE_ACCOUNT};
 
 /// The privileges with which requests are executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,7 +55,7 @@ impl Site {
         {
             let Some(account) = Account::find(&uid.to_string()) else {
                 let place = obstacle(&deploy_dir).map_or(deploy_dir, |(place, _)| place);
-                return Err(trouble(Directory::Deploy, &place, Cause::Foreign));
+                return Err(problem(Directory::Deploy, &place, Cause::Foreign));
             };
             account.switch_to()?;
             owner = account;
@@ -80,16 +80,16 @@ impl Site {
         let path = &deploy.path;
         if metadata.is_some_and(|metadata| metadata.uid() != self.owner.uid) {
             let cause = if self.is_root() { Cause::Foreign } else { Cause::NotOfLogin };
-            return Err(trouble(Directory::Deploy, path, cause));
+            return Err(problem(Directory::Deploy, path, cause));
         }
         // Even if another account controls a parent, root may still work in its own directory. A
         // symlink, however, could point to any directory that root owns.
         let is_behind_link = deploy.opened_path().is_some_and(|real| real != *path);
         if self.is_root() && is_behind_link && !is_path_controlled_by_root(&deploy) {
             return Err(match obstacle(path) {
-                Some((place, Obstacle::Open)) => trouble(Directory::Deploy, &place, Cause::Open),
-                Some((place, _)) => trouble(Directory::Deploy, &place, Cause::Foreign),
-                None => trouble(Directory::Deploy, path, Cause::NotADirectory),
+                Some((place, Obstacle::Open)) => problem(Directory::Deploy, &place, Cause::Open),
+                Some((place, _)) => problem(Directory::Deploy, &place, Cause::Foreign),
+                None => problem(Directory::Deploy, path, Cause::NotADirectory),
             });
         }
         let account_name = account_name(&deploy);
@@ -163,6 +163,10 @@ fn non_root_owner(deploy_dir: &Path, data_dir: &Path) -> Option<u32> {
     given_to(deploy_dir).filter(|uid| Some(*uid) == owner)
 }
 
-pub(crate) fn trouble(directory: Directory, place: &Path, cause: Cause) -> Failure {
-    Failure::Trouble(Trouble { directory, place: place.display().to_string(), cause })
+pub(crate) fn problem(directory: Directory, place: &Path, cause: Cause) -> Failure {
+    Failure::DirectoryProblem(DirectoryProblem {
+        directory,
+        place: place.display().to_string(),
+        cause,
+    })
 }

@@ -65,7 +65,7 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
         supervisor: supervisor(site, &state, report.as_ref(), request),
         data_volume: volume::compare(site, &state),
         data_disk: diagnosis::disk(&site.data.path),
-        troubles: diagnosis::troubles(site),
+        problems: diagnosis::find_problems(site),
         volatile_deploy_dir: storage::volatile(&deploy.path),
         volatile_data_dir: storage::volatile(&site.data.path),
         has_orphaned_boot_entry: !deploy.has(layout::BINARY) && boot::has_entry(site),

@@ -11,8 +11,8 @@ use api::{node_texts, service};
 use config::StoreVersions;
 use monitoring::health::Finding;
 use paxos_host::protocol::{
-    BackupDigests, Deployment, Disk, Machine, ReadSurvey, SupervisorState, Survey, Trouble,
-    Volatile, Volume,
+    BackupDigests, Deployment, DirectoryProblem, Disk, Machine, ReadSurvey, SupervisorState,
+    Survey, Volatile, Volume,
 };
 pub use paxos_host::protocol::{Data, Identity, Process};
 use serde::Serialize;
@@ -106,7 +106,8 @@ pub struct Facts {
     /// The ids of the members in `members.toml`.
     pub enrolled: Vec<u32>,
     pub data_disk: Option<Disk>,
-    pub troubles: Vec<Trouble>,
+    #[serde(rename = "troubles")]
+    pub problems: Vec<DirectoryProblem>,
     pub volatile_deploy_dir: Option<Volatile>,
     pub volatile_data_dir: Option<Volatile>,
     /// True if the host used to have a node but has lost its deploy directory, leaving only the
@@ -360,7 +361,7 @@ fn validate(survey: Survey) -> Result<Facts, String> {
         enrolled: survey.enrolled,
         data_disk: survey.data_disk,
         // A well-behaved host reports at most one problem for each of its two directories.
-        troubles: survey.troubles.into_iter().take(2).collect(),
+        problems: survey.problems.into_iter().take(2).collect(),
         volatile_deploy_dir: survey.volatile_deploy_dir,
         volatile_data_dir: survey.volatile_data_dir,
         has_orphaned_boot_entry: survey.has_orphaned_boot_entry,

@@ -9,7 +9,7 @@ use api::messages::{Command, Message, Verb, message};
 use api::start_error::{Reason, StartError};
 use hosts::Host;
 use paxos_host::layout;
-use paxos_host::protocol::{Cause, Directory, NODE_ACCOUNT, Trouble, Volume};
+use paxos_host::protocol::{Cause, Directory, DirectoryProblem, NODE_ACCOUNT, Volume};
 
 use crate::error::{Error, Kind};
 use crate::learn::facts::{Data, Facts};
@@ -21,7 +21,7 @@ const GUIDE: &str = "\"A node does not start\" in deploy/OPERATIONS.md";
 pub enum StartFailure {
     /// The host cannot use one of its two directories, for example because the file system is
     /// read-only.
-    Directory(Trouble),
+    Directory(DirectoryProblem),
     /// The host has the settings of the node with this name, as happens when it was cloned from
     /// another host.
     OtherNode { name: String },
@@ -61,8 +61,8 @@ impl StartFailure {
     /// Returns the root cause, or `None` if no problem is known or the host has never had a node
     /// that could start. A running node has a failure if it would be unable to restart.
     pub fn of(host: &Host, facts: &Facts) -> Option<StartFailure> {
-        if let Some(trouble) = facts.troubles.iter().find(|it| diagnosis::prevents_start(it)) {
-            return Some(StartFailure::Directory(trouble.clone()));
+        if let Some(problem) = facts.problems.iter().find(|it| diagnosis::prevents_start(it)) {
+            return Some(StartFailure::Directory(problem.clone()));
         }
         let has_had_node =
             facts.files.contains_key(layout::MEMBERS) || facts.has_orphaned_boot_entry;
@@ -114,7 +114,7 @@ impl StartFailure {
     pub fn cause(&self, host: &Host) -> String {
         let dir = host.data_dir.display();
         match self {
-            StartFailure::Directory(trouble) => diagnosis::of(host, trouble).cause,
+            StartFailure::Directory(problem) => diagnosis::of(host, problem).cause,
             StartFailure::OtherNode { name } => {
                 format!("the settings and data on its host belong to another node, {name}")
             }
@@ -155,8 +155,8 @@ impl StartFailure {
         let then_start = || message!(", then run ", Verb::Start.on(name));
         let if_gone = format!(". If the data is permanently lost, see {GUIDE}");
         match self {
-            StartFailure::Directory(trouble) => {
-                message!(diagnosis::of(host, trouble).remedy, ". Then run ", Verb::Start.on(name))
+            StartFailure::Directory(problem) => {
+                message!(diagnosis::of(host, problem).remedy, ". Then run ", Verb::Start.on(name))
             }
             StartFailure::OtherNode { .. } => message!(
                 "fix the address of {name} in the inventory",
@@ -219,12 +219,12 @@ fn of_location(facts: &Facts) -> Option<StartFailure> {
 /// Reports a data directory that belongs to another account. The node may not even be able to list
 /// its files.
 fn of_owner(facts: &Facts) -> Option<StartFailure> {
-    let is_about_owner = |trouble: &Trouble| {
-        trouble.directory == Directory::Data
-            && matches!(trouble.cause, Cause::DataOfOtherAccount | Cause::Unwritable)
+    let is_about_owner = |problem: &DirectoryProblem| {
+        problem.directory == Directory::Data
+            && matches!(problem.cause, Cause::DataOfOtherAccount | Cause::Unwritable)
     };
     let is_usable = facts.identity().is_some() && facts.start_error.is_none();
-    (facts.troubles.iter().any(is_about_owner) && !is_usable).then(|| {
+    (facts.problems.iter().any(is_about_owner) && !is_usable).then(|| {
         let message = "the node's account does not own the data directory, or cannot write to it";
         StartFailure::Node(StartError::new(Reason::Permissions, message))
     })

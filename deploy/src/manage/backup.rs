@@ -52,8 +52,8 @@ pub async fn take(
     let (found, _) = facts::survey(fleet).await;
     let mut warnings = Vec::new();
     for member in &fleet.members {
-        for trouble in found.get(&member.host.id).iter().flat_map(|facts| &facts.troubles) {
-            warnings.push(diagnosis::of(&member.host, trouble).message());
+        for problem in found.get(&member.host.id).iter().flat_map(|facts| &facts.problems) {
+            warnings.push(diagnosis::of(&member.host, problem).message());
         }
     }
     progress.warn(warnings);

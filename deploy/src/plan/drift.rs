@@ -29,7 +29,7 @@ pub fn warnings(inventory: &Inventory, facts: &AllFacts) -> Vec<Message> {
     for host in &inventory.hosts {
         let Some(found) = facts.get(&host.id) else { continue };
         notes.extend(found.modification_warning(&host.name).map(|modification| modification.what));
-        notes.extend(found.troubles.iter().map(|trouble| diagnosis::of(host, trouble).message()));
+        notes.extend(found.problems.iter().map(|problem| diagnosis::of(host, problem).message()));
     }
     notes
 }

@@ -99,7 +99,7 @@ fn is_empty(found: &Facts) -> bool {
         && found.data_left_in.is_none()
         && found.backup.is_none()
         && !found.files.contains_key(layout::WIPING)
-        && found.troubles.iter().all(|trouble| trouble.cause != Cause::Unmounted)
+        && found.problems.iter().all(|problem| problem.cause != Cause::Unmounted)
         && match found.data_volume {
             Volume::Same => true,
             // A node has run here, and its volume may just be unmounted.

@@ -35,10 +35,10 @@ pub(super) fn usable_dirs(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
         let Some(found) = facts.get(&host.id).filter(|facts| facts.process.is_none()) else {
             continue;
         };
-        if let Some(trouble) =
-            found.troubles.iter().find(|trouble| diagnosis::prevents_start(trouble))
+        if let Some(problem) =
+            found.problems.iter().find(|problem| diagnosis::prevents_start(problem))
         {
-            return Err(diagnosis::of(host, trouble).into_error());
+            return Err(diagnosis::of(host, problem).into_error());
         }
     }
     Ok(())
@@ -122,8 +122,8 @@ pub(super) fn readable_data(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
         }
         // If the directory has the wrong owner, report that as the cause.
         let found = facts.get(&host.id).filter(|found| matches!(found.data, Data::NotNow { .. }));
-        if let Some(trouble) = found.and_then(|found| found.troubles.last()) {
-            return Err(diagnosis::of(host, trouble).into_error());
+        if let Some(problem) = found.and_then(|found| found.problems.last()) {
+            return Err(diagnosis::of(host, problem).into_error());
         }
         let (name, data_dir) = (&host.name, host.data_dir.display());
         let (cause, hint) = match facts.get(&host.id).map(|facts| &facts.data) {

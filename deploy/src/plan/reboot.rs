@@ -78,8 +78,8 @@ fn machine_of(
 
 /// Fails unless the host would start its node automatically after a reboot.
 fn starts_at_boot(host: &Host, found: &Facts) -> Result<()> {
-    if let Some(trouble) = found.troubles.iter().find(|it| diagnosis::prevents_start(it)) {
-        return Err(diagnosis::of(host, trouble).into_error());
+    if let Some(problem) = found.problems.iter().find(|it| diagnosis::prevents_start(it)) {
+        return Err(diagnosis::of(host, problem).into_error());
     }
     check_installed(host, found)?;
     let (name, supervisor) = (&host.name, &found.supervisor);

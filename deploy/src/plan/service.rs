@@ -25,8 +25,8 @@ pub(super) fn plan(request: &Request<'_>, host: &Host, all: &AllFacts) -> Result
     let mut host_plan = HostPlan::untouched(host, facts);
     let goal = match request.operation {
         Operation::Up { .. } => {
-            if let Some(trouble) = facts.troubles.first() {
-                return Err(diagnosis::of(host, trouble).into_error());
+            if let Some(issue) = facts.problems.first() {
+                return Err(diagnosis::of(host, issue).into_error());
             }
             check_data_dir(host, facts)?;
             host_plan = retirement::plan_up(&request.desired, host, facts)?;

@@ -6,7 +6,7 @@ use std::path::Path;
 use api::format::harmless;
 use api::messages::{Message, Verb, message};
 use hosts::Host;
-use paxos_host::protocol::{Cause, Directory, NODE_ACCOUNT, Trouble};
+use paxos_host::protocol::{Cause, Directory, DirectoryProblem, NODE_ACCOUNT};
 
 use crate::error::{Error, Kind};
 
@@ -19,24 +19,24 @@ pub struct Diagnosis {
     pub remedy: Message,
 }
 
-pub fn of(host: &Host, trouble: &Trouble) -> Diagnosis {
+pub fn of(host: &Host, problem: &DirectoryProblem) -> Diagnosis {
     let directory =
-        if trouble.directory == Directory::Deploy { &host.deploy_dir } else { &host.data_dir };
-    explain(&host.name, directory, trouble)
+        if problem.directory == Directory::Deploy { &host.deploy_dir } else { &host.data_dir };
+    explain(&host.name, directory, problem)
 }
 
 /// Returns the cause of a directory problem and how to fix it. `name` is the host's name, and
 /// `path` is the directory as specified in the inventory.
-pub(crate) fn explain(name: &str, path: &Path, trouble: &Trouble) -> Diagnosis {
+pub(crate) fn explain(name: &str, path: &Path, problem: &DirectoryProblem) -> Diagnosis {
     let (directory, place) =
-        (path.display().to_string(), harmless(&format!("{:.200}", trouble.place)));
+        (path.display().to_string(), harmless(&format!("{:.200}", problem.place)));
     // A host must not be able to influence a command that root will run, so a suggested command
     // names only the configured directory or one of its ancestors.
     let mut above = path.ancestors().filter_map(Path::to_str);
     let safe_place = above.find(|above| *above == place).unwrap_or("FOLDER");
     let as_root = |command: String| message!("run `{command}` as root on the host");
     let or_move = ", or choose another directory in the inventory";
-    let (cause, remedy) = match trouble.cause {
+    let (cause, remedy) = match problem.cause {
         Cause::Unmounted => (
             format!(
                 "the disk for {directory} is not mounted at {place}, where /etc/fstab expects it"
@@ -124,9 +124,9 @@ pub(crate) fn explain(name: &str, path: &Path, trouble: &Trouble) -> Diagnosis {
 
 /// Returns whether this problem prevents a stopped node from starting. The other problems only
 /// prevent installation.
-pub fn prevents_start(trouble: &Trouble) -> bool {
+pub fn prevents_start(problem: &DirectoryProblem) -> bool {
     use Cause::{Closed, NoExec, ReadOnly, Unmounted};
-    matches!(trouble.cause, Unmounted | ReadOnly | NoExec | Closed)
+    matches!(problem.cause, Unmounted | ReadOnly | NoExec | Closed)
 }
 
 /// The fix for a directory that does not survive a reboot.
@@ -168,12 +168,12 @@ mod tests {
     #[test]
     fn remedy_names_only_directories_from_the_inventory() {
         let remedy = |place: &str| {
-            let trouble = Trouble {
+            let problem = DirectoryProblem {
                 directory: Directory::Deploy,
                 place: place.to_owned(),
                 cause: Cause::Open,
             };
-            explain("n1", Path::new("/opt/paxos"), &trouble).remedy.to_string()
+            explain("n1", Path::new("/opt/paxos"), &problem).remedy.to_string()
         };
         assert!(remedy("/opt").contains("`chmod go-w /opt`"));
         for forged in ["/etc/shadow", "/opt; reboot", "/op"] {

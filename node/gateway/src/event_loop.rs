@@ -21,7 +21,7 @@ use rustc_hash::FxHashMap;
 
 use crate::connection::{Buffers, Connection};
 use crate::listener::{Listener, Stream};
-use crate::mistakes::{Mistake, OwnAddress};
+use crate::misconfiguration::{Misconfiguration, OwnAddress};
 use crate::names::Names;
 use crate::new_links::NewLinks;
 use crate::options::{Options, Update};
@@ -153,7 +153,7 @@ impl EventLoop {
         mut self,
         must_stop: &AtomicBool,
         orders: &Receiver<Order>,
-    ) -> Result<(), Vec<Mistake>> {
+    ) -> Result<(), Vec<Misconfiguration>> {
         tracing::info!(
             clients_max = self.client_count_max,
             "listening for clients at {}",

@@ -8,7 +8,7 @@ mod connection;
 mod event_loop;
 mod listener;
 mod metrics;
-mod mistakes;
+mod misconfiguration;
 mod names;
 mod new_links;
 mod options;
@@ -19,7 +19,7 @@ mod running;
 
 pub use listener::listen_at_path;
 pub use metrics::Health;
-pub use mistakes::Mistake;
+pub use misconfiguration::Misconfiguration;
 pub use options::{Options, Update};
 pub use os::listen;
 pub use pages::Pages;

@@ -10,7 +10,7 @@ use monitoring::logging::LogLimiter;
 use tracing::{error, info, warn};
 
 use crate::metrics::{Metrics, TOO_MANY};
-use crate::mistakes::{Mistake, hint_for_condition, hint_for_error};
+use crate::misconfiguration::{Misconfiguration, hint_for_condition, hint_for_error};
 
 /// Client events are aggregated for this long, so that a thousand reroutes produce a single log
 /// line.
@@ -20,7 +20,7 @@ const SUMMARY_TICKS: u64 = 50;
 const REMINDER_TICKS: u64 = 600;
 const ELECTION_TICKS: u64 = 20;
 /// Startup fails if every seed has appeared misconfigured for this long.
-const MISTAKE_TICKS: u64 = 10;
+const MISCONFIGURATION_TICKS: u64 = 10;
 
 pub(crate) struct Report {
     metrics: Arc<Metrics>,
@@ -32,7 +32,7 @@ pub(crate) struct Report {
     has_said_ready: bool,
     has_served: bool,
     unready_ticks: u64,
-    mistaken_ticks: u64,
+    misconfigured_ticks: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -73,7 +73,7 @@ impl Report {
             has_said_ready: false,
             has_served: false,
             unready_ticks: 0,
-            mistaken_ticks: 0,
+            misconfigured_ticks: 0,
         }
     }
 
@@ -85,18 +85,21 @@ impl Report {
 
     /// Call this after each tick. Fails if the gateway cannot start because all seeds are
     /// misconfigured or they belong to different clusters.
-    pub(crate) fn check_seeds(&mut self, gateway: &Gateway) -> Result<(), Vec<Mistake>> {
+    pub(crate) fn check_seeds(&mut self, gateway: &Gateway) -> Result<(), Vec<Misconfiguration>> {
         let conditions = || gateway.conditions().map(|(_, condition)| condition);
-        let mistakes = Vec::from_iter(gateway.conditions().filter_map(|(address, condition)| {
-            let hint = self.hint(address, condition)?;
-            Some(Mistake { text: format!("{address} {condition}"), hint })
-        }));
-        let are_all_wrong = !self.has_served && mistakes.len() == conditions().count();
+        let misconfigurations =
+            Vec::from_iter(gateway.conditions().filter_map(|(address, condition)| {
+                let hint = self.hint(address, condition)?;
+                Some(Misconfiguration { text: format!("{address} {condition}"), hint })
+            }));
+        let are_all_wrong = !self.has_served && misconfigurations.len() == conditions().count();
         self.has_served |= gateway.is_ready();
-        self.mistaken_ticks = if are_all_wrong { self.mistaken_ticks + 1 } else { 0 };
+        self.misconfigured_ticks = if are_all_wrong { self.misconfigured_ticks + 1 } else { 0 };
         let has_two_clusters = conditions().any(|it| matches!(it, Condition::OtherCluster { .. }));
-        if self.mistaken_ticks >= MISTAKE_TICKS || (self.is_starting() && has_two_clusters) {
-            return Err(mistakes);
+        if self.misconfigured_ticks >= MISCONFIGURATION_TICKS
+            || (self.is_starting() && has_two_clusters)
+        {
+            return Err(misconfigurations);
         }
         if conditions().all(|condition| *condition != Condition::Unknown) {
             self.phase = Phase::Running;

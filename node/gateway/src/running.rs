@@ -14,7 +14,7 @@ use monitoring::http::server::Answer;
 use crate::event_loop::{EventLoop, Order};
 use crate::listener::Listener;
 use crate::metrics::{Health, Metrics};
-use crate::mistakes::Mistake;
+use crate::misconfiguration::Misconfiguration;
 use crate::options::{Options, Update};
 use crate::os;
 use crate::pages::{self, Pages};
@@ -38,7 +38,7 @@ pub struct Running {
     metrics: Arc<Metrics>,
     must_stop: Arc<AtomicBool>,
     orders: Sender<Order>,
-    thread: Option<JoinHandle<Result<(), Vec<Mistake>>>>,
+    thread: Option<JoinHandle<Result<(), Vec<Misconfiguration>>>>,
     _pages: Option<Pages>,
 }
 
@@ -145,11 +145,11 @@ impl Running {
 
     /// Replies to the commands already received, and closes all clients. Blocks for at most five
     /// seconds.
-    pub fn stop(mut self) -> Result<(), Vec<Mistake>> {
+    pub fn stop(mut self) -> Result<(), Vec<Misconfiguration>> {
         self.join()
     }
 
-    fn join(&mut self) -> Result<(), Vec<Mistake>> {
+    fn join(&mut self) -> Result<(), Vec<Misconfiguration>> {
         self.must_stop.store(true, Relaxed);
         match self.thread.take().map(JoinHandle::join) {
             Some(Ok(result)) => result,

@@ -11,7 +11,7 @@ use crate::harness::script::{parse, play};
 /// How long the leader must stay unchanged at the end of each test.
 const QUIET_MS: u64 = 10_000;
 
-struct Trouble {
+struct Scenario {
     name: &'static str,
     /// Options for the `cluster` script command. The test adds the leader and the lease length.
     cluster: &'static str,
@@ -25,8 +25,8 @@ struct Trouble {
     not: &'static [&'static str],
 }
 
-const TROUBLES: &[Trouble] = &[
-    Trouble {
+const SCENARIOS: &[Scenario] = &[
+    Scenario {
         name: "quorum loss: all links are down except those of n3",
         cluster: "nodes=5",
         begins: "cut 1-2 1-4 1-5 2-4 2-5 4-5",
@@ -34,7 +34,7 @@ const TROUBLES: &[Trouble] = &[
         ballots_max: 3,
         not: &["n1", "n2", "n4", "n5"],
     },
-    Trouble {
+    Scenario {
         name: "constrained election: only n3 reaches a quorum, and its log is behind",
         cluster: "nodes=5",
         begins: "cut 1-3\npropose 1 y\nrun 30ms\ncut 1-2 1-4 1-5 2-4 2-5 4-5",
@@ -42,7 +42,7 @@ const TROUBLES: &[Trouble] = &[
         ballots_max: 3,
         not: &["n1", "n2", "n4", "n5"],
     },
-    Trouble {
+    Scenario {
         name: "chained: n1 and n3 cannot reach each other, but n2 reaches both",
         cluster: "nodes=3",
         begins: "cut 1-3",
@@ -50,7 +50,7 @@ const TROUBLES: &[Trouble] = &[
         ballots_max: 1,
         not: &["n3"],
     },
-    Trouble {
+    Scenario {
         name: "chain of five: only the middle nodes reach a quorum",
         cluster: "nodes=5",
         begins: "cut 1-3 1-4 1-5 2-4 2-5 3-5",
@@ -58,7 +58,7 @@ const TROUBLES: &[Trouble] = &[
         ballots_max: 4,
         not: &["n1", "n5"],
     },
-    Trouble {
+    Scenario {
         name: "a ring: each node reaches a quorum, but none reaches all",
         cluster: "nodes=5",
         begins: "cut 1-3 1-4 2-4 2-5 3-5",
@@ -66,7 +66,7 @@ const TROUBLES: &[Trouble] = &[
         ballots_max: 0,
         not: &["n2", "n3", "n4", "n5"],
     },
-    Trouble {
+    Scenario {
         name: "one way: no node hears the leader",
         cluster: "nodes=3",
         begins: "cut 1>2 1>3",
@@ -74,7 +74,7 @@ const TROUBLES: &[Trouble] = &[
         ballots_max: 3,
         not: &["n1"],
     },
-    Trouble {
+    Scenario {
         name: "one way: the leader hears no other node",
         cluster: "nodes=3",
         begins: "cut 2>1 3>1",
@@ -82,7 +82,7 @@ const TROUBLES: &[Trouble] = &[
         ballots_max: 3,
         not: &["n1"],
     },
-    Trouble {
+    Scenario {
         name: "one way: a follower does not hear the leader",
         cluster: "nodes=3",
         begins: "cut 1>2",
@@ -90,7 +90,7 @@ const TROUBLES: &[Trouble] = &[
         ballots_max: 1,
         not: &["n2"],
     },
-    Trouble {
+    Scenario {
         name: "one way: the leader does not hear a follower",
         cluster: "nodes=3",
         begins: "cut 2>1",
@@ -98,7 +98,7 @@ const TROUBLES: &[Trouble] = &[
         ballots_max: 1,
         not: &["n2"],
     },
-    Trouble {
+    Scenario {
         name: "one way: no node hears one follower",
         cluster: "nodes=3",
         begins: "cut 2>1 2>3",
@@ -106,7 +106,7 @@ const TROUBLES: &[Trouble] = &[
         ballots_max: 0,
         not: &["n2", "n3"],
     },
-    Trouble {
+    Scenario {
         name: "one way: one follower hears no other node",
         cluster: "nodes=3",
         begins: "cut 1>2 3>2",
@@ -114,7 +114,7 @@ const TROUBLES: &[Trouble] = &[
         ballots_max: 0,
         not: &["n2", "n3"],
     },
-    Trouble {
+    Scenario {
         name: "a follower is very slow",
         cluster: "nodes=3 slow=3:400",
         begins: "",
@@ -122,7 +122,7 @@ const TROUBLES: &[Trouble] = &[
         ballots_max: 0,
         not: &["n2", "n3"],
     },
-    Trouble {
+    Scenario {
         name: "the leader is very slow: it cannot hold a lease, and would block all other nodes",
         cluster: "nodes=3 slow=1:150",
         begins: "",
@@ -130,7 +130,7 @@ const TROUBLES: &[Trouble] = &[
         ballots_max: 6,
         not: &[],
     },
-    Trouble {
+    Scenario {
         name: "a follower is paused",
         cluster: "nodes=3",
         begins: "pause 2",
@@ -138,7 +138,7 @@ const TROUBLES: &[Trouble] = &[
         ballots_max: 0,
         not: &["n2", "n3"],
     },
-    Trouble {
+    Scenario {
         name: "the leader is paused",
         cluster: "nodes=3",
         begins: "pause 1",
@@ -146,7 +146,7 @@ const TROUBLES: &[Trouble] = &[
         ballots_max: 3,
         not: &["n1"],
     },
-    Trouble {
+    Scenario {
         name: "the leader's disk is full or slow",
         cluster: "nodes=3",
         begins: "grey 1",
@@ -154,7 +154,7 @@ const TROUBLES: &[Trouble] = &[
         ballots_max: 3,
         not: &["n1"],
     },
-    Trouble {
+    Scenario {
         name: "a follower's disk is full or slow",
         cluster: "nodes=3",
         begins: "grey 2",
@@ -162,7 +162,7 @@ const TROUBLES: &[Trouble] = &[
         ballots_max: 0,
         not: &["n2", "n3"],
     },
-    Trouble {
+    Scenario {
         name: "two of five disks are full, including the leader's",
         cluster: "nodes=5",
         begins: "grey 1\ngrey 4",
@@ -170,7 +170,7 @@ const TROUBLES: &[Trouble] = &[
         ballots_max: 4,
         not: &["n1", "n4"],
     },
-    Trouble {
+    Scenario {
         name: "200 ms round trips with the wan preset",
         cluster: "nodes=3 timing=wan delay=100",
         begins: "",
@@ -178,7 +178,7 @@ const TROUBLES: &[Trouble] = &[
         ballots_max: 0,
         not: &["n2", "n3"],
     },
-    Trouble {
+    Scenario {
         name: "200 ms round trips, and a follower restarts",
         cluster: "nodes=3 timing=wan delay=100",
         begins: "crash 2\nstart 2",
@@ -186,7 +186,7 @@ const TROUBLES: &[Trouble] = &[
         ballots_max: 0,
         not: &["n2", "n3"],
     },
-    Trouble {
+    Scenario {
         name: "200 ms round trips, and the leader crashes",
         cluster: "nodes=5 timing=wan delay=100",
         begins: "crash 1",
@@ -216,15 +216,15 @@ const HASTE: usize = 2;
 #[ignore = "slow"]
 fn cluster_has_one_stable_leader_during_each_lasting_fault() {
     let mut wrong = Vec::new();
-    for trouble in TROUBLES {
-        let lease_ms = if trouble.cluster.contains("wan") { 600 } else { 100 };
+    for scenario in SCENARIOS {
+        let lease_ms = if scenario.cluster.contains("wan") { 600 } else { 100 };
         let leases = [0, lease_ms].map(|lease_ms| Rule::Ballot { lease_ms });
         for rule in leases.into_iter().chain([Rule::HighestId]) {
-            match outcome(trouble, rule) {
+            match outcome(scenario, rule) {
                 Ok((leader, ballots)) => {
-                    println!("{}, {rule:?}: {leader}, {ballots} ballots", trouble.name);
+                    println!("{}, {rule:?}: {leader}, {ballots} ballots", scenario.name);
                 }
-                Err(text) => wrong.push(format!("{}, {rule:?}: {text}", trouble.name)),
+                Err(text) => wrong.push(format!("{}, {rule:?}: {text}", scenario.name)),
             }
         }
     }
@@ -300,8 +300,8 @@ fn mirrored(text: &str, nodes: u32) -> String {
 }
 
 /// Simulates this fault. Returns the final leader and the number of ballots, or what went wrong.
-fn outcome(trouble: &Trouble, rule: Rule) -> Result<(String, usize), String> {
-    let Trouble { cluster, begins, settles_ms, not, .. } = trouble;
+fn outcome(scenario: &Scenario, rule: Rule) -> Result<(String, usize), String> {
+    let Scenario { cluster, begins, settles_ms, not, .. } = scenario;
     let nodes: u32 = if cluster.contains("nodes=5") { 5 } else { 3 };
     let (cluster, begins, first, options) = match rule {
         Rule::Ballot { lease_ms } => {
@@ -319,8 +319,8 @@ fn outcome(trouble: &Trouble, rule: Rule) -> Result<(String, usize), String> {
         Rule::HighestId => not.iter().map(|id| mirrored(id, nodes)).collect(),
     };
     let ballots_max = match rule {
-        Rule::Ballot { .. } => trouble.ballots_max,
-        Rule::HighestId => trouble.ballots_max + HASTE,
+        Rule::Ballot { .. } => scenario.ballots_max,
+        Rule::HighestId => scenario.ballots_max + HASTE,
     };
     let mut script = format!(
         "cluster {cluster} {options} leader={first}\nrun 100ms\n---\n\n{begins}\n\

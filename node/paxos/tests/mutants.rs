@@ -18,16 +18,16 @@
 //! Mutants run without `Replica::check_invariants`, because bad internal state alone is not a
 //! visible violation.
 //!
-//! A `Rule` is a line of replica code that can be broken (in a debug build). A `Foul` is a bug
-//! injected into the code around the replica. `cargo test -p paxos --test simulator every_mutant --
-//! --ignored --nocapture` prints the table.
+//! A `Rule` is a line of replica code that can be broken (in a debug build). A `HarnessBug` is a
+//! bug injected into the code around the replica. `cargo test -p paxos --test simulator
+//! every_mutant -- --ignored --nocapture` prints the table.
 
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, Once};
 
 use crate::harness::cluster::Cluster;
-use crate::harness::foul::Foul;
+use crate::harness::harness_bug::HarnessBug;
 use crate::harness::schedules::SCHEDULES;
 use crate::harness::script;
 use crate::harness::simulation::{Run, run};
@@ -51,7 +51,7 @@ const SEEDS_OF_NOTICED: u64 = 100;
 #[derive(Clone, Copy, Debug)]
 enum Broken {
     Core(Rule),
-    Shell(Foul),
+    Shell(HarnessBug),
 }
 
 /// Two rules that prevent the same failure. A violation occurs only if both are broken.
@@ -126,7 +126,7 @@ struct Scripts {
 fn is_wanted(broken: &Broken, only: &str) -> bool {
     let name = match broken {
         Broken::Core(rule) => format!("{rule:?}"),
-        Broken::Shell(foul) => format!("{foul:?}"),
+        Broken::Shell(bug) => format!("{bug:?}"),
     };
     only.split(',').any(|start| name.starts_with(start))
 }
@@ -163,7 +163,7 @@ fn with_broken_rules<T>(rules: &[Rule], act: impl FnOnce() -> T) -> T {
 #[ignore = "slow"]
 fn every_mutant_is_caught() {
     let only = std::env::var("ONLY").unwrap_or_default();
-    let all = Rule::ALL.map(Broken::Core).into_iter().chain(Foul::ALL.map(Broken::Shell));
+    let all = Rule::ALL.map(Broken::Core).into_iter().chain(HarnessBug::ALL.map(Broken::Shell));
     let mutants: Vec<Broken> = all.filter(|broken| is_wanted(broken, &only)).collect();
     let catches = Mutex::new(Vec::new());
     let next = AtomicUsize::new(0);
@@ -228,11 +228,11 @@ fn every_schedule_has_another_output_without_its_rule() {
     for (schedule, name, broken) in SCHEDULES {
         let rules = Rule::ALL.into_iter().filter(|rule| broken.contains(&&*format!("{rule:?}")));
         let rules: Vec<Rule> = rules.collect();
-        let foul = Foul::ALL.into_iter().find(|foul| broken.contains(&&*format!("{foul:?}")));
-        assert_eq!(rules.len() + usize::from(foul.is_some()), broken.len(), "{broken:?}");
+        let bug = HarnessBug::ALL.into_iter().find(|bug| broken.contains(&&*format!("{bug:?}")));
+        assert_eq!(rules.len() + usize::from(bug.is_some()), broken.len(), "{broken:?}");
         let path = format!("{}/tests/scripts/{name}.txt", env!("CARGO_MANIFEST_DIR"));
         let recorded = std::fs::read_to_string(&path).expect("read the script");
-        let fate = with_broken_rules(&rules, || play_one(&recorded, foul));
+        let fate = with_broken_rules(&rules, || play_one(&recorded, bug));
         if matches!(fate, Fate::AsRecorded) && !broken.is_empty() {
             untouched.push(format!("{schedule}: {name} without {broken:?}"));
         }
@@ -295,12 +295,12 @@ fn hunt(broken: Broken) -> Catch {
 
 /// Searches for a test that catches this mutant.
 fn hunt_broken(broken: Broken) -> Catch {
-    let (name, foul, model) = match broken {
+    let (name, bug, model) = match broken {
         Broken::Core(rule) => (format!("{rule:?}"), None, model_for(rule)),
-        Broken::Shell(foul) => (format!("{foul:?} (shell)"), Some(foul), None),
+        Broken::Shell(bug) => (format!("{bug:?} (shell)"), Some(bug), None),
     };
     let is_caught = |seed: u64| {
-        let violation = run(Run { seed, foul, ..Run::default() }).violation?;
+        let violation = run(Run { seed, bug, ..Run::default() }).violation?;
         Some((seed, violation))
     };
     let search_model = |bounds: &'static Bounds| {
@@ -315,7 +315,7 @@ fn hunt_broken(broken: Broken) -> Catch {
             PROOFS.lines().find_map(|line| line.strip_prefix(&*catch.name)?.strip_prefix(' '));
         match known.map(|proof| proof.split_once(' ').unwrap_or((proof, ""))) {
             Some(("script", script)) => {
-                catch.scripts = play_scripts(foul, true, |name| name == script);
+                catch.scripts = play_scripts(bug, true, |name| name == script);
             }
             Some(("seed", seed)) => catch.seed = is_caught(seed.parse().expect("a seed")),
             Some(_) => catch.model = model.map(search_model),
@@ -325,7 +325,7 @@ fn hunt_broken(broken: Broken) -> Catch {
             return catch;
         }
     }
-    catch.scripts = play_scripts(foul, wants_all, |_| true);
+    catch.scripts = play_scripts(bug, wants_all, |_| true);
     if wants_all || !catch.is_harm() {
         catch.seed = SEEDS_FIRST.into_iter().find_map(is_caught);
     }
@@ -342,7 +342,11 @@ fn hunt_broken(broken: Broken) -> Catch {
 
 /// Runs the scripts whose names `is_wanted` accepts. Returns the scripts with a violation, and
 /// those whose output changed. Stops at the first violation unless `plays_all` is set.
-fn play_scripts(foul: Option<Foul>, plays_all: bool, is_wanted: impl Fn(&str) -> bool) -> Scripts {
+fn play_scripts(
+    bug: Option<HarnessBug>,
+    plays_all: bool,
+    is_wanted: impl Fn(&str) -> bool,
+) -> Scripts {
     let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts");
     let mut recorded: Vec<(String, String)> = std::fs::read_dir(directory)
         .expect("read the scripts directory")
@@ -359,7 +363,7 @@ fn play_scripts(foul: Option<Foul>, plays_all: bool, is_wanted: impl Fn(&str) ->
     recorded.sort_by_key(|(_, text)| (text.contains(" line="), text.len()));
     let mut scripts = Scripts::default();
     for (name, text) in recorded {
-        match play_one(&text, foul) {
+        match play_one(&text, bug) {
             Fate::AsRecorded => {}
             Fate::Changed => scripts.changed.push(name),
             Fate::Harmed => scripts.harmed.push(name),
@@ -379,8 +383,8 @@ enum Fate {
     Harmed,
 }
 
-fn play_one(recorded: &str, foul: Option<Foul>) -> Fate {
-    match std::panic::catch_unwind(|| script::play(&script::parse(recorded), foul)) {
+fn play_one(recorded: &str, bug: Option<HarnessBug>) -> Fate {
+    match std::panic::catch_unwind(|| script::play(&script::parse(recorded), bug)) {
         Ok((_, Some(_violation))) => Fate::Harmed,
         Ok((played, None)) if script::write(&played) == recorded => Fate::AsRecorded,
         // A panic in the replica counts as a violation. A panic in the harness does not: it may

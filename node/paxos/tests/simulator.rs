@@ -5,7 +5,7 @@
 //! the test shrinks its run and prints the command that replays the shrunk run with its trace.
 
 use crate::harness::coverage::Rare;
-use crate::harness::foul::Foul;
+use crate::harness::harness_bug::HarnessBug;
 use crate::harness::seeds::{Less, Simulator, check, describe, shrink};
 use crate::harness::simulation::{Run, TRAITS, run};
 
@@ -53,8 +53,8 @@ fn replay() {
 #[test]
 fn failing_run_is_shortened_and_still_fails() {
     let life = |seed, less: &Less| {
-        let foul = Some(Foul::SpeakBeforeSync);
-        run(Run { seed, foul, less: less.clone(), ..Run::default() })
+        let bug = Some(HarnessBug::SpeakBeforeSync);
+        run(Run { seed, bug, less: less.clone(), ..Run::default() })
     };
     let (seed, long) = (0..200)
         .map(|seed| (seed, life(seed, &Less::default())))

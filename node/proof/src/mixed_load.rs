@@ -20,7 +20,7 @@ use crate::commands;
 use crate::disconnect;
 use crate::encodings::{self, COUNTERS, Encoding, REGISTERS};
 use crate::history::{Action, Answer, History, Operation, Outcome};
-use crate::routes::{Route, Routes, Trouble};
+use crate::routes::{IncidentKind, Route, Routes};
 use crate::transactions;
 use crate::variety::Variety;
 
@@ -244,7 +244,12 @@ impl Worker {
             tokio::time::sleep(pause).await;
             // Record a closed idle connection here, because the client would silently reconnect.
             if self.client.has_closed_connection() {
-                self.shared.routes.note_trouble(self.route, Trouble::Error, "CLOSED", since_ns);
+                self.shared.routes.record_incident(
+                    self.route,
+                    IncidentKind::Error,
+                    "CLOSED",
+                    since_ns,
+                );
             }
         }
         if matches!(kind, Kind::AllTypes) {
@@ -458,15 +463,15 @@ impl Worker {
 
     /// Tallies a result for this client's route.
     fn note(&self, result: &CommandResult, invoked_ns: u64) {
-        let (trouble, word) = match result {
+        let (incident_kind, word) = match result {
             CommandResult::Unknown(HUNG_UP) => return,
-            CommandResult::Unknown(word) => (Trouble::UnknownOutcome, *word),
+            CommandResult::Unknown(word) => (IncidentKind::UnknownOutcome, *word),
             CommandResult::Rejected(word) if word != ABORTED && is_caused_by_fault(word) => {
-                (Trouble::Error, word.as_str())
+                (IncidentKind::Error, word.as_str())
             }
             _ => return self.shared.routes.note_answer(self.route),
         };
-        self.shared.routes.note_trouble(self.route, trouble, word, invoked_ns);
+        self.shared.routes.record_incident(self.route, incident_kind, word, invoked_ns);
     }
 
     fn record(&mut self, key: Bytes, action: Action, invoked_ns: u64, result: CommandResult) {

@@ -26,7 +26,7 @@ impl Route {
 
 /// How a fault became visible to a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Trouble {
+pub enum IncidentKind {
     UnknownOutcome,
     /// An error reply, a failed connection attempt, or a closed idle connection.
     Error,
@@ -36,24 +36,28 @@ pub enum Trouble {
     SubscriberClosed,
 }
 
-impl Trouble {
-    pub const ALL: [Trouble; 4] =
-        [Trouble::UnknownOutcome, Trouble::Error, Trouble::WaiterClosed, Trouble::SubscriberClosed];
+impl IncidentKind {
+    pub const ALL: [IncidentKind; 4] = [
+        IncidentKind::UnknownOutcome,
+        IncidentKind::Error,
+        IncidentKind::WaiterClosed,
+        IncidentKind::SubscriberClosed,
+    ];
 
     /// The title of the table row that counts incidents of this kind.
     pub fn title(self) -> &'static str {
         match self {
-            Trouble::UnknownOutcome => "unknown outcomes",
-            Trouble::Error => "errors",
-            Trouble::WaiterClosed => "waiting clients cut off",
-            Trouble::SubscriberClosed => "subscribers cut off",
+            IncidentKind::UnknownOutcome => "unknown outcomes",
+            IncidentKind::Error => "errors",
+            IncidentKind::WaiterClosed => "waiting clients cut off",
+            IncidentKind::SubscriberClosed => "subscribers cut off",
         }
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Incident {
-    pub trouble: Trouble,
+    pub kind: IncidentKind,
     /// The error code, such as `CLOSED`.
     pub word: String,
     /// The interval from the client's last request or reply to the incident. The cause lies within
@@ -63,11 +67,11 @@ pub struct Incident {
 
 impl fmt::Display for Incident {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let what = match self.trouble {
-            Trouble::UnknownOutcome => "A request got no reply",
-            Trouble::Error => "A client got an error",
-            Trouble::WaiterClosed => "A client waiting for an element lost its connection",
-            Trouble::SubscriberClosed => "A subscriber lost its connection",
+        let what = match self.kind {
+            IncidentKind::UnknownOutcome => "A request got no reply",
+            IncidentKind::Error => "A client got an error",
+            IncidentKind::WaiterClosed => "A client waiting for an element lost its connection",
+            IncidentKind::SubscriberClosed => "A subscriber lost its connection",
         };
         write!(f, "{what} ({}).", self.word)
     }
@@ -83,8 +87,8 @@ pub struct Tally {
 }
 
 impl Tally {
-    pub fn count(&self, trouble: Trouble) -> usize {
-        self.incidents.iter().filter(|incident| incident.trouble == trouble).count()
+    pub fn count(&self, kind: IncidentKind) -> usize {
+        self.incidents.iter().filter(|incident| incident.kind == kind).count()
     }
 }
 
@@ -123,9 +127,14 @@ impl Routes {
     }
 
     /// `since_ns` is the start of [`Incident::time_ns`].
-    pub(crate) fn note_trouble(&self, route: Route, trouble: Trouble, word: &str, since_ns: u64) {
-        let incident =
-            Incident { trouble, word: word.to_owned(), time_ns: since_ns..self.now_ns() };
+    pub(crate) fn record_incident(
+        &self,
+        route: Route,
+        kind: IncidentKind,
+        word: &str,
+        since_ns: u64,
+    ) {
+        let incident = Incident { kind, word: word.to_owned(), time_ns: since_ns..self.now_ns() };
         self.notes().incidents[route as usize].push(incident);
     }
 
@@ -175,17 +184,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn trouble_behind_the_gateway_is_a_violation_unless_a_worse_fault_overlaps_it() {
+    fn gateway_incident_is_a_violation_unless_it_overlaps_an_excused_period() {
         let target = Target::open(Vec::new());
         let routes = Routes::new(target.clone(), target, Stats::new(0));
         routes.note_answer(Route::Direct);
         assert!(matches!(routes.verdict(), Verdict::Unknown(_)));
         routes.note_answer(Route::Gateway);
-        routes.note_trouble(Route::Direct, Trouble::Error, "CONNECT", 0);
+        routes.record_incident(Route::Direct, IncidentKind::Error, "CONNECT", 0);
         assert_eq!(routes.verdict(), Verdict::Holds);
 
         let since_ns = routes.now_ns();
-        routes.note_trouble(Route::Gateway, Trouble::WaiterClosed, "CLOSED", since_ns);
+        routes.record_incident(Route::Gateway, IncidentKind::WaiterClosed, "CLOSED", since_ns);
         routes.excuse(0..since_ns);
         routes.excuse(routes.now_ns() + 1..u64::MAX);
         assert!(matches!(routes.verdict(), Verdict::Violated(_)));

@@ -270,8 +270,8 @@ impl Service for GatewayService {
         }
         self.offer.send_modify(|offer| offer.ports = None);
         self.dir.remove_socket(std::process::id());
-        self.running.stop().map_err(|mistakes| {
-            let texts = Vec::from_iter(mistakes.into_iter().map(|it| it.text)).join("; ");
+        self.running.stop().map_err(|errors| {
+            let texts = Vec::from_iter(errors.into_iter().map(|it| it.text)).join("; ");
             anyhow!("{texts}. `paxosctl up` sends the current members and their CA")
         })
     }

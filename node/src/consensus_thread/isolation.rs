@@ -33,16 +33,16 @@ impl ConsensusThread {
     }
 
     fn isolation_reason(&self, others: &[PeerView]) -> String {
-        let troubles = others.iter().map(|PeerView { node, .. }| {
-            let trouble = self.links.counters(*node).and_then(|counters| counters.trouble());
-            let trouble = trouble.unwrap_or_else(|| "no connection".to_owned());
-            format!("{}: {trouble}", self.member_name(*node))
+        let problems = others.iter().map(|PeerView { node, .. }| {
+            let problem = self.links.counters(*node).and_then(|counters| counters.last_error());
+            let problem = problem.unwrap_or_else(|| "no connection".to_owned());
+            format!("{}: {problem}", self.member_name(*node))
         });
-        let troubles = troubles.collect::<Vec<_>>().join("; ");
+        let problems = problems.collect::<Vec<_>>().join("; ");
         let (number, own) = (self.consensus.configuration().number, &self.setup.config.name);
         format!(
             "this node is isolated. No other member of configuration {number} is connected: \
-             {troubles}. If the network is working, the membership changed while this node was \
+             {problems}. If the network is working, the membership changed while this node was \
              down: check `paxosctl status -o wide`. If it lists {own}, run `paxosctl up` to give \
              this node the address of a current member. If not, {own} was removed from the \
              cluster: with its [[host]] in the inventory, run `paxosctl member remove {own}` to \

@@ -20,12 +20,12 @@ pub struct PeerCounters {
     /// Messages that were dropped, for example because the send buffer was full.
     pub dropped: Cell<u64>,
     pub disconnects: Cell<u64>,
-    trouble: RefCell<Option<Trouble>>,
+    last_error: RefCell<Option<LastError>>,
 }
 
 /// Why the peer is not connected.
 #[derive(Debug)]
-struct Trouble {
+struct LastError {
     error: LinkError,
     /// When one node started rejecting the other's disk as a copy or as reformatted. `None` for any
     /// other error.
@@ -37,27 +37,27 @@ struct Trouble {
 const REJECTION_REPORT_DELAY: Duration = Duration::from_secs(3);
 
 impl PeerCounters {
-    pub fn trouble(&self) -> Option<String> {
-        self.trouble.borrow().as_ref().map(|trouble| trouble.error.to_string())
+    pub fn last_error(&self) -> Option<String> {
+        self.last_error.borrow().as_ref().map(|last_error| last_error.error.to_string())
     }
 
-    pub(super) fn trouble_kind(&self) -> Option<String> {
-        self.trouble.borrow().as_ref().map(|trouble| trouble.error.kind())
+    pub(super) fn last_error_kind(&self) -> Option<String> {
+        self.last_error.borrow().as_ref().map(|last_error| last_error.error.kind())
     }
 
     /// If one node rejects the other's disk, returns the reason and, if known, which disk is stale.
     /// Returns `None` during the first few seconds of a rejection.
     pub fn disk_rejection(&self) -> Option<(String, Option<OlderCopy>)> {
-        let trouble = self.trouble.borrow();
-        let trouble = trouble.as_ref()?;
-        (trouble.rejected_since?.elapsed() >= REJECTION_REPORT_DELAY)
-            .then(|| (trouble.error.to_string(), trouble.error.older_copy()))
+        let last_error = self.last_error.borrow();
+        let last_error = last_error.as_ref()?;
+        (last_error.rejected_since?.elapsed() >= REJECTION_REPORT_DELAY)
+            .then(|| (last_error.error.to_string(), last_error.error.older_copy()))
     }
 
     /// Records why the peer is not connected. Pass `None` once the connection is established.
-    pub(super) fn set_trouble(&self, error: Option<LinkError>) {
-        let previous = self.trouble.take().and_then(|trouble| trouble.rejected_since);
-        self.trouble.replace(error.map(|error| Trouble {
+    pub(super) fn set_last_error(&self, error: Option<LinkError>) {
+        let previous = self.last_error.take().and_then(|last_error| last_error.rejected_since);
+        self.last_error.replace(error.map(|error| LastError {
             rejected_since:
                 error.is_disk_rejection().then(|| previous.unwrap_or_else(Instant::now)),
             error,

@@ -165,7 +165,7 @@ impl Shared {
         tracing::error!(heard_from = %from, "{rejection}");
         for peer in self.peers.borrow().values() {
             peer.gone.send_replace(true);
-            peer.counters.set_trouble(Some(LinkError::Rejected(rejection.clone())));
+            peer.counters.set_last_error(Some(LinkError::Rejected(rejection.clone())));
         }
         Err(LinkError::Rejected(rejection))
     }

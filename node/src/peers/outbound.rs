@@ -62,7 +62,7 @@ async fn keep_connected(shared: &Shared, peer: &Peer, lane: Lane) {
                     pause = limits.retry_min;
                 }
             }
-            Err(error) => trouble(shared, peer, lane, error),
+            Err(error) => report_error(shared, peer, lane, error),
         }
         if replacement.is_some() {
             continue;
@@ -93,7 +93,7 @@ async fn use_connection(
     if let (Lane::Control, Some(state)) = (lane, state) {
         peer.lane(lane).push_short(Frame::States(vec![state]));
     }
-    peer.counters.set_trouble(None);
+    peer.counters.set_last_error(None);
     shared.quiet.log(format!("{id} {lane} connected"), |more| {
         tracing::info!(peer = %id, address, %lane, "connected{more}");
     });
@@ -106,7 +106,7 @@ async fn use_connection(
     shared.quiet.log(format!("{id} {lane} {ended}"), |more| {
         tracing::warn!(peer = %id, %lane, "lost the connection to the peer: {ended}{more}");
     });
-    peer.counters.set_trouble(Some(ended));
+    peer.counters.set_last_error(Some(ended));
     replacement
 }
 
@@ -142,10 +142,10 @@ async fn watch(lane: &OutLane, idle: Duration) -> Result<Infallible, LinkError> 
     }
 }
 
-fn trouble(shared: &Shared, peer: &Peer, lane: Lane, error: LinkError) {
+fn report_error(shared: &Shared, peer: &Peer, lane: Lane, error: LinkError) {
     // Log an error only when its kind changes, because a peer may be down for a week.
     let (id, kind) = (peer.id, error.kind());
-    if peer.counters.trouble_kind().as_ref() != Some(&kind) {
+    if peer.counters.last_error_kind().as_ref() != Some(&kind) {
         shared.quiet.log(format!("{id} {kind}"), |more| {
             tracing::warn!(
                 peer = %id,
@@ -155,5 +155,5 @@ fn trouble(shared: &Shared, peer: &Peer, lane: Lane, error: LinkError) {
             );
         });
     }
-    peer.counters.set_trouble(Some(error));
+    peer.counters.set_last_error(Some(error));
 }

@@ -17,9 +17,9 @@ async fn assert_rejected(
     let mut end_one = one.start(configuration_of_others, security);
     let end_two = two.start(configuration_of_two, security);
     let mut end_three = three.start(configuration_of_others, security);
-    end_two.until_trouble(NodeId(1), at_two).await;
+    end_two.until_error(NodeId(1), at_two).await;
     if !at_one.is_empty() {
-        end_one.until_trouble(NodeId(2), at_one).await;
+        end_one.until_error(NodeId(2), at_one).await;
     }
     end_one.until(LinkEvent::Connected(NodeId(3))).await;
     end_three.until(LinkEvent::Connected(NodeId(1))).await;
@@ -61,8 +61,8 @@ fn key_of_another_member_is_rejected() {
         swapped.members.get_mut(&NodeId(3)).expect("a member").public_key = key(2);
         let end_one = one.start(&swapped, PeerSecurity::Tls);
         let end_two = two.start(&listed, PeerSecurity::Tls);
-        end_two.until_trouble(NodeId(1), &["n2", "a different key"]).await;
-        end_one.until_trouble(NodeId(2), &["n2", "a different key"]).await;
+        end_two.until_error(NodeId(1), &["n2", "a different key"]).await;
+        end_one.until_error(NodeId(2), &["n2", "a different key"]).await;
     });
 }
 
@@ -118,7 +118,7 @@ fn an_unknown_node_is_rejected() {
         let own = configuration([&one, &two, &three, &outsider]);
         let mut end_one = one.start(&listed, PeerSecurity::Plain);
         let end_outsider = outsider.start(&own, PeerSecurity::Plain);
-        end_outsider.until_trouble(NodeId(1), &["n4", "not a member"]).await;
+        end_outsider.until_error(NodeId(1), &["n4", "not a member"]).await;
         let mut end_three = three.start(&listed, PeerSecurity::Plain);
         end_one.until(LinkEvent::Connected(NodeId(3))).await;
         end_three.until(LinkEvent::Connected(NodeId(1))).await;
@@ -136,7 +136,7 @@ fn address_that_now_belongs_to_another_member_is_reported() {
         moved.members.get_mut(&NodeId(2)).expect("a member").peer_address = address;
         let end_one = one.start(&moved, PeerSecurity::Tls);
         let mut end_three = three.start(&listed, PeerSecurity::Tls);
-        end_one.until_trouble(NodeId(2), &["tried to connect to n2, but reached n3"]).await;
+        end_one.until_error(NodeId(2), &["tried to connect to n2, but reached n3"]).await;
         end_three.until(LinkEvent::Connected(NodeId(1))).await;
         assert!(!end_one.links.is_connected(NodeId(2)));
     });
@@ -184,7 +184,7 @@ fn a_copied_data_directory_is_rejected() {
             let process = early.begin_process();
             let end = early.start_as(process, &listed, early.settings(PeerSecurity::Tls));
             let names = ["rejected this node", "was copied", &name(original), &name(process)];
-            end.until_trouble(NodeId(1), &names).await;
+            end.until_error(NodeId(1), &names).await;
             end.end().await;
         }
         // `late` was copied while the original was running. A process on this copy looks like the
@@ -194,7 +194,7 @@ fn a_copied_data_directory_is_rejected() {
         let end_late = late.start_as(process, &listed, late.settings(PeerSecurity::Tls));
         let names =
             ["rejected this node", "two processes claim to be", &name(original), &name(process)];
-        end_late.until_trouble(NodeId(1), &names).await;
+        end_late.until_error(NodeId(1), &names).await;
 
         assert_eq!(end_one.disconnects(NodeId(2)), 0, "the original lost its connections");
         assert_eq!(end_two.send(NodeId(1), &Message::Ping), Sent::Queued);
@@ -211,7 +211,7 @@ fn a_copied_data_directory_is_rejected() {
         end_one.until(LinkEvent::Disconnected(NodeId(2))).await;
         for _ in 0..2 {
             let end_late = late.start(&listed, PeerSecurity::Tls);
-            end_late.until_trouble(NodeId(1), &["rejected this node", "was copied"]).await;
+            end_late.until_error(NodeId(1), &["rejected this node", "was copied"]).await;
             end_late.end().await;
         }
         let _end_two = two.start(&listed, PeerSecurity::Tls);
@@ -265,11 +265,11 @@ fn a_stale_data_directory_is_rejected() {
 
             let end_ancient = start(&ancient, full);
             let reason = ["data directory is stale", "has counted 1 starts", "had counted 2"];
-            end_ancient.until_trouble(NodeId(1), &reason).await;
+            end_ancient.until_error(NodeId(1), &reason).await;
             end_ancient.end().await;
             let end_two = start(&two, forgetful);
             end_two
-                .until_trouble(NodeId(1), &["data directory is stale", "must not vote", words])
+                .until_error(NodeId(1), &["data directory is stale", "must not vote", words])
                 .await;
             assert!(!end_one.links.is_connected(NodeId(2)));
             end_two.end().await;
@@ -376,7 +376,7 @@ fn answering_node_is_checked_too() {
                 Frame::Welcome(hello)
             });
             let end_one = one.start(&listed, PeerSecurity::Plain);
-            end_one.until_trouble(NodeId(2), &["rejected", words]).await;
+            end_one.until_error(NodeId(2), &["rejected", words]).await;
             assert!(!end_one.links.is_connected(NodeId(2)), "connected despite: {words}");
         }
     });
@@ -392,7 +392,7 @@ fn rejected_node_backs_off_before_reconnecting() {
         let held = play(&two, move |_| Frame::Rejected(rejection.clone()));
         let began = tokio::time::Instant::now();
         let end_one = one.start(&listed, PeerSecurity::Plain);
-        end_one.until_trouble(NodeId(2), &["rejected this node", "you have been removed"]).await;
+        end_one.until_error(NodeId(2), &["rejected this node", "you have been removed"]).await;
         tokio::time::sleep(Duration::from_millis(500)).await;
         let attempts = held.borrow().len() as u128;
         // A node has two connections to each peer. It tries to open both immediately, and then at
@@ -460,7 +460,7 @@ fn invalid_member_does_not_keep_a_removed_one_connected() {
         listed.members.get_mut(&NodeId(3)).expect("n3").public_key.push(0);
         let error = end_one.links.update_members(&listed).expect_err("an invalid key").to_string();
         assert_eq!(error, "member n3: its public key has 33 bytes, not 32");
-        end_two.until_trouble(NodeId(1), &["key does not belong to any member"]).await;
+        end_two.until_error(NodeId(1), &["key does not belong to any member"]).await;
     });
 }
 

@@ -90,7 +90,7 @@ pub(crate) fn removed_member_and_key_of_another_member_fence_nobody() {
             }
             let _accuser = start_accuser(&two, &one, &listed);
             let accused = one.start(&of_one, PeerSecurity::Tls);
-            accused.until_trouble(NodeId(2), &["disk"]).await;
+            accused.until_error(NodeId(2), &["disk"]).await;
             assert_eq!(accused.links.fence_reason(), None);
         }
     });

@@ -72,7 +72,7 @@ fn removed_member_is_disconnected_and_added_one_is_connected() {
         // n2 also has its own connection to n1. Wait for that one too, because the test later waits
         // for it to close.
         end_two.until(LinkEvent::Connected(NodeId(1))).await;
-        end_three.until_trouble(NodeId(1), &["key does not belong to any member"]).await;
+        end_three.until_error(NodeId(1), &["key does not belong to any member"]).await;
 
         end_one.links.update_members(&without_two).expect("new members");
         let mut wanted = vec![LinkEvent::Disconnected(NodeId(2)), LinkEvent::Connected(NodeId(3))];
@@ -82,7 +82,7 @@ fn removed_member_is_disconnected_and_added_one_is_connected() {
         }
         end_three.until(LinkEvent::Connected(NodeId(1))).await;
         end_two.until(LinkEvent::Disconnected(NodeId(1))).await;
-        end_two.until_trouble(NodeId(1), &["key does not belong to any member"]).await;
+        end_two.until_error(NodeId(1), &["key does not belong to any member"]).await;
         assert_eq!(end_one.send(NodeId(2), &Message::Ping), Sent::Unconnected);
 
         // Set the same member list again. This must not close any connection.

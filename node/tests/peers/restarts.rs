@@ -38,7 +38,7 @@ fn stale_disk_is_rejected_after_all_other_nodes_restarted() {
             "has forgotten promises",
         ];
         for (other, id) in others.iter().zip([1, 3]) {
-            end_ancient.until_trouble(NodeId(id), &reason).await;
+            end_ancient.until_error(NodeId(id), &reason).await;
             assert!(!other.links.is_connected(NodeId(2)), "n{id} accepted the stale copy");
         }
         end_ancient.end().await;
@@ -97,7 +97,7 @@ fn copy_missing_reported_data_is_rejected_after_a_restart() {
             let end_two = start(&two, forgetful, Vec::new());
             let reason =
                 ["data directory is stale", "must not vote", "reported ballot 3.1 and slot 40"];
-            end_two.until_trouble(NodeId(1), &reason).await;
+            end_two.until_error(NodeId(1), &reason).await;
             end_two.end().await;
             let _end_two = start(&two, full, Vec::new());
             end_one.until(LinkEvent::Connected(NodeId(2))).await;

@@ -64,9 +64,9 @@ fn both_copies_of_a_live_cloned_machine_are_rejected() {
         ];
         while_beating(&links, async {
             for end in [&end_two, &end_three] {
-                end.until_trouble(NodeId(1), &["rejected this node", "n1 is running twice"]).await;
+                end.until_error(NodeId(1), &["rejected this node", "n1 is running twice"]).await;
             }
-            end_one.until_trouble(NodeId(2), &["n1 is running twice", "restart the other"]).await;
+            end_one.until_error(NodeId(2), &["n1 is running twice", "restart the other"]).await;
         })
         .await;
 
@@ -116,7 +116,7 @@ mod alone_on_machine {
             let end_double = double.start_as(process, &view(all, 2, nowhere), settings);
             while_beating(&links, async {
                 let reason = ["rejected this node", "two processes claim to be", "connected to n2"];
-                end_double.until_trouble(NodeId(3), &reason).await;
+                end_double.until_error(NodeId(3), &reason).await;
                 assert!(end_two.links.is_connected(NodeId(1)), "the original lost its connection");
             })
             .await;

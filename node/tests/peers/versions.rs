@@ -56,7 +56,7 @@ fn newer_node_uses_the_version_of_an_older_peer() {
         next.end().await;
         let newest = NEXT.newest + 1;
         let _far = start(&disks[1], Versions { oldest: NEXT.newest, newest });
-        old.until_trouble(NodeId(2), &["upgrade one release at a time"]).await;
+        old.until_error(NodeId(2), &["upgrade one release at a time"]).await;
     });
 }
 

@@ -1,7 +1,7 @@
 //! Tests `paxosctl gateway` with real nodes and sockets. The gateway's protocol rules are tested in
 //! the node's simulator.
 
-mod mistakes;
+mod misconfiguration;
 pub(crate) mod process;
 mod scenarios;
 

@@ -10,7 +10,7 @@ mod clients;
 mod compatibility;
 mod corruption;
 mod dev_tools;
-mod disk_trouble;
+mod disk_failures;
 mod failover;
 mod first_start;
 mod five_minutes;

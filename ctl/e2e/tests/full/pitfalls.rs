@@ -116,7 +116,7 @@ impl Repository {
             "node/store/src/rule.rs",
             "node/gateway/core/src/rule.rs",
         ];
-        let mutants = ["node/paxos/tests/harness/foul.rs", "node/tests/simulator/broken.rs"];
+        let mutants = ["node/paxos/tests/harness/harness_bug.rs", "node/tests/simulator/broken.rs"];
         Repository {
             root: root.to_owned(),
             rules: rules.map(read).concat(),

@@ -29,7 +29,7 @@ fn users_are_added_limited_rotated_and_removed_at_once() {
     let mut talk = run.0.stderr.take().unwrap();
     read_until(&mut talk, "in another terminal");
     let cluster = Cluster(&directory.path().join(&port));
-    cluster.mistakes_change_nothing();
+    cluster.invalid_commands_change_nothing();
     cluster.life_of_a_user();
     cluster.password_in_use_is_removed_only_if_allowed(port.parse().unwrap());
     cluster.password_is_shown_if_the_outcome_is_unknown();
@@ -56,7 +56,7 @@ impl Cluster<'_> {
         self.ctl(&["user", "list", "-o", "json"]).expect(0).json()["users"].take()
     }
 
-    fn mistakes_change_nothing(&self) {
+    fn invalid_commands_change_nothing(&self) {
         for (args, code, words) in [
             (&["user", "add", "app", "--dry-run"][..], 0, "would add user app"),
             (&["user", "add", "a b"], 2, "letters, digits"),

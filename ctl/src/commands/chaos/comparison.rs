@@ -1,7 +1,7 @@
 //! Compares direct clients with clients that use the gateway.
 
 use proof::delivery::Record;
-use proof::routes::{Incident, Route, Routes, Trouble};
+use proof::routes::{Incident, IncidentKind, Route, Routes};
 
 use super::report::{Compared, Problem};
 
@@ -18,10 +18,10 @@ pub fn rows(routes: &Routes, record: &Record) -> Vec<Compared> {
         row("elements received", records.map(Record::taken_count)),
         row("messages received", records.map(Record::message_count)),
     ];
-    for trouble in Trouble::ALL {
-        let counts = tallies.map(|tally| tally.count(trouble));
+    for problem in IncidentKind::ALL {
+        let counts = tallies.map(|tally| tally.count(problem));
         let [_direct, behind_gateway] = counts;
-        rows.push(Compared { title: trouble.title(), counts, is_bad: behind_gateway > 0 });
+        rows.push(Compared { title: problem.title(), counts, is_bad: behind_gateway > 0 });
     }
     let excused = tallies.map(|tally| tally.excused_count);
     if excused != [0, 0] {

@@ -47,18 +47,18 @@ pub(super) async fn read(context: &Context, inventory: &Inventory) -> Result<Det
         [] => error.message(),
         hints => message!(error.message(), ": ", Message::join(hints, "\nhint: ")),
     });
-    let trouble_hints = |host: &&Host| {
-        let troubles = facts.get(&host.id).into_iter().flat_map(|facts| &facts.troubles);
-        let troubles =
-            troubles.map(|trouble| deploy::reach::diagnosis::of(host, trouble).message());
+    let problem_hints = |host: &&Host| {
+        let problems = facts.get(&host.id).into_iter().flat_map(|facts| &facts.problems);
+        let problems =
+            problems.map(|problem| deploy::reach::diagnosis::of(host, problem).message());
         let corruption =
             facts.get(&host.id).and_then(|facts| facts.modification_warning(&host.name));
-        Vec::from_iter(troubles.chain(corruption.map(|it| it.hint().into())))
+        Vec::from_iter(problems.chain(corruption.map(|it| it.hint().into())))
     };
     Ok(Details {
         json: json!({ "hosts": hosts.iter().map(host_json).collect::<Vec<Value>>() }),
         text: format!("\n{}", context.ui.table(&COLUMNS, rows)),
-        hints: hints.chain(hosts.iter().flat_map(trouble_hints)).collect(),
+        hints: hints.chain(hosts.iter().flat_map(problem_hints)).collect(),
     })
 }
 

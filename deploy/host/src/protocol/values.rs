@@ -131,7 +131,8 @@ pub struct Survey {
     pub data: DataDirectory,
     pub data_volume: Volume,
     pub data_disk: Option<Disk>,
-    pub troubles: Vec<Trouble>,
+    #[serde(rename = "troubles")]
+    pub problems: Vec<DirectoryProblem>,
     pub volatile_deploy_dir: Option<Volatile>,
     pub volatile_data_dir: Option<Volatile>,
     /// True if a unit or crontab line starts an agent that no longer exists, which means that the
@@ -293,7 +294,7 @@ pub enum Volatile {
 
 /// A problem with one of the node's directories. `paxosctl` turns it into a message and a remedy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Trouble {
+pub struct DirectoryProblem {
     #[serde(rename = "folder")]
     pub directory: Directory,
     /// Where the cause lies: the directory itself, one of its parents, or a mount point.
@@ -366,7 +367,8 @@ pub struct Downloaded {
 pub struct Probe {
     pub machine_id: String,
     /// Problems that only a write reveals, such as an exceeded quota.
-    pub troubles: Vec<Trouble>,
+    #[serde(rename = "troubles")]
+    pub problems: Vec<DirectoryProblem>,
     pub ports: Vec<(u16, PortUse)>,
     /// Only root may listen on a lower port.
     pub lowest_port: u16,
@@ -462,7 +464,8 @@ pub struct Stopped {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Failure {
-    Trouble(Trouble),
+    #[serde(rename = "Trouble")]
+    DirectoryProblem(DirectoryProblem),
     /// Another command holds the operator lock.
     Locked(Held),
     /// This command does not hold the operator lock, or has lost it.
@@ -492,7 +495,7 @@ impl fmt::Display for Failure {
             Failure::Disk(text) | Failure::BadBackup(text) | Failure::Other(text) => {
                 f.write_str(text)
             }
-            Failure::Trouble(Trouble { place, .. }) => {
+            Failure::DirectoryProblem(DirectoryProblem { place, .. }) => {
                 write!(f, "cannot use {place}: `paxosctl check` shows the reason")
             }
             Failure::Locked(_) => f.write_str("another command holds the operator lock"),

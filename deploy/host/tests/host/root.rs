@@ -12,8 +12,8 @@ use std::process::{Command, Stdio};
 use config::owners::is_of_root;
 use paxos_host::digest;
 use paxos_host::protocol::{
-    AskNode, Bootstrap, Cause, ClearRecovery, Confirm, Directory, Failure, Format, Place, ReadLogs,
-    Retire, SetAside, Stop, Trouble, UnconfirmedDeployment, Wipe,
+    AskNode, Bootstrap, Cause, ClearRecovery, Confirm, Directory, DirectoryProblem, Failure,
+    Format, Place, ReadLogs, Retire, SetAside, Stop, UnconfirmedDeployment, Wipe,
 };
 use rustix::process::Uid;
 use serde_json::{Value, json};
@@ -179,7 +179,7 @@ fn root_can_survey_and_stop_under_a_writable_parent_but_rejects_foreign_files() 
     let Some(host) = Host::with_root() else { return };
     let (mut serve, _) = host.up();
     host.sh("chmod 2775 disk");
-    assert_eq!(serve.ask(SURVEY).troubles[0].cause, Cause::Open);
+    assert_eq!(serve.ask(SURVEY).problems[0].cause, Cause::Open);
     assert!(serve.ask(Stop).was_running);
     host.sh("chown outsider disk/deploy/state.json");
     serve.assert_rejected(START, "belongs to another account");
@@ -187,7 +187,10 @@ fn root_can_survey_and_stop_under_a_writable_parent_but_rejects_foreign_files() 
     host.sh("mkdir vault; mv disk/deploy disk/old; ln -s ../vault disk/deploy; chown -h ops disk/deploy");
     for prepare in ["true", "chmod 755 disk; chown ops disk"] {
         host.sh(prepare);
-        assert!(matches!(host.connect().lock("bob"), Err(Failure::Trouble(_))), "{prepare}");
+        assert!(
+            matches!(host.connect().lock("bob"), Err(Failure::DirectoryProblem(_))),
+            "{prepare}"
+        );
         assert_eq!(host.sh("ls vault"), "");
     }
 }
@@ -200,7 +203,10 @@ fn login_rejects_a_deploy_directory_owned_by_another_account() {
     let mut login = host.command();
     login.uid(OPS).gid(OPS).args(["serve", "owner"]).args([&host.deploy, &host.data]);
     let rejected = Serve::start(&mut login).try_ask(SURVEY).unwrap_err();
-    assert!(matches!(rejected, Failure::Trouble(Trouble { cause: Cause::NotOfLogin, .. })));
+    assert!(matches!(
+        rejected,
+        Failure::DirectoryProblem(DirectoryProblem { cause: Cause::NotOfLogin, .. })
+    ));
 }
 
 #[test]
@@ -264,9 +270,9 @@ fn root_rejects_a_deploy_directory_that_another_account_can_replace() {
         let files = "find . ! -name lock | sort";
         let (before, mut serve) = (host.sh(files), host.connect());
         let place = host.path(place).display().to_string();
-        let trouble = Trouble { directory: Directory::Deploy, place, cause };
+        let problem = DirectoryProblem { directory: Directory::Deploy, place, cause };
         let installed = serve.lock("ann").and_then(|()| serve.put(Place::Release, &binary("")));
-        assert_eq!(installed, Err(Failure::Trouble(trouble)), "{prepare}");
+        assert_eq!(installed, Err(Failure::DirectoryProblem(problem)), "{prepare}");
         assert_eq!(host.sh(files), before, "{prepare}");
     }
 }
@@ -290,7 +296,8 @@ fn root_does_not_chown_a_data_directory_that_is_in_use_or_replaceable() {
         let before = snapshot(&host, "other vault");
         let rejected = host.locked().try_ask(Format);
         assert_eq!(snapshot(&host, "other vault"), before, "{prepare}");
-        let is_expected = matches!(&rejected, Err(Failure::Trouble(it)) if it.cause == cause);
+        let is_expected =
+            matches!(&rejected, Err(Failure::DirectoryProblem(it)) if it.cause == cause);
         assert!(is_expected, "{prepare}: {rejected:?}");
     }
 }
@@ -364,14 +371,14 @@ fn restricted_parent_of_the_data_directory_is_reported_unless_the_node_has_acces
     let Some(mut host) = Host::with_root() else { return };
     host.sh("mkdir -p srv/inner && chmod 750 srv && ln -s ../srv/inner disk/link");
     let place = host.path("srv").display().to_string();
-    let closed = [Trouble { directory: Directory::Data, place, cause: Cause::Closed }];
+    let closed = [DirectoryProblem { directory: Directory::Data, place, cause: Cause::Closed }];
     for data in ["srv/inner/data", "disk/link/data"] {
         host.data = host.path(data);
-        assert_eq!(host.connect().ask(SURVEY).troubles, closed, "{data}");
+        assert_eq!(host.connect().ask(SURVEY).problems, closed, "{data}");
     }
     host.sh(&format!("chgrp {PAXOS} srv"));
-    assert_eq!(host.connect().ask(SURVEY).troubles, []);
+    assert_eq!(host.connect().ask(SURVEY).problems, []);
     // Before the first `up`, the account does not exist.
     host.sh("chgrp 0 srv; grep -v ^paxos: passwd > others; cat others > passwd");
-    assert_eq!(host.connect().ask(SURVEY).troubles, closed);
+    assert_eq!(host.connect().ask(SURVEY).problems, closed);
 }

@@ -157,14 +157,14 @@ fn logind(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
 /// Checks the deploy and data directories. Returns one failure per problem, or a single pass.
 fn directories(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
     // A well-behaved host reports at most one problem for each of its two directories.
-    let troubles = facts.troubles.iter().chain(probe.troubles.iter().take(2));
-    let diagnoses = troubles.map(|trouble| diagnosis::of(host, trouble));
-    let troubles = Vec::from_iter(diagnoses.map(|it| fail(message!(it.cause, ": ", it.remedy))));
-    if troubles.is_empty() {
+    let problems = facts.problems.iter().chain(probe.problems.iter().take(2));
+    let diagnoses = problems.map(|problem| diagnosis::of(host, problem));
+    let problems = Vec::from_iter(diagnoses.map(|it| fail(message!(it.cause, ": ", it.remedy))));
+    if problems.is_empty() {
         let (deploy_dir, data_dir) = (host.deploy_dir.display(), host.data_dir.display());
         return vec![pass(format!("{deploy_dir} and {data_dir}"))];
     }
-    troubles
+    problems
 }
 
 /// Reports directories that can lose their files or are on an unsuitable file system.
@@ -412,7 +412,7 @@ fn differing_clocks(hosts: &[(Arc<Host>, Examined)]) -> Option<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use paxos_host::protocol::{Cause, Machine, Trouble};
+    use paxos_host::protocol::{Cause, DirectoryProblem, Machine};
 
     use super::*;
 
@@ -486,10 +486,13 @@ mod tests {
             (Cause::NoExec, "`mount -o remount,exec /opt`"),
             (Cause::ReadOnly, "option `ro`"),
         ] {
-            let trouble =
-                || Trouble { directory: Directory::Deploy, place: "/opt".to_owned(), cause };
-            check(|it| it.facts.troubles.push(trouble()), &[("folders", Fail, words)]);
-            check(|it| it.probe.troubles.push(trouble()), &[("folders", Fail, words)]);
+            let problem = || DirectoryProblem {
+                directory: Directory::Deploy,
+                place: "/opt".to_owned(),
+                cause,
+            };
+            check(|it| it.facts.problems.push(problem()), &[("folders", Fail, words)]);
+            check(|it| it.probe.problems.push(problem()), &[("folders", Fail, words)]);
         }
     }
 

@@ -232,10 +232,10 @@ impl Session {
         let Destination { name, deploy_dir, data_dir, .. } = &self.0.destination;
         let error = |kind| self.error(kind, doing);
         match failure {
-            Failure::Trouble(trouble) => {
+            Failure::DirectoryProblem(problem) => {
                 let directory =
-                    if trouble.directory == Directory::Deploy { deploy_dir } else { data_dir };
-                let diagnosis = diagnosis::explain(name, directory, &trouble);
+                    if problem.directory == Directory::Deploy { deploy_dir } else { data_dir };
+                let diagnosis = diagnosis::explain(name, directory, &problem);
                 error(Kind::Remote).because(diagnosis.cause).hint(diagnosis.remedy)
             }
             Failure::Locked(held) => locked(error(Kind::Lock), held),

@@ -22,7 +22,7 @@ use super::clock::Clock;
 use super::coverage::{Coverage, Rare};
 use super::describe;
 use super::disk::{Disk, Snapshot};
-use super::foul::Foul;
+use super::harness_bug::HarnessBug;
 use super::store::Store;
 
 pub use self::reading::Look;
@@ -95,7 +95,7 @@ pub struct Cluster {
     /// Snapshot transfers to start, as (sender, receiver).
     pub snapshots_wanted: Vec<(NodeId, NodeId)>,
     pub configuration: Configuration,
-    pub foul: Option<Foul>,
+    pub bug: Option<HarnessBug>,
     /// Number of processes started so far. Each new process gets this number as its incarnation.
     incarnations: u64,
     reads: u64,
@@ -147,7 +147,7 @@ impl Cluster {
             outbox: Vec::new(),
             snapshots_wanted: Vec::new(),
             configuration,
-            foul: None,
+            bug: None,
             incarnations: 0,
             reads: 0,
             may_tear: spares == 0,
@@ -190,17 +190,18 @@ impl Cluster {
     /// Starts a node's process, which loads its state from disk.
     pub fn start(&mut self, id: NodeId) {
         assert!(!self.is_up(id), "{id} is already running");
-        if self.foul != Some(Foul::ReuseIncarnation) || self.incarnations < self.nodes.len() as u64
+        if self.bug != Some(HarnessBug::ReuseIncarnation)
+            || self.incarnations < self.nodes.len() as u64
         {
             self.incarnations += 1;
         }
-        let incarnation = match self.foul {
-            Some(Foul::ReuseIncarnation) => u64::from(id.0),
+        let incarnation = match self.bug {
+            Some(HarnessBug::ReuseIncarnation) => u64::from(id.0),
             _ => self.incarnations,
         };
         let now = self.now(id);
         let initial = self.configuration.clone();
-        let foul = self.foul;
+        let bug = self.bug;
         let node = self.node(id);
         if node.has_tombstone {
             return;
@@ -212,14 +213,14 @@ impl Cluster {
             hash: snapshot.hash,
         });
         let mut records = node.disk.records();
-        match foul {
-            Some(Foul::ForgetPromise) => {
+        match bug {
+            Some(HarnessBug::ForgetPromise) => {
                 records.retain(|record| !matches!(record, Record::Promised(_)))
             }
-            Some(Foul::ForgetAccepted) => {
+            Some(HarnessBug::ForgetAccepted) => {
                 records.retain(|record| !matches!(record, Record::Accepted { .. }));
             }
-            Some(Foul::ReuseRounds) => {
+            Some(HarnessBug::ReuseRounds) => {
                 records.retain(
                     |record| !matches!(record, Record::Promised(ballot) if ballot.node == id),
                 );
@@ -355,7 +356,7 @@ impl Cluster {
     }
 
     pub fn tick(&mut self, id: NodeId) {
-        let late_us = if self.foul == Some(Foul::HeartbeatStampedLate) { 30_000 } else { 0 };
+        let late_us = if self.bug == Some(HarnessBug::HeartbeatStampedLate) { 30_000 } else { 0 };
         self.call(id, |replica, mut now, output| {
             now.mono_us += late_us;
             replica.tick(now, output);
@@ -381,7 +382,7 @@ impl Cluster {
             _ => {}
         }
         let is_heartbeat = matches!(envelope.message, Message::Heartbeat(_));
-        let is_early = is_heartbeat && self.foul == Some(Foul::GrantStampedEarly);
+        let is_early = is_heartbeat && self.bug == Some(HarnessBug::GrantStampedEarly);
         let early_us = if is_early { 30_000 } else { 0 };
         self.call(to, |replica, mut now, output| {
             now.mono_us = now.mono_us.saturating_sub(early_us);
@@ -497,7 +498,7 @@ impl Cluster {
         }
         let (records, position) = node.disk.sync(end);
         self.checker.synced(id, &records);
-        if self.foul == Some(Foul::SpeakBeforeSync) {
+        if self.bug == Some(HarnessBug::SpeakBeforeSync) {
             return;
         }
         if let Some(position) = position {
@@ -511,8 +512,8 @@ impl Cluster {
         Some(Snapshot {
             below: process.store.applied_below,
             hash: process.store.hash,
-            configuration: match self.foul {
-                Some(Foul::SnapshotOfTheFirstMembers) => self.configuration.clone(),
+            configuration: match self.bug {
+                Some(HarnessBug::SnapshotOfTheFirstMembers) => self.configuration.clone(),
                 _ => process.replica.configuration().clone(),
             },
         })
@@ -523,7 +524,7 @@ impl Cluster {
     pub fn snapshot_synced(&mut self, id: NodeId, snapshot: Snapshot) {
         let below = snapshot.below;
         let configuration = snapshot.configuration.number;
-        let foul = self.foul;
+        let bug = self.bug;
         let node = self.node(id);
         if node.process.is_none() {
             return;
@@ -533,7 +534,7 @@ impl Cluster {
             [older, _newest] => older.below,
             _ => Slot::FIRST,
         };
-        if foul == Some(Foul::TrimWithoutSnapshot) {
+        if bug == Some(HarnessBug::TrimWithoutSnapshot) {
             let replica = node.process.as_ref().map(|process| &process.replica);
             first_kept = replica.map_or(first_kept, Replica::first_unchosen);
         }
@@ -559,7 +560,7 @@ impl Cluster {
         } else {
             process.store = Store { applied_below: below, hash: snapshot.hash };
             self.coverage.count(Rare::SnapshotInstalled);
-            if self.foul != Some(Foul::InstallBeforeSync) {
+            if self.bug != Some(HarnessBug::InstallBeforeSync) {
                 self.node(id).disk.keep_snapshot(snapshot.clone());
                 self.checker.snapshot_synced(id, below, snapshot.configuration.number);
             }

@@ -11,7 +11,7 @@ pub mod cluster;
 pub mod coverage;
 pub mod describe;
 pub mod disk;
-pub mod foul;
+pub mod harness_bug;
 pub mod rare;
 pub mod schedules;
 pub mod script;

@@ -6,8 +6,8 @@
 /// A schedule is a fixed sequence of events in a cluster: which messages arrive or are lost, which
 /// nodes crash or start an election, and how much time passes. Each item holds the schedule's name,
 /// the name of its script in `tests/scripts`, and the mutants under which it causes a violation. A
-/// mutant is a broken replica rule, or a bug injected into the code around the replica (`Foul`). A
-/// schedule without mutants is only run with all rules in place.
+/// mutant is a broken replica rule, or a bug injected into the code around the replica
+/// (`HarnessBug`). A schedule without mutants is only run with all rules in place.
 pub const SCHEDULES: [(&str, &str, &[&str]); 36] = [
     (
         "w1",

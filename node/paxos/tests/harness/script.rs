@@ -76,7 +76,7 @@ use paxos::{
 use super::chance::Chance;
 use super::cluster::{Cluster, Look};
 use super::describe;
-use super::foul::Foul;
+use super::harness_bug::HarnessBug;
 use pattern::Pattern;
 
 const MS: u64 = 1_000;
@@ -130,8 +130,8 @@ pub fn parse(text: &str) -> Vec<Block> {
 
 /// Runs the blocks in order and returns them with their new output. Stops at the first safety
 /// violation, and returns that too.
-pub fn play(blocks: &[Block], foul: Option<Foul>) -> (Vec<Block>, Option<String>) {
-    let mut stage = Stage::new(foul);
+pub fn play(blocks: &[Block], bug: Option<HarnessBug>) -> (Vec<Block>, Option<String>) {
+    let mut stage = Stage::new(bug);
     let mut played = Vec::new();
     for block in blocks {
         for command in &block.commands {
@@ -193,11 +193,11 @@ struct Stage {
     busy_until_us: BTreeMap<(NodeId, NodeId), u64>,
     /// Leased reads for which the leader has read its store but has not yet checked its lease.
     looks: Vec<Look>,
-    foul: Option<Foul>,
+    bug: Option<HarnessBug>,
 }
 
 impl Stage {
-    fn new(foul: Option<Foul>) -> Stage {
+    fn new(bug: Option<HarnessBug>) -> Stage {
         Stage {
             cluster: None,
             network: Vec::new(),
@@ -215,7 +215,7 @@ impl Stage {
             line_bytes_per_ms: None,
             busy_until_us: BTreeMap::new(),
             looks: Vec::new(),
-            foul,
+            bug,
         }
     }
 
@@ -417,7 +417,7 @@ impl Stage {
         {
             node.clock.speed_ppm = number(speed, "");
         }
-        cluster.foul = self.foul;
+        cluster.bug = self.bug;
         cluster.trace.enabled = true;
         for id in cluster.ids() {
             cluster.start(id);

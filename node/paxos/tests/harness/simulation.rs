@@ -25,7 +25,7 @@ use super::clock::{Clock, TRUE_SPEED_PPM};
 use super::cluster::{Cluster, Look};
 use super::coverage::{Coverage, Rare};
 use super::disk::Snapshot;
-use super::foul::Foul;
+use super::harness_bug::HarnessBug;
 use super::seeds::{Less, Life, Strike, panic_of};
 
 /// Clock speeds in ppm. The slowest clock is 20% slower than the fastest one, which is the drift
@@ -95,7 +95,7 @@ pub type Outcome = Life<Coverage>;
 #[derive(Clone, Debug, Default)]
 pub struct Run {
     pub seed: u64,
-    pub foul: Option<Foul>,
+    pub bug: Option<HarnessBug>,
     pub less: Less,
     pub trace_lines_max: Option<usize>,
 }
@@ -169,7 +169,7 @@ impl Simulation {
             settings.priority = if priorities { id.0 % 2 } else { 0 };
             settings
         });
-        cluster.foul = run.foul;
+        cluster.bug = run.bug;
         cluster.trace.enabled = run.trace_lines_max.is_some();
         cluster.trace.lines_max = run.trace_lines_max.unwrap_or(0);
         let drift = chance.one_in(3);

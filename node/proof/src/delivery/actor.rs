@@ -11,7 +11,7 @@ use super::{
     Attempt, CHANNELS, Element, Outcome, Pop, Publish, Push, Queue, Record, Round, Subscriber,
     Subscription,
 };
-use crate::routes::Trouble;
+use crate::routes::IncidentKind;
 use crate::variety::Below;
 
 /// The [`Actor::stay_ms`] of an actor that does not disconnect early.
@@ -269,11 +269,11 @@ impl Actor {
     }
 
     /// Returns the kind of incident that losing the connection now would be.
-    pub(super) fn trouble_if_closed(&self) -> Trouble {
+    pub(super) fn incident_if_closed(&self) -> IncidentKind {
         match self.asked.front() {
-            Some(Asked::Pop { .. }) => Trouble::WaiterClosed,
-            Some(Asked::Subscribe(_)) => Trouble::SubscriberClosed,
-            _ => Trouble::UnknownOutcome,
+            Some(Asked::Pop { .. }) => IncidentKind::WaiterClosed,
+            Some(Asked::Subscribe(_)) => IncidentKind::SubscriberClosed,
+            _ => IncidentKind::UnknownOutcome,
         }
     }
 

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::actor::rejection;
 use super::{Actor, Finding, GATEWAY, Record, route_to};
 use crate::check::Verdict;
-use crate::routes::{Route, Routes, Trouble};
+use crate::routes::{IncidentKind, Route, Routes};
 
 const ROUND_INTERVAL: Duration = Duration::from_millis(150);
 /// The possible fractions of a round's actors that connect through the gateway. When all of them
@@ -115,13 +115,13 @@ impl Shared {
         let connection = match client.connected().await {
             Ok(connection) => connection,
             Err(word) => {
-                self.routes.note_trouble(route, Trouble::Error, &word, since_ns);
+                self.routes.record_incident(route, IncidentKind::Error, &word, since_ns);
                 return false;
             }
         };
         let talked = self.talk(actor, node, connection, &mut since_ns).await;
         if let Err(lost) = &talked {
-            self.routes.note_trouble(route, actor.trouble_if_closed(), lost.word(), since_ns);
+            self.routes.record_incident(route, actor.incident_if_closed(), lost.word(), since_ns);
         }
         actor.close(&mut self.record(), self.routes.now_ns());
         talked.is_ok() && !actor.has_failed()
@@ -151,9 +151,12 @@ impl Shared {
                     Ok(Ok(reply)) => {
                         actor.receive(&mut self.record(), self.routes.now_ns(), &reply);
                         match rejection(&reply) {
-                            Some(word) => {
-                                self.routes.note_trouble(route, Trouble::Error, word, *since_ns)
-                            }
+                            Some(word) => self.routes.record_incident(
+                                route,
+                                IncidentKind::Error,
+                                word,
+                                *since_ns,
+                            ),
                             None => *since_ns = self.routes.now_ns(),
                         }
                     }

@@ -5,7 +5,7 @@
 //! As by default, the inventory in these tests does not allow other machines to read the nodes'
 //! HTTP endpoints, so `status` must read them through ssh.
 
-mod troubles;
+mod problems;
 
 use std::fs;
 use std::io::{BufRead, BufReader};

@@ -4,7 +4,7 @@ use paxos::{Ballot, NodeId, Now, Output, ReadId, Rejection, Replica, Slot};
 
 use super::Cluster;
 use crate::harness::coverage::Rare;
-use crate::harness::foul::Foul;
+use crate::harness::harness_bug::HarnessBug;
 
 /// A leased read after its first step: the leader has read its store, but has not yet checked that
 /// it still holds the lease.
@@ -63,14 +63,14 @@ impl Cluster {
             return false;
         }
         let replica = &process.replica;
-        let held = match self.foul {
-            Some(Foul::LeaseCheckedBeforeRead) => look.held,
-            Some(Foul::LeaseOfAnyBallot) => {
+        let held = match self.bug {
+            Some(HarnessBug::LeaseCheckedBeforeRead) => look.held,
+            Some(HarnessBug::LeaseOfAnyBallot) => {
                 replica.reads_under().is_some_and(|ballot| replica.holds_lease(now, ballot))
             }
             _ => replica.holds_lease(now, ballot),
         };
-        if self.foul == Some(Foul::LeaseCheckedBeforeRead) {
+        if self.bug == Some(HarnessBug::LeaseCheckedBeforeRead) {
             floor = self.checker.read_begins();
             seen = process.store.applied_below.previous();
         }

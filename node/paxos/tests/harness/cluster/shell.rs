@@ -5,7 +5,7 @@ use paxos::{BatchId, Deposed, Message, NodeId, Note, Output, ReadId, Record, Slo
 use super::Cluster;
 use crate::harness::coverage::Rare;
 use crate::harness::describe;
-use crate::harness::foul::Foul;
+use crate::harness::harness_bug::HarnessBug;
 
 impl Cluster {
     /// Processes the output of a replica in the same way as the node's `engine.rs`.
@@ -69,7 +69,7 @@ impl Cluster {
         if paxos::has_broken_rules() {
             return true;
         }
-        self.foul.is_some()
+        self.bug.is_some()
     }
 
     /// Records the longest lease length that this node has used. A real node persists the length
@@ -154,16 +154,16 @@ impl Cluster {
             self.trace.line(|| format!("{id} writes: {}", describe::record(record)));
         }
         self.checker.written(id, records);
-        let foul = self.foul;
+        let bug = self.bug;
         let node = self.node(id);
         let Some(process) = &mut node.process else { return };
         let behind = process.replica.checkpoint();
         let before = std::mem::replace(&mut process.checkpoint, behind.clone());
         let mut synced = Vec::new();
         if node.disk.last_segment_len() > node.segment_groups {
-            synced = node.disk.roll(match foul {
-                Some(Foul::NoCheckpoint) => Vec::new(),
-                Some(Foul::CheckpointOfWhatFollows) => behind,
+            synced = node.disk.roll(match bug {
+                Some(HarnessBug::NoCheckpoint) => Vec::new(),
+                Some(HarnessBug::CheckpointOfWhatFollows) => behind,
                 _ => before,
             });
         }
@@ -175,7 +175,7 @@ impl Cluster {
             self.coverage.count(Rare::SegmentRecycled);
             self.trace.line(|| format!("{id} recycles {recycled} segments"));
         }
-        if foul == Some(Foul::SpeakBeforeSync) {
+        if bug == Some(HarnessBug::SpeakBeforeSync) {
             let position = self.node(id).disk.last_position();
             self.call(id, |replica, now, output| replica.durable(now, position, output));
         }

@@ -7,7 +7,7 @@ use paxos::NodeId;
 use super::plan::Fault;
 use super::{Event, MS, SECOND, Simulation};
 use crate::harness::coverage::Rare;
-use crate::harness::foul::Foul;
+use crate::harness::harness_bug::HarnessBug;
 use crate::harness::seeds::Strike;
 
 impl Simulation {
@@ -140,7 +140,9 @@ impl Simulation {
     pub(super) fn wake(&mut self, node: NodeId) {
         self.paused_until.remove(&node);
         let since_us = self.suspended.remove(&node);
-        if let Some(since_us) = since_us.filter(|_| self.cluster.foul == Some(Foul::ClockSleeps)) {
+        if let Some(since_us) =
+            since_us.filter(|_| self.cluster.bug == Some(HarnessBug::ClockSleeps))
+        {
             let slept_us = self.cluster.time_us - since_us;
             let clock = &mut self.cluster.node(node).clock;
             clock.offset_us = clock.offset_us.saturating_sub(slept_us);

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use ctl::local::LocalGateway;
 use ctl::verification::faults::Fault;
 use gateway::Options;
-use proof::routes::{Route, Routes, Trouble};
+use proof::routes::{IncidentKind, Route, Routes};
 use test_support::wait::blocking::within;
 
 use super::faults::Evidence;
@@ -64,8 +64,8 @@ pub(crate) fn show_counts(gateway: &LocalGateway, routes: &Routes) {
     let row = |title: &str, direct, behind| show(&format!("{title:28}{direct:8}{behind:8}"));
     show(&format!("{:28}{:>8}{:>8}", "", "direct", "gateway"));
     row("completed requests", direct.answered_count, behind.answered_count);
-    for trouble in Trouble::ALL {
-        row(trouble.title(), direct.count(trouble), behind.count(trouble));
+    for problem in IncidentKind::ALL {
+        row(problem.title(), direct.count(problem), behind.count(problem));
     }
     row("failures in severe faults", direct.excused_count, behind.excused_count);
     let ([executed, void], moves) = (gateway.settled_counts(), gateway.move_count());
@@ -78,8 +78,8 @@ pub(crate) fn show_counts(gateway: &LocalGateway, routes: &Routes) {
 /// mean nothing.
 pub(crate) fn had_an_effect(gateway: &LocalGateway, routes: &Routes) {
     let direct = routes.tally(Route::Direct);
-    for trouble in [Trouble::UnknownOutcome, Trouble::Error] {
-        assert!(direct.count(trouble) > 0, "unknown: direct clients had no {}", trouble.title());
+    for problem in [IncidentKind::UnknownOutcome, IncidentKind::Error] {
+        assert!(direct.count(problem) > 0, "unknown: direct clients had no {}", problem.title());
     }
     assert!(gateway.shared_count() > 0, "unknown: no clients shared an upstream connection");
     assert!(!gateway.settled_counts().contains(&0), "unknown: too few writes were in doubt");

@@ -41,7 +41,7 @@ impl Fleet {
         let seen = within(SOON, || self.statuses().get(&node).filter(|s| hangs(s)).map(drop));
         Evidence::of(
             seen.is_some(),
-            format!("fsyncs on n{node} take a second longer{}", trouble(said)),
+            format!("fsyncs on n{node} take a second longer{}", error_suffix(said)),
         )
     }
 
@@ -54,7 +54,10 @@ impl Fleet {
             (status.time_ms as i64 - here.as_millis() as i64 - off_ms).abs() < YEAR_MS / 2
         };
         let seen = within(SOON, || self.statuses().get(&node).filter(|s| is_off(s)).map(drop));
-        Evidence::of(seen.is_some(), format!("n{node}'s clock is {off_ms} ms off{}", trouble(said)))
+        Evidence::of(
+            seen.is_some(),
+            format!("n{node}'s clock is {off_ms} ms off{}", error_suffix(said)),
+        )
     }
 
     /// Clears all injected faults. Restarting the node also clears them.
@@ -69,6 +72,6 @@ impl Fleet {
     }
 }
 
-fn trouble(said: Result<String, String>) -> String {
+fn error_suffix(said: Result<String, String>) -> String {
     said.err().map_or_else(String::new, |error| format!(": {error}"))
 }

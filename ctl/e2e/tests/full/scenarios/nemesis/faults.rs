@@ -101,7 +101,7 @@ impl Fleet {
         fault: Fault,
         meanwhile: impl FnOnce() -> Evidence,
     ) -> Vec<Evidence> {
-        let (active, mut evidence) = self.begin_trouble(fault);
+        let (active, mut evidence) = self.begin_lasting_fault(fault);
         evidence.push(meanwhile());
         evidence.extend(self.end(active));
         evidence
@@ -132,14 +132,14 @@ impl Fleet {
                 (done, Active::Over, evidence)
             }
             _ => {
-                let (active, evidence) = self.begin_trouble(fault);
+                let (active, evidence) = self.begin_lasting_fault(fault);
                 (vec![fault], active, evidence)
             }
         }
     }
 
     /// Starts a fault that lasts until the test heals it.
-    fn begin_trouble(&mut self, fault: Fault) -> (Active, Vec<Evidence>) {
+    fn begin_lasting_fault(&mut self, fault: Fault) -> (Active, Vec<Evidence>) {
         let (leader, others) = self.leader_and_voters();
         let all: Vec<u32> = std::iter::once(leader).chain(others.iter().copied()).collect();
         match fault {

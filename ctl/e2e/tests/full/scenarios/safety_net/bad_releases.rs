@@ -13,7 +13,7 @@ use test_support::wait::blocking::eventually;
 /// The path of the real node binary on each host, which `bad_node.c` uses.
 const GOOD: &str = "/var/lib/good/paxos-node";
 
-const TROUBLES: [fn(&Deployments, &str); 8] = [
+const FAILURES: [fn(&Deployments, &str); 8] = [
     Deployments::release_crashes_at_once,
     Deployments::release_crashes_after_a_second,
     Deployments::release_hangs,
@@ -29,8 +29,8 @@ const TROUBLES: [fn(&Deployments, &str); 8] = [
 #[ignore = "needs root"]
 fn no_bad_release_stays() {
     let Some(deployments) = Deployments::new(&MIXES[0]) else { return };
-    for (trouble, host) in TROUBLES.iter().zip(FIRST_HOSTS.iter().cycle()) {
-        deployments.survive(*trouble, host);
+    for (failure, host) in FAILURES.iter().zip(FIRST_HOSTS.iter().cycle()) {
+        deployments.survive(*failure, host);
     }
 }
 
@@ -67,8 +67,8 @@ impl Deployments {
         &self.net.hosts
     }
 
-    fn survive(&self, trouble: fn(&Deployments, &str), host: &str) {
-        trouble(self, host);
+    fn survive(&self, failure: fn(&Deployments, &str), host: &str) {
+        failure(self, host);
         self.until_good_release_runs(host);
         self.hosts().until_healthy();
         self.net.writes_go_on();
@@ -180,9 +180,9 @@ mod long_runs {
                     else {
                         return;
                     };
-                    for trouble in TROUBLES {
+                    for failure in FAILURES {
                         for host in FIRST_HOSTS {
-                            deployments.survive(trouble, host);
+                            deployments.survive(failure, host);
                         }
                     }
                 });

@@ -3,7 +3,7 @@
 /// A bug injected into the code around the replica, which the checks must detect. The replica
 /// itself is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Foul {
+pub enum HarnessBug {
     /// A restarted node ignores the promises in its journal.
     ForgetPromise,
     /// A restarted node ignores the accepted entries in its journal.
@@ -41,22 +41,22 @@ pub enum Foul {
     ClockSleeps,
 }
 
-impl Foul {
-    pub const ALL: [Foul; 15] = [
-        Foul::ForgetPromise,
-        Foul::ForgetAccepted,
-        Foul::SpeakBeforeSync,
-        Foul::ReuseRounds,
-        Foul::TrimWithoutSnapshot,
-        Foul::NoCheckpoint,
-        Foul::CheckpointOfWhatFollows,
-        Foul::InstallBeforeSync,
-        Foul::ReuseIncarnation,
-        Foul::LeaseCheckedBeforeRead,
-        Foul::LeaseOfAnyBallot,
-        Foul::HeartbeatStampedLate,
-        Foul::GrantStampedEarly,
-        Foul::SnapshotOfTheFirstMembers,
-        Foul::ClockSleeps,
+impl HarnessBug {
+    pub const ALL: [HarnessBug; 15] = [
+        HarnessBug::ForgetPromise,
+        HarnessBug::ForgetAccepted,
+        HarnessBug::SpeakBeforeSync,
+        HarnessBug::ReuseRounds,
+        HarnessBug::TrimWithoutSnapshot,
+        HarnessBug::NoCheckpoint,
+        HarnessBug::CheckpointOfWhatFollows,
+        HarnessBug::InstallBeforeSync,
+        HarnessBug::ReuseIncarnation,
+        HarnessBug::LeaseCheckedBeforeRead,
+        HarnessBug::LeaseOfAnyBallot,
+        HarnessBug::HeartbeatStampedLate,
+        HarnessBug::GrantStampedEarly,
+        HarnessBug::SnapshotOfTheFirstMembers,
+        HarnessBug::ClockSleeps,
     ];
 }

@@ -8,7 +8,7 @@ use rustls::Error::{InvalidCertificate, InvalidMessage};
 
 /// A wrong address or option, with a hint on how to fix it.
 #[derive(Clone, Debug)]
-pub struct Mistake {
+pub struct Misconfiguration {
     pub text: String,
     pub hint: &'static str,
 }

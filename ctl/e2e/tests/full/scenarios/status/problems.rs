@@ -20,7 +20,7 @@ const SMALL_LIMIT: &str = "store_bytes_max = 2097152\n";
 
 #[test]
 #[ignore = "needs root"]
-fn status_names_troubles_of_running_nodes_and_its_next_step_helps() {
+fn status_reports_problems_of_running_nodes_and_its_next_step_helps() {
     let Some(site) = Site::new("troubles", 3) else { return };
     // With small files, a few writes use up the space that the journal has reserved.
     let cluster = Cluster { inventory: site.open_inventory_with(SMALL_FILES), site };
