@@ -164,7 +164,7 @@ fn reason_of_cause(cause: &(dyn std::error::Error + 'static)) -> Option<Reason> 
     if let Some(error) = cause.downcast_ref::<RetiredError>() {
         return Some(match error {
             RetiredError::Removed { .. } => Reason::Removed,
-            RetiredError::Outvoted { .. } | RetiredError::Divided { .. } => Reason::Diverged,
+            RetiredError::Diverged { .. } | RetiredError::Divided { .. } => Reason::Diverged,
         });
     }
     if cause.is::<UnsupportedStoreVersion>()

@@ -15,7 +15,7 @@ use config::NodeConfig;
 use node::consensus::replay_check::ReplayDiffers;
 use node::consensus_thread::admin::{self, Rejection};
 use node::disk::identity::{self, Identity, Unformatted};
-use node::disk::retired::RetiredError::{Outvoted, Removed};
+use node::disk::retired::RetiredError::{Diverged, Removed};
 use node::disk::{DataDirError, MEMBERS_COPY, retired, skipped};
 use node::snapshot::backup;
 use node::{diagnosis, skipping, startup, survivor};
@@ -167,7 +167,7 @@ fn exit_code(error: &anyhow::Error) -> u8 {
         if cause.is::<Unformatted>() || matches!(cause.downcast_ref(), Some(Removed { .. })) {
             return EXIT_NO_NODE;
         }
-        if matches!(cause.downcast_ref(), Some(Outvoted { .. })) || cause.is::<ReplayDiffers>() {
+        if matches!(cause.downcast_ref(), Some(Diverged { .. })) || cause.is::<ReplayDiffers>() {
             return EXIT_DATA;
         }
     }

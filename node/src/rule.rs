@@ -90,7 +90,7 @@ rules::names! {
     LinkNamesItsCluster,
     UpstreamClosesInsteadOfRejecting,
     DismissedClientDoesNotMove,
-    OutvotedNodeStops,
+    DivergedNodeStops,
     DividedNodesStop,
     HashesOfPreviousProcessAreDiscarded,
     LastSlotIsConfirmed,

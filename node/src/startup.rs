@@ -106,7 +106,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     let log_bytes_max = memory::share_out(&mut config.behaviour, memory::available_bytes());
     memory::start_purging()?;
-    let outvoted = retired::ensure_may_start(&config.data_dir, &config.name)?;
+    let diverged = retired::ensure_may_start(&config.data_dir, &config.name)?;
     let identity = identity::load(&config)?;
     let owner = identity.owner();
     let initial = initial_members(&config, config_path, owner)?;
@@ -125,8 +125,8 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let peer_port = peers::reserve_port(config.listen.peer, config.security.peers)?;
     let snapshot_disk: Arc<dyn Disk> =
         Arc::new(RealDisk::create_in(&config.data_dir, SNAPSHOT_DIR)?.owned_by(owner));
-    if let Some(outvoted) = &outvoted {
-        snapshot::set_aside_after(&*snapshot_disk, outvoted.confirmed)
+    if let Some(diverged) = &diverged {
+        snapshot::set_aside_after(&*snapshot_disk, diverged.confirmed)
             .context("cannot rename the snapshots written by the release that diverged")?;
     }
     let metrics = Arc::new(Metrics::new(crate::VERSION, &crate::BUILD));
@@ -177,8 +177,8 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
         mut corrupt_files,
         ..
     } = start.context("the thread that loads the data from disk exited unexpectedly")??;
-    if let Some(outvoted) = outvoted {
-        outvoted.remove(&config.data_dir)?;
+    if let Some(diverged) = diverged {
+        diverged.remove(&config.data_dir)?;
     } else if corrupt_files.is_empty() && engine.replica.lacks_trimmed() {
         tracing::error!("found corruption at startup: a snapshot is missing");
         corrupt_files.push(SNAPSHOT_DIR.to_owned());

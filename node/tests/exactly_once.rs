@@ -248,7 +248,7 @@ fn alter_store(cluster: &mut Cluster, place: usize) {
 /// All nodes must compute the same state from the same log. A node whose state differs from that of
 /// the other two must detect that it has diverged from the majority.
 #[test]
-pub(crate) fn node_with_a_different_state_is_outvoted() {
+pub(crate) fn diverged_node_detects_its_divergence() {
     let (mut cluster, leader, client) = Cluster::with_client(3);
     let write = |cluster: &mut Cluster| {
         for number in 0..150 {
@@ -264,7 +264,7 @@ pub(crate) fn node_with_a_different_state_is_outvoted() {
     alter_store(&mut cluster, altered);
     write(&mut cluster);
     for (place, node) in cluster.nodes.iter().enumerate() {
-        assert_eq!(node.divergence.outvoted().is_some(), place == altered, "node {}", place + 1);
+        assert_eq!(node.divergence.diverged().is_some(), place == altered, "node {}", place + 1);
         assert!(node.divergence.mismatches() > 0 || place == altered);
     }
 }
@@ -317,7 +317,7 @@ pub(crate) fn two_nodes_with_different_states_stop_without_a_majority() {
         let divergence = &mut cluster.nodes[node].divergence;
         assert!(divergence.divided(0).is_none(), "the third node may still come back");
         assert!(divergence.divided(DISPUTE_US).is_some(), "node {} did not stop", node + 1);
-        assert!(divergence.outvoted().is_none());
+        assert!(divergence.diverged().is_none());
     }
 }
 
@@ -325,7 +325,7 @@ pub(crate) fn two_nodes_with_different_states_stop_without_a_majority() {
 /// their state hashes, and there are no further writes. The slow node must still detect that it has
 /// diverged.
 #[test]
-fn late_node_with_a_different_state_is_outvoted_without_new_writes() {
+fn lagging_node_detects_its_divergence_without_new_writes() {
     let (mut cluster, leader, client) = Cluster::with_client(3);
     let altered = (leader + 1) % 3;
     cluster.wait(200);
@@ -344,5 +344,5 @@ fn late_node_with_a_different_state_is_outvoted_without_new_writes() {
     cluster.wait(2_000);
     cluster.exchange_states();
     assert!(cluster.nodes[altered].divergence.own().count() > 0, "the node has caught up");
-    assert!(cluster.nodes[altered].divergence.outvoted().is_some());
+    assert!(cluster.nodes[altered].divergence.diverged().is_some());
 }

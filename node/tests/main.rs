@@ -15,9 +15,9 @@ mod format_command;
 mod formats;
 mod fuzz_input;
 mod installing;
+mod lockout;
 #[cfg(debug_assertions)]
 mod next_release;
-mod outvoted;
 mod pages;
 mod peers;
 mod processes;

@@ -342,7 +342,7 @@ impl Election {
             | Deposed::HigherId
             | Deposed::NewConfiguration
             | Deposed::HandedOver => {}
-            Deposed::Nacked | Deposed::Outvoted | Deposed::GaveUp => {
+            Deposed::Nacked | Deposed::Superseded | Deposed::GaveUp => {
                 let attempts = self.back_off.attempts;
                 // This node's phase 1 failed, but another node may succeed, for example because it
                 // already holds large values. Back off long enough for another node to start and

@@ -138,7 +138,7 @@ pub enum Deposed {
     OwnPromise,
     /// A chosen entry or a snapshot shows that a leader with a higher ballot has superseded this
     /// one.
-    Outvoted,
+    Superseded,
     /// The leader cannot reach a quorum that can accept proposals, or its new entries are no longer
     /// being chosen.
     LostQuorum,

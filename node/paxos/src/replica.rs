@@ -373,7 +373,7 @@ impl Replica {
     /// act as leader or deliver entries to the event loop.
     pub fn give_up_store(&mut self, now: Now, output: &mut Output) {
         self.call(now, output, |replica| {
-            replica.end_ballot(Deposed::Outvoted);
+            replica.end_ballot(Deposed::Superseded);
             replica.learner.has_store = false;
             replica.after_step();
         });
@@ -395,7 +395,7 @@ impl Replica {
             }
             let leading = replica.proposer.leading();
             if leading.is_some_and(|leading| leading.chosen_below < below) {
-                replica.end_ballot(Deposed::Outvoted);
+                replica.end_ballot(Deposed::Superseded);
             }
             replica.output.unknown.extend(replica.learner.install(below));
             replica.journal.chosen_below = below;

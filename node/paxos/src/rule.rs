@@ -21,7 +21,7 @@ rules::names! {
     ChosenBelowMarksOneBallot,
     ChosenBelowNeedsQuorum,
     ChosenBelowExcludesLearnedSlots,
-    OutvotedLeaderStops,
+    SupersededLeaderStops,
     HigherPromiseEndsBallot,
     BatchHasOneSlot,
     BatchesInFlightAreNotRejected,

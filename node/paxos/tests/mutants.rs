@@ -62,7 +62,7 @@ struct Pair {
 }
 
 const EITHER_IS_ENOUGH: [Pair; 1] = [Pair {
-    rules: [Rule::OutvotedLeaderStops, Rule::ChosenBelowExcludesLearnedSlots],
+    rules: [Rule::SupersededLeaderStops, Rule::ChosenBelowExcludesLearnedSlots],
     why: "a superseded leader that keeps going gets no more entries chosen, because a quorum has \
           promised a higher ballot. It can only report which slots are chosen. The report is \
           correct, because it covers only slots that were chosen before phase 1 ended, or by this \

@@ -46,7 +46,7 @@ type Groups = BTreeMap<u128, Vec<NodeId>>;
 pub struct Divergence {
     pub slot: Slot,
     /// True if a majority of all members shares one state and this node has a different one.
-    pub outvoted: bool,
+    pub diverged: bool,
     pub groups: Groups,
     /// For each member, the latest slot whose hash this node knows.
     pub newest: Vec<(NodeId, Slot)>,
@@ -81,7 +81,7 @@ pub struct DivergenceCheck {
     backed: Slot,
     /// Peers whose state differed at the last comparison.
     opponents: BTreeSet<NodeId>,
-    outvoted: Option<Divergence>,
+    diverged: Option<Divergence>,
     /// A divergence in which no state has a majority, and when this node started waiting for more
     /// members. The wait starts at the first call to [`DivergenceCheck::divided`].
     disputed: Option<(Divergence, Option<u64>)>,
@@ -123,8 +123,8 @@ impl DivergenceCheck {
     }
 
     /// Returns the divergence from the majority, if any. The node must then stop and stay down.
-    pub fn outvoted(&self) -> Option<&Divergence> {
-        self.outvoted.as_ref()
+    pub fn diverged(&self) -> Option<&Divergence> {
+        self.diverged.as_ref()
     }
 
     /// Whether `peer`'s state differs from this node's. If so, its votes and chosen values must be
@@ -208,7 +208,7 @@ impl DivergenceCheck {
     /// Compares the hashes of all members. Returns a divergence if it is new, or if a majority now
     /// disagrees with this node.
     pub fn judge(&mut self, me: NodeId, members: &[NodeId]) -> Option<Divergence> {
-        if self.outvoted.is_some() {
+        if self.diverged.is_some() {
             return None;
         }
         if let Some((slot, _)) = self.newest_own().filter(|_| members == [me]) {
@@ -242,11 +242,11 @@ impl DivergenceCheck {
             if groups.len() == 1 {
                 continue;
             }
-            let outvoted = rule!(OutvotedNodeStops, majority.is_some() && !is_backed);
+            let diverged = rule!(DivergedNodeStops, majority.is_some() && !is_backed);
             let newest = self.newest(me, members);
-            let contradiction = Divergence { slot, outvoted, groups, newest };
-            if outvoted {
-                self.outvoted = Some(contradiction.clone());
+            let contradiction = Divergence { slot, diverged, groups, newest };
+            if diverged {
+                self.diverged = Some(contradiction.clone());
                 return Some(contradiction);
             }
             if self.backed < slot {
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn the_minority_of_at_least_three_is_outvoted_and_nobody_else() {
+    fn node_has_diverged_only_if_a_majority_disagrees_with_it() {
         // Each case lists the hashes of all members, whether a divergence is expected, and whether
         // this node has diverged from a majority.
         let cases: [(&[Option<u128>], bool, bool); 10] = [
@@ -368,10 +368,10 @@ mod tests {
             (&[None, Some(2), Some(2)], false, false),
             (&[Some(1), None, None], false, false),
         ];
-        for (hashes, differs, outvoted) in cases {
+        for (hashes, differs, diverged) in cases {
             let (found, divergence) = judged(hashes);
             assert_eq!(found.is_some(), differs, "{hashes:?}");
-            assert_eq!(divergence.outvoted().is_some(), outvoted, "{hashes:?}");
+            assert_eq!(divergence.diverged().is_some(), diverged, "{hashes:?}");
         }
     }
 
@@ -384,7 +384,7 @@ mod tests {
         assert_eq!(divergence.judge(ME, &members), None);
         divergence.add((Slot(128), 1));
         let found = divergence.judge(ME, &members).expect("the hashes differ");
-        assert_eq!((found.slot, found.outvoted), (Slot(128), false));
+        assert_eq!((found.slot, found.diverged), (Slot(128), false));
         assert!(found.to_string().contains("slot 128"), "{found}");
         assert_eq!((divergence.judge(ME, &members), divergence.mismatches()), (None, 1));
         // Node 9 is not a member of the cluster, so its different hash is ignored.
@@ -418,7 +418,7 @@ mod tests {
         }
         divergence.hear(NodeId(2), vec![(Slot(70), 2)]);
         let found = divergence.judge(ME, &THREE).expect("the hashes differ");
-        assert_eq!((found.slot, found.outvoted), (Slot(70), false));
+        assert_eq!((found.slot, found.diverged), (Slot(70), false));
         assert!(
             found.to_string().contains("newest slot with a known state: n2 slot 70, n1 slot 80"),
             "{found}"
@@ -439,13 +439,13 @@ mod tests {
 
     #[test]
     fn the_third_member_decides_whoever_it_agrees_with() {
-        for (slot, state, outvoted) in [(70, 1, false), (75, 1, false), (70, 2, true)] {
+        for (slot, state, diverged) in [(70, 1, false), (75, 1, false), (70, 2, true)] {
             let mut divergence = disputed();
             assert_eq!(divergence.divided(0), None);
             divergence.hear(NodeId(3), vec![(Slot(slot), state)]);
             divergence.judge(ME, &THREE);
-            assert_eq!(divergence.outvoted().is_some(), outvoted, "{slot} {state}");
-            assert_eq!(divergence.divided(2 * DISPUTE_US).is_some(), outvoted, "{slot} {state}");
+            assert_eq!(divergence.diverged().is_some(), diverged, "{slot} {state}");
+            assert_eq!(divergence.divided(2 * DISPUTE_US).is_some(), diverged, "{slot} {state}");
         }
     }
 

@@ -6,7 +6,7 @@ use crate::log::time::{OUTAGE_MS_MAX, UncountedOutage};
 
 pub(super) fn reason(deposed: Deposed) -> &'static str {
     match deposed {
-        Deposed::Nacked | Deposed::OwnPromise | Deposed::Outvoted => {
+        Deposed::Nacked | Deposed::OwnPromise | Deposed::Superseded => {
             "other nodes elected a new leader"
         }
         Deposed::LostQuorum => "lost quorum",

@@ -16,7 +16,7 @@ use paxos::{NodeId, Note, Now, PeerView, Slot, TransferRejection};
 use super::ConsensusThread;
 use crate::consensus::{Consensus, Effects};
 use crate::disk::recent_starts;
-use crate::disk::retired::{self, Outvoted, RetiredError};
+use crate::disk::retired::{self, Diverged, RetiredError};
 use crate::mailboxes::{Order, REJECT_AFTER_US};
 use crate::os::{binary, clock};
 use crate::peers::OlderCopy;
@@ -210,9 +210,9 @@ impl ConsensusThread {
             bail!(differs);
         }
         let own = || (self.setup.config.name.clone(), self.setup.config.data_dir.clone());
-        if let Some(divergence) = self.consensus.divergence.outvoted() {
+        if let Some(divergence) = self.consensus.divergence.diverged() {
             let ((name, data_dir), contradiction) = (own(), divergence.to_string());
-            bail!(RetiredError::Outvoted { name, data_dir, contradiction });
+            bail!(RetiredError::Diverged { name, data_dir, contradiction });
         }
         if let Some(divergence) = self.consensus.divergence.divided(now.mono_us) {
             let ((name, data_dir), contradiction) = (own(), divergence.to_string());
@@ -221,7 +221,7 @@ impl ConsensusThread {
             if let Some(copy) = self.peer_with_older_copy() {
                 let contradiction = format!("{copy} ran on a stale disk, and {contradiction}");
                 let confirmed = self.consensus.first_unpassed().previous();
-                let mark = Outvoted { release: binary::RELEASE.clone(), confirmed, contradiction };
+                let mark = Diverged { release: binary::RELEASE.clone(), confirmed, contradiction };
                 if let Err(error) = mark.write(&self.setup.scrubber.data_dir()) {
                     tracing::error!(%error, "cannot record the divergence on disk; do not restart this node");
                 }
@@ -267,12 +267,12 @@ impl ConsensusThread {
     /// If this node diverged from the majority, prevents this release from starting again. A
     /// different release must reproduce the majority's state.
     pub(super) fn record_failure(&mut self, failure: anyhow::Error) -> anyhow::Error {
-        let (Some(RetiredError::Outvoted { .. }), Some(divergence)) =
-            (failure.downcast_ref(), self.consensus.divergence.outvoted().cloned())
+        let (Some(RetiredError::Diverged { .. }), Some(divergence)) =
+            (failure.downcast_ref(), self.consensus.divergence.diverged().cloned())
         else {
             return failure;
         };
-        let mark = Outvoted {
+        let mark = Diverged {
             release: binary::RELEASE.clone(),
             confirmed: self.consensus.confirmed_slot().min(divergence.slot.previous()),
             contradiction: divergence.to_string(),

@@ -15,10 +15,10 @@ use super::small_file::SmallFile;
 use crate::os::binary::RELEASE;
 
 const TOMBSTONE: SmallFile = SmallFile { name: "tombstone", version: 2 };
-const OUTVOTED: SmallFile = SmallFile { name: "outvoted", version: 1 };
+const DIVERGED: SmallFile = SmallFile { name: "outvoted", version: 1 };
 /// After a rollback, release 0.2 would ignore a file with a new name, but it rejects this version
 /// of the existing file.
-const FENCED: SmallFile = SmallFile { version: 2, ..OUTVOTED };
+const FENCED: SmallFile = SmallFile { version: 2, ..DIVERGED };
 
 /// Why a node stops or refuses to start.
 #[derive(Debug, thiserror::Error)]
@@ -38,7 +38,7 @@ pub enum RetiredError {
          `paxosctl up`). Otherwise this node's memory, disk or binary is faulty; rebuild the node \
          from its peers under a new id: paxosctl member replace {name} NEW"
     )]
-    Outvoted { name: String, data_dir: PathBuf, contradiction: String },
+    Diverged { name: String, data_dir: PathBuf, contradiction: String },
     #[error(
         "{name} is stopping because the members do not hold the same data: {contradiction}. No \
          majority is known to agree, so it is unknown which data is correct. Either a stale copy \
@@ -54,14 +54,14 @@ pub enum RetiredError {
 
 /// Returns an error if a file forbids this release from starting, or if such a file cannot be read.
 /// Returns `Some` if the node diverged under a different release.
-pub fn ensure_may_start(data_dir: &Path, name: &str) -> Result<Option<Outvoted>> {
+pub fn ensure_may_start(data_dir: &Path, name: &str) -> Result<Option<Diverged>> {
     ensure_not_removed(data_dir)?;
     if let Some(fenced) = rules::rule!(FenceSurvivesRestart, fenced(data_dir, name)) {
         bail!(fenced);
     }
-    match Outvoted::read(data_dir)? {
-        Some(outvoted) if outvoted.release == *RELEASE => Err(outvoted.into_error(data_dir, name)),
-        outvoted => Ok(outvoted),
+    match Diverged::read(data_dir)? {
+        Some(diverged) if diverged.release == *RELEASE => Err(diverged.into_error(data_dir, name)),
+        diverged => Ok(diverged),
     }
 }
 
@@ -69,7 +69,7 @@ pub fn ensure_may_start(data_dir: &Path, name: &str) -> Result<Option<Outvoted>>
 /// because its data is merely stale.
 pub fn ensure_not_removed_or_diverged(data_dir: &Path, name: &str) -> Result<()> {
     ensure_not_removed(data_dir)?;
-    Outvoted::read(data_dir)?.map_or(Ok(()), |outvoted| Err(outvoted.into_error(data_dir, name)))
+    Diverged::read(data_dir)?.map_or(Ok(()), |diverged| Err(diverged.into_error(data_dir, name)))
 }
 
 pub(crate) fn ensure_not_removed(data_dir: &Path) -> Result<()> {
@@ -129,7 +129,7 @@ pub fn mark_removed(data_dir: &Path, number: u32) -> io::Result<()> {
 /// The contents of the file named "outvoted": this node's data diverged from a majority, or from
 /// nodes that voted with a stale disk.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Outvoted {
+pub struct Diverged {
     /// The release that produced this data.
     pub release: String,
     /// The last slot at which the state is known to be correct. Later snapshots may be wrong.
@@ -137,24 +137,24 @@ pub struct Outvoted {
     pub contradiction: String,
 }
 
-impl Outvoted {
+impl Diverged {
     pub fn write(&self, data_dir: &Path) -> io::Result<()> {
-        let Outvoted { release, confirmed, contradiction } = self;
-        OUTVOTED.write(data_dir, &format!("{release} {} {contradiction}", confirmed.0))
+        let Diverged { release, confirmed, contradiction } = self;
+        DIVERGED.write(data_dir, &format!("{release} {} {contradiction}", confirmed.0))
     }
 
-    fn read(data_dir: &Path) -> Result<Option<Outvoted>> {
+    fn read(data_dir: &Path) -> Result<Option<Diverged>> {
         if fence_reason(data_dir).is_some() {
             return Ok(None);
         }
-        let Some(text) = OUTVOTED.read(data_dir)? else { return Ok(None) };
+        let Some(text) = DIVERGED.read(data_dir)? else { return Ok(None) };
         if let [release, slot, contradiction] = Vec::from_iter(text.splitn(3, ' '))[..]
             && let Ok(confirmed) = slot.parse().map(Slot)
         {
             let (release, contradiction) = (release.to_owned(), contradiction.to_owned());
-            return Ok(Some(Outvoted { release, confirmed, contradiction }));
+            return Ok(Some(Diverged { release, confirmed, contradiction }));
         }
-        bail!(OUTVOTED.corruption_error(data_dir, &text))
+        bail!(DIVERGED.corruption_error(data_dir, &text))
     }
 
     /// Removes the file, once a different release has replayed the journal successfully.
@@ -163,12 +163,12 @@ impl Outvoted {
             "release {} diverged on this node; retrying with this release",
             self.release
         );
-        let failure = || format!("cannot remove {}", OUTVOTED.path(data_dir).display());
-        OUTVOTED.remove(data_dir).with_context(failure)
+        let failure = || format!("cannot remove {}", DIVERGED.path(data_dir).display());
+        DIVERGED.remove(data_dir).with_context(failure)
     }
 
     pub(crate) fn into_error(self, data_dir: &Path, name: &str) -> anyhow::Error {
         let (name, data_dir) = (name.to_owned(), data_dir.to_owned());
-        RetiredError::Outvoted { name, data_dir, contradiction: self.contradiction }.into()
+        RetiredError::Diverged { name, data_dir, contradiction: self.contradiction }.into()
     }
 }

@@ -196,7 +196,7 @@ impl Metrics {
             Note::Deposed { led, reason, .. } => {
                 let is_preempted = matches!(
                     reason,
-                    Deposed::Nacked | Deposed::OwnPromise | Deposed::Outvoted | Deposed::HigherId
+                    Deposed::Nacked | Deposed::OwnPromise | Deposed::Superseded | Deposed::HigherId
                 );
                 e.counter(&table::PREEMPTIONS).inc_by(is_preempted.into());
                 if !led {
@@ -357,7 +357,7 @@ mod tests {
         for (led, reason) in [
             (false, Deposed::Nacked),
             (false, Deposed::GaveUp),
-            (true, Deposed::Outvoted),
+            (true, Deposed::Superseded),
             (true, Deposed::LostQuorum),
         ] {
             metrics.observe_note(&Note::Deposed { ballot, led, reason });

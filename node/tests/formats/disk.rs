@@ -394,21 +394,21 @@ fn tombstone_file_keeps_its_format() {
 }
 
 #[test]
-fn outvoted_file_keeps_its_format() {
+fn divergence_file_keeps_its_format() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("outvoted");
     let check_start = || retired::ensure_not_removed_or_diverged(directory.path(), "n3");
     check_start().expect("the node has not diverged yet");
-    let outvoted = retired::Outvoted {
+    let diverged = retired::Diverged {
         release: "0123456789ab".to_owned(),
         confirmed: Slot(60),
         contradiction: "behind slot 64 the nodes differ".to_owned(),
     };
-    outvoted.write(directory.path()).unwrap();
+    diverged.write(directory.path()).unwrap();
     let today = fs::read_to_string(&path).unwrap();
     golden::check("outvoted-1.txt", "DIVERGED in node/src/disk/retired.rs", &today);
     fs::write(&path, golden::read("outvoted-1.txt")).unwrap();
-    assert_eq!(retired::ensure_may_start(directory.path(), "n3").unwrap(), Some(outvoted));
+    assert_eq!(retired::ensure_may_start(directory.path(), "n3").unwrap(), Some(diverged));
     let error = check_start().unwrap_err().to_string();
     for words in
         ["differs from the data of the other members: behind slot 64", "paxosctl member replace n3"]

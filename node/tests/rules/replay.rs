@@ -149,7 +149,7 @@ pub(crate) fn node_that_needs_peers_for_its_replay_uses_no_unchecked_state() {
 
 /// After two incorrect snapshots, the correct one has been deleted and the log is trimmed.
 #[test]
-pub(crate) fn wrong_snapshots_of_an_outvoted_release_are_not_loaded() {
+pub(crate) fn snapshots_from_a_diverged_release_are_not_loaded() {
     let mut right = Follower::new();
     right.learn(1..20);
     for wrong_count in [1, 2] {

@@ -52,7 +52,7 @@ impl Simulation {
                 || self.cut_next_storeless && !has_store);
         let runs_twice = process.node.runs_twice();
         let differs = process.node.replay.failure();
-        let is_outvoted = process.node.divergence.outvoted().is_some();
+        let has_diverged = process.node.divergence.diverged().is_some();
         machine.remember_lease();
         self.checker.written(node, &turned.records, turned.position);
         if let Some(position) = turned.synced {
@@ -64,7 +64,7 @@ impl Simulation {
         if let Some(differs) = differs {
             self.checker.fail(format!("{node} stops: {differs}"));
         }
-        if is_outvoted {
+        if has_diverged {
             self.checker.fail(format!("{node} has diverged"));
         }
         self.checker.said(node, &turned.said, turned.claimed);

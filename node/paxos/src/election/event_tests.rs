@@ -83,7 +83,7 @@ fn behind_every_end_of_a_ballot_it_is_clear_how_long_to_wait() {
         (Deposed::Nacked, true, 0, 0, rank_us),
         (Deposed::Nacked, false, 1, 0, rank_us),
         (Deposed::Nacked, false, 2, others_us(2), others_us(2) + phase1_us),
-        (Deposed::Outvoted, true, 0, 0, rank_us),
+        (Deposed::Superseded, true, 0, 0, rank_us),
         (Deposed::GaveUp, false, 1, others_us(1), others_us(1) + phase1_us),
     ];
     for (reason, led, attempts, least_us, most_us) in ends {

@@ -235,7 +235,7 @@ impl Leading {
     /// have proposed it. That is the case if this node proposed nothing in the slot, or proposed a
     /// different value that has no quorum. (A new leader re-proposes every value that may have been
     /// chosen under a lower ballot.)
-    pub(crate) fn outvoted_by(&self, slot: Slot, value: &Value) -> bool {
+    pub(crate) fn is_superseded_by(&self, slot: Slot, value: &Value) -> bool {
         let other = |proposal: &Proposal| !proposal.has_quorum && proposal.value != *value;
         slot >= self.next_slot || self.in_flight.get(&slot).is_some_and(other)
     }

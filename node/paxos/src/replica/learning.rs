@@ -14,9 +14,9 @@ impl Replica {
     /// higher ballot exists, this node ends its own ballot first (PITFALLS 111).
     pub(super) fn learn(&mut self, slot: Slot, value: Value) {
         let leading = self.proposer.leading();
-        let is_outvoted = leading.is_some_and(|leading| leading.outvoted_by(slot, &value));
-        if rule!(OutvotedLeaderStops, is_outvoted) {
-            self.end_ballot(Deposed::Outvoted);
+        let is_superseded = leading.is_some_and(|leading| leading.is_superseded_by(slot, &value));
+        if rule!(SupersededLeaderStops, is_superseded) {
+            self.end_ballot(Deposed::Superseded);
         }
         if slot < self.learner.first_unchosen {
             return;

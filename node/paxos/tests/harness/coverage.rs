@@ -36,7 +36,7 @@ rare! {
     GreyNode: "a node reported that it cannot accept entries",
     DeposedNacked: "a ballot ended: a peer promised a higher one",
     DeposedOwnPromise: "a ballot ended: its own node promised a higher one",
-    DeposedOutvoted: "a ballot ended: a higher one got entries chosen",
+    DeposedSuperseded: "a ballot ended: a higher one got entries chosen",
     DeposedLostQuorum: "a ballot ended: no quorum",
     DeposedHigherId: "a ballot ended: a node with a higher id can lead",
     DeposedGaveUp: "a ballot ended: phase 1 failed",
@@ -82,7 +82,7 @@ impl Coverage {
             Note::Deposed { reason, .. } => match reason {
                 Deposed::Nacked => self.count(Rare::DeposedNacked),
                 Deposed::OwnPromise => self.count(Rare::DeposedOwnPromise),
-                Deposed::Outvoted => self.count(Rare::DeposedOutvoted),
+                Deposed::Superseded => self.count(Rare::DeposedSuperseded),
                 Deposed::LostQuorum => self.count(Rare::DeposedLostQuorum),
                 Deposed::HigherId => self.count(Rare::DeposedHigherId),
                 Deposed::GaveUp => self.count(Rare::DeposedGaveUp),

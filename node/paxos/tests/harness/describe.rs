@@ -177,7 +177,7 @@ fn reason_text(reason: Deposed) -> &'static str {
     match reason {
         Deposed::Nacked => "refused by a higher promise",
         Deposed::OwnPromise => "its own acceptor promised higher",
-        Deposed::Outvoted => "a slot of its own went to another batch",
+        Deposed::Superseded => "a slot of its own went to another batch",
         Deposed::LostQuorum => "lost its quorum",
         Deposed::HigherId => "a higher id is there",
         Deposed::GaveUp => "gave up",

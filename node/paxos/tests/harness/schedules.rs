@@ -12,12 +12,12 @@ pub const SCHEDULES: [(&str, &str, &[&str]); 36] = [
     (
         "w1",
         "w1_outvoted_leader_gives_no_hint",
-        &["OutvotedLeaderStops", "ChosenBelowExcludesLearnedSlots"],
+        &["SupersededLeaderStops", "ChosenBelowExcludesLearnedSlots"],
     ),
     (
         "w2",
         "w2_outvoted_leader_and_learner",
-        &["OutvotedLeaderStops", "ChosenBelowExcludesLearnedSlots"],
+        &["SupersededLeaderStops", "ChosenBelowExcludesLearnedSlots"],
     ),
     ("a", "a_configuration_outranks_the_round", &["ConfigurationOutranksRound"]),
     ("b", "b_chosen_in_order_under_a_pending_configuration", &["SlotsAreChosenInOrder"]),

@@ -1,7 +1,7 @@
 //! The table of accidents that prevent a node from starting.
 //!
 //! Two causes require a bug in the node itself, and have their own tests: divergence in
-//! `scenarios/older_copies.rs`, and a replay mismatch in `node/tests/outvoted.rs`.
+//! `scenarios/older_copies.rs`, and a replay mismatch in `node/tests/lockout.rs`.
 
 use std::fs;
 use std::process::Command;

@@ -30,7 +30,7 @@ const FORMER_MEMBER: NodeId = NodeId(9);
 /// but its state differs from that of the other two nodes.
 #[test]
 #[ignore = "slow"]
-fn outvoted_node_stops_and_does_not_start_again() {
+fn diverged_node_stops_and_refuses_to_restart() {
     let site = Site::format();
     for config in &site.configs {
         write_log(config, FORMER_MEMBER, if config.id == 3 { b"wrong" } else { b"right" });
@@ -88,7 +88,7 @@ fn skip_first_write(config: &NodeConfig, node: NodeId) {
 
 #[test]
 #[ignore = "slow"]
-fn another_release_does_not_load_the_wrong_snapshot_of_an_outvoted_node() {
+fn another_release_does_not_load_the_incorrect_snapshot_of_a_diverged_node() {
     let site = Site::format();
     for config in &site.configs {
         write_log(config, FORMER_MEMBER, b"right");
