@@ -10,6 +10,7 @@
 pub mod addresses;
 mod backups;
 pub mod cluster_settings;
+mod draining;
 mod drift;
 pub mod guard;
 mod installed;
@@ -26,7 +27,6 @@ mod reboot;
 mod reload;
 mod replaced_data;
 mod restore;
-mod retirement;
 mod risks;
 mod schedule;
 mod service;

@@ -350,7 +350,7 @@ fn busy_gateway() -> Case {
 #[test]
 fn running_gateway_keeps_its_agent_and_the_plan_converges() {
     let mut case = busy_gateway();
-    case.facts().supervisor.retired_count = 2;
+    case.facts().supervisor.draining_count = 2;
     assert!(!case.plan(UP).unwrap().unwrap().differs());
     stop(case.facts());
     let plan = case.plan(UP).unwrap().unwrap();
@@ -378,8 +378,8 @@ fn update_of_a_gateway_keeps_its_clients_or_asks() {
     };
     let table = [
         "situation     up       rollback restart".to_owned(),
-        row("one draining", |case| case.facts().supervisor.retired_count = 1),
-        row("two draining", |case| case.facts().supervisor.retired_count = 2),
+        row("one draining", |case| case.facts().supervisor.draining_count = 1),
+        row("two draining", |case| case.facts().supervisor.draining_count = 2),
         row("from 0.2", |case| case.facts().service_status.as_mut().unwrap().pid = 0),
         row("back to 0.2", |case| {
             case.facts().previous_store_versions =

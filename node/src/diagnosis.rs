@@ -16,8 +16,8 @@ use rustix::fs::{Access, access, statvfs};
 use crate::consensus::UnsupportedStoreVersion;
 use crate::consensus::replay_check::ReplayDiffers;
 use crate::disk::identity::{self, Unformatted};
+use crate::disk::lockout::{self, LockoutError};
 use crate::disk::longest_lease::LONGEST_LEASE;
-use crate::disk::retired::{self, RetiredError};
 use crate::disk::{DataDirError, JOURNAL_DIR, SNAPSHOT_DIR, last_error, skipped};
 use crate::snapshot::SnapshotError;
 use crate::startup;
@@ -61,7 +61,7 @@ fn check_data_dir(config: &NodeConfig, config_path: &Path) -> Result<()> {
         loaded => loaded?,
     };
     check_permissions(config)?;
-    retired::ensure_may_start(dir, &config.name)?;
+    lockout::ensure_may_start(dir, &config.name)?;
     let journal = dir.join(JOURNAL_DIR);
     if journal.is_symlink() && !journal.exists() {
         let message =
@@ -161,10 +161,10 @@ fn reason_of_cause(cause: &(dyn std::error::Error + 'static)) -> Option<Reason> 
             _ => error.is_corruption().then_some(Reason::Corrupt),
         };
     }
-    if let Some(error) = cause.downcast_ref::<RetiredError>() {
+    if let Some(error) = cause.downcast_ref::<LockoutError>() {
         return Some(match error {
-            RetiredError::Removed { .. } => Reason::Removed,
-            RetiredError::Diverged { .. } | RetiredError::Divided { .. } => Reason::Diverged,
+            LockoutError::Removed { .. } => Reason::Removed,
+            LockoutError::Diverged { .. } | LockoutError::Divided { .. } => Reason::Diverged,
         });
     }
     if cause.is::<UnsupportedStoreVersion>()

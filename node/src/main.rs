@@ -15,8 +15,8 @@ use config::NodeConfig;
 use node::consensus::replay_check::ReplayDiffers;
 use node::consensus_thread::admin::{self, Rejection};
 use node::disk::identity::{self, Identity, Unformatted};
-use node::disk::retired::RetiredError::{Diverged, Removed};
-use node::disk::{DataDirError, MEMBERS_COPY, retired, skipped};
+use node::disk::lockout::LockoutError::{Diverged, Removed};
+use node::disk::{DataDirError, MEMBERS_COPY, lockout, skipped};
 use node::snapshot::backup;
 use node::{diagnosis, skipping, startup, survivor};
 use paxos::Slot;
@@ -309,7 +309,7 @@ fn run_backup(verb: BackupVerb, config: &NodeConfig, path: &Path) -> Result<()> 
         BackupVerb::Log { slot } => return survivor::send_log(config, Slot(slot), &mut out),
         BackupVerb::Survey { even_if_outvoted } => {
             if !even_if_outvoted {
-                retired::ensure_not_removed_or_diverged(&config.data_dir, &config.name)?;
+                lockout::ensure_not_removed_or_diverged(&config.data_dir, &config.name)?;
             }
             serde_json::to_string(&survivor::survey(config, path)?)?
         }

@@ -446,7 +446,7 @@ impl Snapshots {
             self.kept.remove(&below);
             self.order(match self.is_full {
                 true => Job::Remove { below: Some(below) },
-                false => Job::Retire { below, newest_bytes },
+                false => Job::Recycle { below, newest_bytes },
             });
         }
     }

@@ -24,7 +24,7 @@ use crate::disk::longest_lease::{LONGEST_LEASE, longest_lease_us, repaired_longe
 use crate::disk::recent_starts::Restarts;
 use crate::disk::{
     DataDirError, JOURNAL_DIR, MEMBERS_COPY, SNAPSHOT_DIR, first_members, last_error,
-    leader_changes, retired, skipped,
+    leader_changes, lockout, skipped,
 };
 use crate::engine::Engine;
 use crate::loading::{self, Origin, Start};
@@ -106,7 +106,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     let log_bytes_max = memory::share_out(&mut config.behaviour, memory::available_bytes());
     memory::start_purging()?;
-    let diverged = retired::ensure_may_start(&config.data_dir, &config.name)?;
+    let diverged = lockout::ensure_may_start(&config.data_dir, &config.name)?;
     let identity = identity::load(&config)?;
     let owner = identity.owner();
     let initial = initial_members(&config, config_path, owner)?;
@@ -217,7 +217,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     links.record_stale_peers_in(snapshot_disk);
     while_loading(links.ask_witnesses(), &mut admin, &latest_status).await;
     if let Some(reason) = links.fence_reason() {
-        bail!(retired::fence(&config.data_dir, &config.name, &reason));
+        bail!(lockout::fence(&config.data_dir, &config.name, &reason));
     }
     last_error::remove(&config.data_dir);
     let restarts = Restarts::note_start(&config.data_dir, clock::now().wall_ms);

@@ -28,7 +28,7 @@ use serde_json::json;
 
 use crate::consensus::RestoredState;
 use crate::consensus::replay_check::ReplayCheck;
-use crate::disk::{JOURNAL_DIR, SNAPSHOT_DIR, identity, retired, skipped};
+use crate::disk::{JOURNAL_DIR, SNAPSHOT_DIR, identity, lockout, skipped};
 use crate::engine::Engine;
 use crate::loading::start_engine;
 use crate::log::entry::Entry as LogEntry;
@@ -226,7 +226,7 @@ struct StoppedJournal {
 
 /// Opens the journal of a stopped node. Returns an error if the node is running or was removed.
 fn open_journal(config: &NodeConfig) -> Result<StoppedJournal> {
-    retired::ensure_not_removed(&config.data_dir)?;
+    lockout::ensure_not_removed(&config.data_dir)?;
     let identity = identity::load(config)?;
     let disk = RealDisk::open(config.data_dir.join(JOURNAL_DIR))?.owned_by(identity.owner());
     Ok(StoppedJournal { disk, skipped: skipped::read(&config.data_dir, identity.cluster)? })

@@ -158,7 +158,7 @@ fn node_that_finds_writes_of_its_clone_stops() {
 fn removed_node_and_empty_directory_do_not_start() {
     let site = Site::format();
     let [_, removed, wiped] = &site.configs[..] else { panic!("three nodes") };
-    node::disk::retired::mark_removed(&removed.data_dir, 7).unwrap();
+    node::disk::lockout::mark_removed(&removed.data_dir, 7).unwrap();
     std::fs::remove_dir_all(&wiped.data_dir).unwrap();
     std::fs::create_dir(&wiped.data_dir).unwrap();
     for (id, words) in [(2, "removed by configuration 7"), (3, "paxosctl member rebuild")] {

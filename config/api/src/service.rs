@@ -144,7 +144,8 @@ pub struct Sibling {
 #[serde(rename_all = "snake_case")]
 pub enum SiblingState {
     /// Accepts no new clients, and exits when its last client disconnects.
-    Retired,
+    #[serde(rename = "retired")]
+    Draining,
     /// Also accepts new clients, because a deployment is still unconfirmed.
     Accepting,
     /// Not responding, so the other fields are stale or empty.

@@ -176,7 +176,7 @@ impl Agent {
                 let why = format!("paxosctl did not confirm the change within {seconds} s");
                 // An unconfirmed gateway may be serving its clients just fine, so drain it.
                 let has_predecessor = self.old_processes.predecessor.is_some();
-                self.undo(&why, if has_predecessor { Node::retire } else { Node::end });
+                self.undo(&why, if has_predecessor { Node::drain } else { Node::end });
             }
             _ => {}
         }
@@ -450,7 +450,7 @@ impl Agent {
             let confirmed = self.state.current.as_ref();
             if let Some(node) = self.node.as_mut().filter(|it| Some(&it.deployment) == confirmed) {
                 node.unconfirmed = None;
-                self.old_processes.retire_predecessor();
+                self.old_processes.drain_predecessor();
             }
         }
         Ok(())

@@ -200,7 +200,7 @@ fn supervisor(
         is_stopped: state.is_stopped,
         is_held: state.is_held,
         can_start_beside: report.is_some_and(|report| report.can_start_beside),
-        retired_count: report
+        draining_count: report
             .map_or(0, |it| it.old_processes.iter().filter(|it| !it.is_ending).count()),
         unconfirmed: running.and_then(|node| node.unconfirmed.clone()),
         ..SupervisorState::default()

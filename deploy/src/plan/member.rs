@@ -427,9 +427,9 @@ impl<'a> MembershipPlanner<'a> {
             steps.push(Step::RemoveMember);
         }
         let is_its_disk = |facts: &Facts| facts.identity().is_some_and(|i| i.id == departing.id);
-        let is_retired = |facts: &Facts| facts.process.is_none() && facts.is_removed;
+        let has_tombstone = |facts: &Facts| facts.process.is_none() && facts.is_removed;
         let facts = self.facts.get(&departing.id);
-        if facts.is_some_and(|facts| is_its_disk(facts) && !is_retired(facts)) {
+        if facts.is_some_and(|facts| is_its_disk(facts) && !has_tombstone(facts)) {
             steps.push(Step::AwaitRemoval);
         }
         HostPlan {

@@ -7,8 +7,8 @@ use super::installed::{
     check_installed, has_unconfirmed_rollback, restart_steps, rollback_steps, rollback_target,
 };
 use super::{
-    Goal, HostPlan, Operation, Plan, Quorum, Request, Risk, RiskKind, Step, Transition, needs_stop,
-    operators, retirement,
+    Goal, HostPlan, Operation, Plan, Quorum, Request, Risk, RiskKind, Step, Transition, draining,
+    needs_stop, operators,
 };
 use crate::error::{Error, Kind, Result};
 use crate::learn::alerts;
@@ -29,7 +29,7 @@ pub(super) fn plan(request: &Request<'_>, host: &Host, all: &AllFacts) -> Result
                 return Err(diagnosis::of(host, issue).into_error());
             }
             check_data_dir(host, facts)?;
-            host_plan = retirement::plan_up(&request.desired, host, facts)?;
+            host_plan = draining::plan_up(&request.desired, host, facts)?;
             host_plan.steps.extend((!is_claimed).then_some(Step::Claim));
             host_plan.steps.extend(secrets_step(inventory, host, facts)?);
             operators::record_update(&mut host_plan, all);
@@ -83,7 +83,7 @@ pub(super) fn plan(request: &Request<'_>, host: &Host, all: &AllFacts) -> Result
     let is_update = host_plan.restarts() && !matches!(request.operation, Operation::Restart);
     if is_update
         && host.role() == Role::Gateway
-        && let Err(why) = retirement::keep_clients(&mut host_plan, facts)
+        && let Err(why) = draining::keep_clients(&mut host_plan, facts)
     {
         notes.push(message!("restarting {name} closes its connections because {why}").about(name));
     }

@@ -53,7 +53,7 @@ const STOP_WITHIN: Duration = Duration::from_secs(5);
 pub(crate) enum Order {
     Update(Update),
     Accept,
-    Retire,
+    Drain,
 }
 
 pub(crate) struct EventLoop {
@@ -170,7 +170,7 @@ impl EventLoop {
                         self.tls = tls;
                     }
                     Order::Accept => self.may_accept = true,
-                    Order::Retire => self.close_listeners(),
+                    Order::Drain => self.close_listeners(),
                 }
             }
         }

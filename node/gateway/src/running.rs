@@ -128,8 +128,8 @@ impl Running {
 
     /// Closes the listeners. The gateway serves its existing clients until they disconnect, and
     /// then exits.
-    pub fn retire(&self) {
-        self.order(Order::Retire);
+    pub fn drain(&self) {
+        self.order(Order::Drain);
     }
 
     fn order(&self, order: Order) {

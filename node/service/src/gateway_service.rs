@@ -143,7 +143,7 @@ impl GatewayService {
         Ok(GatewayService { running, dir, offer, predecessor, siblings: BTreeMap::new(), totals })
     }
 
-    fn is_retired(&self) -> bool {
+    fn is_draining(&self) -> bool {
         self.offer.borrow().ports.is_none()
     }
 
@@ -169,7 +169,7 @@ impl GatewayService {
     /// them.
     fn follow_predecessor(&mut self) {
         let Some(pid) = self.predecessor else { return };
-        if self.siblings.get(&pid).is_none_or(|report| report.is_retired) {
+        if self.siblings.get(&pid).is_none_or(|report| report.is_draining) {
             self.predecessor = None;
         }
         if self.predecessor.is_none() || self.running.is_ready() {
@@ -181,7 +181,7 @@ impl GatewayService {
         let describe = |(pid, report): (&u32, &Report)| Sibling {
             state: match report {
                 Report { is_stale: true, .. } => SiblingState::Silent,
-                Report { is_retired: true, .. } => SiblingState::Retired,
+                Report { is_draining: true, .. } => SiblingState::Draining,
                 _ => SiblingState::Accepting,
             },
             pid: *pid,
@@ -212,7 +212,7 @@ impl Service for GatewayService {
     }
 
     async fn look(&mut self, _: &Access) -> Option<Status> {
-        if !self.is_retired() {
+        if !self.is_draining() {
             self.read_siblings().await;
             self.follow_predecessor();
         }
@@ -250,18 +250,18 @@ impl Service for GatewayService {
         self.offer.send_modify(|offer| offer.status = status);
     }
 
-    fn retire(&mut self) {
+    fn drain(&mut self) {
         let (pid, clients) = (std::process::id(), self.running.health().client_count);
         tracing::info!(
             clients,
             "process {pid} is draining; it serves its existing clients until they disconnect"
         );
         self.offer.send_modify(|offer| offer.ports = None);
-        self.running.retire();
+        self.running.drain();
     }
 
     async fn stop(self) -> Result<()> {
-        if self.is_retired() && self.running.has_ended() {
+        if self.is_draining() && self.running.has_ended() {
             tracing::info!(
                 "the last client disconnected from draining process {}",
                 std::process::id()

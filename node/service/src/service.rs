@@ -43,7 +43,7 @@ pub(crate) trait Service {
     /// Shares the status with sibling processes.
     fn publish(&self, _: Status) {}
     /// Starts draining. The agent requests this with SIGUSR1.
-    fn retire(&mut self) {}
+    fn drain(&mut self) {}
 }
 
 pub(crate) fn listen_for_http(address: SocketAddr) -> Result<TcpListener> {
@@ -68,7 +68,7 @@ pub(crate) async fn run<S: Service>(
     mut access: Access,
 ) -> Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
-    let mut retire = signal(SignalKind::user_defined1())?;
+    let mut drain = signal(SignalKind::user_defined1())?;
     let (publish, published) = watch::channel(None);
     let other_pages = Arc::new(service.pages());
     let page = move |path: &str| match (path, published.borrow().clone()) {
@@ -93,7 +93,7 @@ pub(crate) async fn run<S: Service>(
         service.update_pages(&mut pages, settings.http, serve)?;
         tokio::select! {
             _ = terminate.recv() => break,
-            _ = retire.recv() => service.retire(),
+            _ = drain.recv() => service.drain(),
             () = tokio::time::sleep(S::LOOK_EVERY) => {}
         }
         if let Err(error) = reload(&mut service, access_file, &mut access) {

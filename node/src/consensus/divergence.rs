@@ -13,7 +13,7 @@
 //!
 //! Only a quorum of nodes with the same state may continue:
 //! - A node stops if a majority of all members agrees on a different state. A file in its data
-//!   directory prevents the same release from starting again (`disk/retired.rs`).
+//!   directory prevents the same release from starting again (`disk/lockout.rs`).
 //! - If no state has a majority, the nodes that disagree wait [`DISPUTE_US`] for the other members
 //!   and then stop. Without a quorum in the same state, the cluster could not serve clients anyway.
 //!   These nodes can be restarted until enough members are running to decide. Only a node that

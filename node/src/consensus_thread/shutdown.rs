@@ -15,8 +15,8 @@ use paxos::{NodeId, Note, Now, PeerView, Slot, TransferRejection};
 
 use super::ConsensusThread;
 use crate::consensus::{Consensus, Effects};
+use crate::disk::lockout::{self, Diverged, LockoutError};
 use crate::disk::recent_starts;
-use crate::disk::retired::{self, Diverged, RetiredError};
 use crate::mailboxes::{Order, REJECT_AFTER_US};
 use crate::os::{binary, clock};
 use crate::peers::OlderCopy;
@@ -195,7 +195,7 @@ impl ConsensusThread {
     pub(super) fn check_failures(&mut self, now: Now) -> Result<()> {
         let twin = || self.consensus.runs_twice().then(|| RUNS_TWICE.to_owned());
         if let Some(reason) = self.links.fence_reason().or_else(twin) {
-            bail!(retired::fence(
+            bail!(lockout::fence(
                 &self.setup.scrubber.data_dir(),
                 &self.setup.config.name,
                 &reason
@@ -212,7 +212,7 @@ impl ConsensusThread {
         let own = || (self.setup.config.name.clone(), self.setup.config.data_dir.clone());
         if let Some(divergence) = self.consensus.divergence.diverged() {
             let ((name, data_dir), contradiction) = (own(), divergence.to_string());
-            bail!(RetiredError::Diverged { name, data_dir, contradiction });
+            bail!(LockoutError::Diverged { name, data_dir, contradiction });
         }
         if let Some(divergence) = self.consensus.divergence.divided(now.mono_us) {
             let ((name, data_dir), contradiction) = (own(), divergence.to_string());
@@ -227,7 +227,7 @@ impl ConsensusThread {
                 }
                 return Err(mark.into_error(&data_dir, &name));
             }
-            bail!(RetiredError::Divided { name, data_dir, contradiction });
+            bail!(LockoutError::Divided { name, data_dir, contradiction });
         }
         Ok(())
     }
@@ -251,7 +251,7 @@ impl ConsensusThread {
             bail!(unsupported);
         } else if let Some(number) = self.shutdown.removed_by {
             tokio::time::sleep(ANSWERS_LEAVE).await;
-            retired::mark_removed(data_dir, number)
+            lockout::mark_removed(data_dir, number)
                 .context("cannot record on disk that this node was removed")?;
             tracing::warn!(
                 number,
@@ -267,7 +267,7 @@ impl ConsensusThread {
     /// If this node diverged from the majority, prevents this release from starting again. A
     /// different release must reproduce the majority's state.
     pub(super) fn record_failure(&mut self, failure: anyhow::Error) -> anyhow::Error {
-        let (Some(RetiredError::Diverged { .. }), Some(divergence)) =
+        let (Some(LockoutError::Diverged { .. }), Some(divergence)) =
             (failure.downcast_ref(), self.consensus.divergence.diverged().cloned())
         else {
             return failure;

@@ -19,8 +19,8 @@ use super::*;
 use crate::consensus::RestoredState;
 use crate::data_thread::{self, Handle};
 use crate::disk::identity;
+use crate::disk::lockout::{self, LockoutError};
 use crate::disk::log_reader::StoredLog;
-use crate::disk::retired::{self, RetiredError};
 use crate::engine::Engine;
 use crate::log::order::ProcessId;
 use crate::peers::{self, LinkLimits, LinkSettings, Remembered};
@@ -268,9 +268,9 @@ fn import_stops_a_node_that_already_knows_of_its_removal() {
         assert_eq!(import(&exported).await["news"], json!(true));
         ended.await.expect("no panic").expect("a removal is not a failure");
         let next_start =
-            retired::ensure_not_removed_or_diverged(&alone.dir.path().join("data"), "n1");
+            lockout::ensure_not_removed_or_diverged(&alone.dir.path().join("data"), "n1");
         let error = next_start.expect_err("the node was removed");
-        assert!(matches!(error.downcast_ref(), Some(RetiredError::Removed { .. })), "{error}");
+        assert!(matches!(error.downcast_ref(), Some(LockoutError::Removed { .. })), "{error}");
     });
 }
 

@@ -350,7 +350,7 @@ mod tests {
         let reader = File::open(dir.path().join(name_of(Slot(1)))).expect("open");
         flock(&reader, FlockOperation::LockShared).expect("lock");
         for below in [Slot(1), Slot(2)] {
-            file::retire(&disk, below, 3).expect("recycle");
+            file::recycle(&disk, below, 3).expect("recycle");
         }
         let mut text = String::new();
         (&reader).read_to_string(&mut text).expect("read");

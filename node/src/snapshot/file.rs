@@ -265,7 +265,7 @@ pub(super) fn skipped(disk: &dyn Disk, newest: Slot) -> Vec<Slot> {
 ///
 /// After a power failure, the truncated file may reappear under its old name. That is safe: the
 /// oldest snapshot is read only if all others are corrupt.
-pub(super) fn retire(disk: &dyn Disk, below: Slot, newest_bytes: u64) -> io::Result<()> {
+pub(super) fn recycle(disk: &dyn Disk, below: Slot, newest_bytes: u64) -> io::Result<()> {
     disk.rename(&name_of(below), SPARE)?;
     let file = disk.open(SPARE)?;
     if file.is_read_elsewhere()? {

@@ -48,7 +48,7 @@ fn failed_snapshot_frees_the_space_of_the_oldest_file() {
     let failed = Done::WriteFailed { below: Slot(40), error: "no space".to_owned() };
     jobs.results.send(failed).expect("the event loop is running");
     snapshots.tick_with_data(NOW, &mut new_node(), 0);
-    let is_oldest = |job: &Job| matches!(job, Job::Retire { below: Slot(10), .. });
+    let is_oldest = |job: &Job| matches!(job, Job::Recycle { below: Slot(10), .. });
     assert!(jobs.received.try_iter().any(|job| is_oldest(&job)));
 }
 

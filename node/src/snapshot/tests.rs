@@ -185,21 +185,21 @@ fn the_next_snapshot_goes_into_the_space_of_an_old_one() {
     for below in [10, 20] {
         assert!(matches!(written(&mut files, jobs(Slot(below), 700_000)), Done::Written { .. }));
     }
-    let retire = |below, newest| Job::Retire {
+    let recycle = |below, newest| Job::Recycle {
         below: Slot(below),
         newest_bytes: disk.contents(&name(newest)).len() as u64,
     };
-    assert!(files.work(retire(10, 20)).is_none());
+    assert!(files.work(recycle(10, 20)).is_none());
     disk.set_capacity(Some(disk.used_bytes()));
     assert!(matches!(written(&mut files, jobs(Slot(30), 700_000)), Done::Written { .. }));
     assert_eq!(names(&disk), [name(20), name(30)]);
 
     // The next snapshot is smaller than the spare file whose space it reuses, so the file must be
     // truncated. The next spare file must be as small as the newest snapshot.
-    files.work(retire(20, 30));
+    files.work(recycle(20, 30));
     assert!(matches!(written(&mut files, jobs(Slot(40), 300_000)), Done::Written { .. }));
     assert!(disk.contents(&name(40)).len() < 301_000);
-    files.work(retire(30, 40));
+    files.work(recycle(30, 40));
     let kept: Vec<usize> = names(&disk).iter().map(|name| disk.contents(name).len()).collect();
     assert_eq!((kept.len(), kept[0]), (2, kept[1]));
     let found = load_newest(&disk).expect("readable");
@@ -210,13 +210,13 @@ fn the_next_snapshot_goes_into_the_space_of_an_old_one() {
     assert_eq!(names(&disk), [name(40)]);
     disk.set_capacity(None);
     assert!(matches!(written(&mut files, jobs(Slot(50), 300_000)), Done::Written { .. }));
-    files.work(retire(40, 50));
+    files.work(recycle(40, 50));
     assert_eq!(names(&disk).len(), 2);
     let file = FileId { below: Slot(60), bytes: 8 << 20, sum: 1 };
     let part = Job::Receive { file, offset: 0, bytes: Bytes::from_static(b"x") };
     assert!(matches!(files.work(part), Some(Done::Received { have: 1, .. })));
     assert_eq!(names(&disk).len(), 2, "the spare file withholds space from an incoming file");
-    files.work(retire(50, 50));
+    files.work(recycle(50, 50));
     assert_eq!(names(&disk).len(), 1, "only the incoming file is left");
 }
 
@@ -232,7 +232,7 @@ fn power_cut_while_an_old_file_is_reused_keeps_two_readable_files() {
             let disk = before.fork();
             let mut files = Files::new(Arc::new(disk.clone()));
             disk.stop_after(changes);
-            files.work(Job::Retire { below: Slot(10), newest_bytes: 100_000 });
+            files.work(Job::Recycle { below: Slot(10), newest_bytes: 100_000 });
             let done = written(&mut files, jobs(Slot(40), 150_000));
             has_written = matches!(done, Done::Written { .. });
             disk.crash(seed);

@@ -36,7 +36,7 @@ pub enum Job {
     /// Verify this snapshot file before it is sent to a peer.
     Check { below: Slot },
     /// Keep this old file's disk space for the next snapshot, up to `newest_bytes`.
-    Retire { below: Slot, newest_bytes: u64 },
+    Recycle { below: Slot, newest_bytes: u64 },
     /// Free disk space: remove the spare file (an old snapshot kept for its disk space) and, if
     /// given, the snapshot file for slot `below`.
     Remove { below: Option<Slot> },
@@ -191,10 +191,10 @@ impl Files {
                 Some(Done::Checked { below, result })
             }
             // Free the old file's disk space, because the file that is being received may need it.
-            Job::Retire { below, .. } if self.incoming.is_some() => self.remove(Some(below)),
-            Job::Retire { below, newest_bytes } => {
-                let retired = file::retire(&*self.disk, below, newest_bytes);
-                tidied("reuse the space of an old snapshot", retired)
+            Job::Recycle { below, .. } if self.incoming.is_some() => self.remove(Some(below)),
+            Job::Recycle { below, newest_bytes } => {
+                let recycled = file::recycle(&*self.disk, below, newest_bytes);
+                tidied("reuse the space of an old snapshot", recycled)
             }
             Job::Remove { below } => self.remove(below),
             Job::Receive { file, offset, bytes } => Some(match self.take(file, offset, &bytes) {

@@ -13,7 +13,7 @@ use journal::{Disk, Entry, Journal, Options, Owner};
 use node::consensus::RestoredState;
 use node::disk::identity::{self, ClusterUuid, PREVIOUS_COUNT, Process};
 use node::disk::log_writer::{Append, Appender};
-use node::disk::{first_members, retired, skipped};
+use node::disk::{first_members, lockout, skipped};
 use node::loading::{Origin, load};
 use node::log::order::{BatchName, Order, ProcessId};
 use node::snapshot::{Done, Files, Job, load_newest};
@@ -380,15 +380,15 @@ fn assert_rejected(error: &impl std::fmt::Display, path: &Path, versions: &str) 
 fn tombstone_file_keeps_its_format() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("tombstone");
-    retired::mark_removed(directory.path(), 7).unwrap();
+    lockout::mark_removed(directory.path(), 7).unwrap();
     let today = fs::read_to_string(&path).unwrap();
-    golden::check("tombstone-2.txt", "TOMBSTONE in node/src/disk/retired.rs", &today);
+    golden::check("tombstone-2.txt", "TOMBSTONE in node/src/disk/lockout.rs", &today);
     let error =
-        retired::ensure_not_removed_or_diverged(directory.path(), "n3").unwrap_err().to_string();
+        lockout::ensure_not_removed_or_diverged(directory.path(), "n3").unwrap_err().to_string();
     assert!(error.contains("removed by configuration 7. It will not start again"), "{error}");
     let newer = today.replace("version 2", "version 3");
     fs::write(&path, &newer).unwrap();
-    let error = retired::ensure_not_removed_or_diverged(directory.path(), "n3").unwrap_err();
+    let error = lockout::ensure_not_removed_or_diverged(directory.path(), "n3").unwrap_err();
     assert_rejected(&error, &path, "has version 3, but");
     assert_eq!(fs::read_to_string(&path).unwrap(), newer);
 }
@@ -397,18 +397,18 @@ fn tombstone_file_keeps_its_format() {
 fn divergence_file_keeps_its_format() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("outvoted");
-    let check_start = || retired::ensure_not_removed_or_diverged(directory.path(), "n3");
+    let check_start = || lockout::ensure_not_removed_or_diverged(directory.path(), "n3");
     check_start().expect("the node has not diverged yet");
-    let diverged = retired::Diverged {
+    let diverged = lockout::Diverged {
         release: "0123456789ab".to_owned(),
         confirmed: Slot(60),
         contradiction: "behind slot 64 the nodes differ".to_owned(),
     };
     diverged.write(directory.path()).unwrap();
     let today = fs::read_to_string(&path).unwrap();
-    golden::check("outvoted-1.txt", "DIVERGED in node/src/disk/retired.rs", &today);
+    golden::check("outvoted-1.txt", "DIVERGED in node/src/disk/lockout.rs", &today);
     fs::write(&path, golden::read("outvoted-1.txt")).unwrap();
-    assert_eq!(retired::ensure_may_start(directory.path(), "n3").unwrap(), Some(diverged));
+    assert_eq!(lockout::ensure_may_start(directory.path(), "n3").unwrap(), Some(diverged));
     let error = check_start().unwrap_err().to_string();
     for words in
         ["differs from the data of the other members: behind slot 64", "paxosctl member replace n3"]
@@ -424,10 +424,10 @@ fn divergence_file_keeps_its_format() {
 #[test]
 fn fence_keeps_its_format() {
     let directory = tempfile::tempdir().unwrap();
-    let error = retired::fence(directory.path(), "n3", "n2 says: it lacks a vote").to_string();
+    let error = lockout::fence(directory.path(), "n3", "n2 says: it lacks a vote").to_string();
     let today = fs::read_to_string(directory.path().join("outvoted")).unwrap();
-    golden::check("outvoted-2.txt", "FENCED in node/src/disk/retired.rs", &today);
-    assert_eq!(retired::ensure_may_start(directory.path(), "n3").unwrap_err().to_string(), error);
+    golden::check("outvoted-2.txt", "FENCED in node/src/disk/lockout.rs", &today);
+    assert_eq!(lockout::ensure_may_start(directory.path(), "n3").unwrap_err().to_string(), error);
 }
 
 #[test]

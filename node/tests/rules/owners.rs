@@ -8,7 +8,7 @@ use std::sync::Arc;
 use faulty_disk::FaultyDisk;
 use journal::{Disk, Owner};
 use node::disk::identity::{self, ClusterUuid};
-use node::disk::{DataDirError, first_members, retired, skipped};
+use node::disk::{DataDirError, first_members, lockout, skipped};
 use node::snapshot::{Done, Files, Job, verify_checksums};
 use node::wire::PeerDisk;
 use paxos::{NodeId, Slot};
@@ -111,14 +111,14 @@ pub(crate) fn no_flipped_bit_undoes_a_start() {
 pub(crate) fn fenced_directory_never_starts_but_can_be_recovered() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("outvoted");
-    retired::fence(dir.path(), "n1", "n2 has newer state");
-    let assert_refuses_to_start = || assert!(retired::ensure_may_start(dir.path(), "n1").is_err());
+    lockout::fence(dir.path(), "n1", "n2 has newer state");
+    let assert_refuses_to_start = || assert!(lockout::ensure_may_start(dir.path(), "n1").is_err());
     flip_each_bit(&path, assert_refuses_to_start);
     // On a full disk, the file may be created but left empty.
     for content in [fs::read(&path).unwrap(), Vec::new()] {
         fs::write(&path, content).unwrap();
         assert_refuses_to_start();
-        retired::ensure_not_removed_or_diverged(dir.path(), "n1")
+        lockout::ensure_not_removed_or_diverged(dir.path(), "n1")
             .expect("`recover` is allowed to read the directory");
     }
 }

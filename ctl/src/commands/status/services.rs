@@ -154,7 +154,7 @@ fn rows(group: &[&Reading]) -> Vec<Vec<Cell>> {
     let mut client_counts = BTreeMap::<(&str, &str), usize>::new();
     for process in group.iter().filter_map(|it| it.status()).flat_map(|status| &status.siblings) {
         let state = match process.state {
-            SiblingState::Retired => "draining",
+            SiblingState::Draining => "draining",
             SiblingState::Accepting => "upgrading",
             SiblingState::Silent => "no answer",
         };

@@ -52,7 +52,7 @@ impl Node {
     }
 
     /// Asks a gateway to stop accepting clients, and to exit when the last one disconnects.
-    pub(super) fn retire(&mut self) {
+    pub(super) fn drain(&mut self) {
         self.signal(Signal::USR1);
         self.signal(Signal::CONT);
     }
@@ -97,9 +97,9 @@ impl OldProcesses {
         self.leaving.iter().filter_map(|node| node.kill_at).min()
     }
 
-    pub(super) fn retire_predecessor(&mut self) {
+    pub(super) fn drain_predecessor(&mut self) {
         if let Some(mut node) = self.predecessor.take() {
-            node.retire();
+            node.drain();
             self.leaving.push(node);
         }
     }

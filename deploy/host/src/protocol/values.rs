@@ -201,7 +201,8 @@ pub struct SupervisorState {
     /// alongside it.
     pub can_start_beside: bool,
     /// Number of old gateway processes that are still running and have not been told to exit.
-    pub retired_count: usize,
+    #[serde(rename = "retired_count")]
+    pub draining_count: usize,
     #[serde(rename = "trial")]
     pub unconfirmed: Option<UnconfirmedDeployment>,
 }

@@ -109,7 +109,7 @@ fn download_is_complete_or_fails_with_its_reason() {
 }
 
 #[test]
-fn only_the_removed_node_is_retired_and_it_never_starts_again() {
+fn only_the_removed_node_gets_a_tombstone_and_never_starts_again() {
     let host = Host::plain();
     let (mut serve, _) = host.up();
     serve.ask(Stop);

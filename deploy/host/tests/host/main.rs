@@ -5,11 +5,11 @@
 mod agent;
 mod data;
 mod deployments;
+mod draining;
 mod files;
 mod host;
 mod lock;
 mod new_agent;
 mod reboot;
-mod retirement;
 mod root;
 mod serve;

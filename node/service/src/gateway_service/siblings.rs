@@ -54,7 +54,8 @@ pub(super) struct Offer {
 #[serde(default)]
 pub(crate) struct Report {
     pub(crate) status: Status,
-    pub(super) is_retired: bool,
+    #[serde(rename = "is_retired")]
+    pub(super) is_draining: bool,
     /// Set by the reader if it could not get a newer report.
     #[serde(skip)]
     pub(super) is_stale: bool,
@@ -174,7 +175,7 @@ async fn answer(
     let report = match (request, &*offer.borrow()) {
         (ASK_REPORT, Offer { status, ports }) => Report {
             status: status.clone(),
-            is_retired: ports.is_none(),
+            is_draining: ports.is_none(),
             is_stale: false,
             metrics: metrics(),
         },

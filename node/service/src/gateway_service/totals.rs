@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn retired_process_adds_only_new_events_and_they_stay_after_its_end() {
+    fn draining_process_adds_only_new_events_and_they_persist_after_it_exits() {
         let page = |clients: u32, closed: u32| {
             format!(
                 "paxos_gateway_serving_nodes 3\npaxos_gateway_clients {clients}\n\

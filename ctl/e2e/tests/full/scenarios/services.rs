@@ -253,7 +253,7 @@ fn gateway_follows_a_restore_on_other_machines_and_a_new_ca() {
     system.ctl("restore old.paxos --yes").expect(0);
     assert_eq!(system.connect("n3").get::<_, String>("k").unwrap(), "kept");
 
-    let mut at_retired = system.connect("n3");
+    let mut draining_connection = system.connect("n3");
     let gateway = gateway.replace("60s", "59s");
     system.write_inventory(&[2], &format!("{gateway}socket = true\n"));
     system.ctl("up -n gw --yes").expect(0).says("redis.sock");
@@ -273,8 +273,8 @@ fn gateway_follows_a_restore_on_other_machines_and_a_new_ca() {
     system.ctl("status").never_says("is missing");
     system.site().crash_node("n2");
     system.connect("n3");
-    assert_eq!(at_retired.get::<_, String>("k").unwrap(), "kept");
-    drop(at_retired);
+    assert_eq!(draining_connection.get::<_, String>("k").unwrap(), "kept");
+    drop(draining_connection);
     until("the draining process has exited", || system.site().running_release("n3").is_some());
     system.site().crash_node("n3");
     system.connect("n3");

@@ -10,7 +10,7 @@ use crate::learn::facts::Facts;
 
 /// The maximum number of draining processes, each of which may use as much memory as the current
 /// one. A rollback may add one more, so that the last upgrade can always be undone.
-const RETIRED_MAX: usize = 2;
+const DRAINING_MAX: usize = 2;
 /// The store version of release 0.2, which cannot share ports. A binary's marker lists only its
 /// store versions, so this is how 0.2 is recognized.
 const STORE_VERSION_OF_0_2: u32 = 2;
@@ -71,7 +71,8 @@ fn obstacle(plan: &HostPlan, facts: &Facts) -> Option<&'static str> {
         Some("its socket in data_dir is missing")
     } else if facts.supervisor.unconfirmed.is_some() {
         Some("another deployment is still unconfirmed")
-    } else if facts.supervisor.retired_count >= RETIRED_MAX + usize::from(unconfirmed.is_rollback) {
+    } else if facts.supervisor.draining_count >= DRAINING_MAX + usize::from(unconfirmed.is_rollback)
+    {
         Some("two draining processes still have clients")
     } else if changes("listen.client") || changes("listen.http") {
         Some("its addresses are changing")

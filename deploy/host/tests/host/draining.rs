@@ -36,13 +36,13 @@ fn runs(process: &Process) -> bool {
     Path::new(&format!("/proc/{}", process.pid)).exists()
 }
 
-fn has_retired(host: &Host, process: &Process) -> bool {
+fn is_draining(host: &Host, process: &Process) -> bool {
     host.read("disk/data/retired").lines().any(|pid| pid == process.pid.to_string())
 }
 
 #[test]
 #[ignore = "slow"]
-fn retired_process_keeps_its_release_and_outlives_its_successors() {
+fn draining_process_keeps_its_release_and_outlives_its_successors() {
     let host = Host::plain();
     let (mut serve, old) = gateway(&host);
     for word in ["a", "b", "c", "d"] {
@@ -50,10 +50,10 @@ fn retired_process_keeps_its_release_and_outlives_its_successors() {
         kill(new.pid);
         host.await_node(&mut serve, &new.deployment);
     }
-    until("the old process is draining", || has_retired(&host, &old));
+    until("the old process is draining", || is_draining(&host, &old));
     assert!(runs(&old) && serve.ask(SURVEY).releases.contains(&old.release));
     kill(old.pid);
-    until("the agent reaps it", || serve.ask(SURVEY).supervisor.retired_count == 3);
+    until("the agent reaps it", || serve.ask(SURVEY).supervisor.draining_count == 3);
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn failed_deployments_leave_the_confirmed_process_alone() {
             await_end(new.pid);
         }
         assert_eq!(host.await_node(&mut serve, &old.deployment).pid, old.pid, "{word}");
-        assert!(serve.ask(Confirm(unconfirmed)).is_some() && !has_retired(&host, &old), "{word}");
+        assert!(serve.ask(Confirm(unconfirmed)).is_some() && !is_draining(&host, &old), "{word}");
     }
 }
 
@@ -81,10 +81,10 @@ fn restart_and_stop_end_all_processes() {
     serve.ask(RESTART);
     assert!(!runs(&first) && !runs(&second));
 
-    let retired = host.await_node(&mut serve, &second.deployment);
+    let draining = host.await_node(&mut serve, &second.deployment);
     let confirmed = update(&host, &mut serve, "third");
     let unconfirmed = try_beside(&host, &mut serve, "fourth", 600);
-    let all = [retired, confirmed, host.await_node(&mut serve, &unconfirmed.deployment)];
+    let all = [draining, confirmed, host.await_node(&mut serve, &unconfirmed.deployment)];
     assert!(all.iter().all(runs));
     serve.ask(Stop);
     assert!(!all.iter().any(runs));

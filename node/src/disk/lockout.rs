@@ -22,7 +22,7 @@ const FENCED: SmallFile = SmallFile { version: 2, ..DIVERGED };
 
 /// Why a node stops or refuses to start.
 #[derive(Debug, thiserror::Error)]
-pub enum RetiredError {
+pub enum LockoutError {
     #[error(
         "this node was removed from the cluster, according to {path}: {text}. It will not start \
          again, and its id is never reused. Delete its data directory. To reuse the host, format \
@@ -74,7 +74,7 @@ pub fn ensure_not_removed_or_diverged(data_dir: &Path, name: &str) -> Result<()>
 
 pub(crate) fn ensure_not_removed(data_dir: &Path) -> Result<()> {
     match TOMBSTONE.read(data_dir)? {
-        Some(text) => bail!(RetiredError::Removed { path: TOMBSTONE.path(data_dir), text }),
+        Some(text) => bail!(LockoutError::Removed { path: TOMBSTONE.path(data_dir), text }),
         None => Ok(()),
     }
 }
@@ -169,6 +169,6 @@ impl Diverged {
 
     pub(crate) fn into_error(self, data_dir: &Path, name: &str) -> anyhow::Error {
         let (name, data_dir) = (name.to_owned(), data_dir.to_owned());
-        RetiredError::Diverged { name, data_dir, contradiction: self.contradiction }.into()
+        LockoutError::Diverged { name, data_dir, contradiction: self.contradiction }.into()
     }
 }
